@@ -57,6 +57,7 @@ fn main() -> ExitCode {
         };
         return judgement.exit_code();
     }
+
     let well = if args.mutants {
         mutants::run_mutation_test(args.from, args.mutant, run_options(&args))
     } else if let Some(seed) = args.seed {
@@ -93,6 +94,7 @@ fn run_single_seed(seed: u64, args: &Args) -> bool {
     muster_hooks::activate_mutant(args.mutant);
     let plan = args.overrides.plan(seed);
     report::print_line(&plan);
+
     let verdict = if let Some(path) = &args.export {
         let (verdict, records) = seeds::run_with_history(plan.clone(), args.trace);
         if let Err(error) = history::write(path, &records) {
@@ -110,6 +112,7 @@ fn run_single_seed(seed: u64, args: &Args) -> bool {
     } else {
         seeds::run_plan(plan.clone(), args.trace)
     };
+
     report::print_line(format_args!("{:#?}", verdict.statistics));
     report::print_line(format_args!("seed={seed} hash={:016x}", verdict.hash));
     report::print_failure(&verdict, args.overrides);

@@ -43,6 +43,7 @@ pub(crate) fn print_summary(what: &str, summary: &Summary) {
     let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let rate = |span| events.saturating_mul(1000) / millis(span).max(1);
     let took = millis(summary.elapsed);
+
     print_line(format_args!(
         "{what}: {worlds} simulations, {} failed, {}.{:01} s, {} events/s",
         summary.failures.len(),
@@ -53,6 +54,7 @@ pub(crate) fn print_summary(what: &str, summary: &Summary) {
     if !summary.cpu_time.is_zero() {
         print_line(format_args!("  {} events per CPU second", rate(summary.cpu_time)));
     }
+
     print_line(format_args!(
         "  {events} events, {elections} elections, {} crashes, {entries} entries committed, \
          {writes} writes and {reads} reads checked, {} snapshots saved, {} installed, {} disk \

@@ -11,7 +11,7 @@
 //! reports the lag.
 //!
 //! Streams such as `/dev/stdout` or a pipe cannot be read back. After each start, the newest
-//! records are repeated, because the last ones may have been lost when the process was killed.
+//! records are repeated, because the last ones may have been dropped when the process was killed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -39,7 +39,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const BATCH: u64 = 500;
 /// Records that are repeated in a stream after a start.
 const REPEATED: u64 = 100;
-/// Where the last complete line is searched, from the end of the file: more than a batch.
+/// The last complete line is searched in this many bytes at the end of the file, which is more than
+/// a batch.
 const TAIL_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Debug)]
@@ -69,11 +70,12 @@ pub struct Sink {
     kind: SinkKind,
     /// The size of all complete lines. Bytes after it are left from a failed write.
     length: u64,
+    /// The record after which the sink continues.
     last: ChainLink,
     /// Since when the file has had more records than the state, in microseconds since the Unix
     /// epoch.
     ahead_since: Option<u64>,
-    failing: bool,
+    is_failing: bool,
 }
 
 /// The type of the output.
@@ -83,7 +85,30 @@ enum SinkKind {
     File,
     /// A stream without any record from this process.
     NewStream,
+    /// A stream whose first record has been chosen.
     Stream,
+}
+
+/// Whether the local state has everything that was committed when this replica started.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replay {
+    InProgress,
+    Complete,
+}
+
+/// Where the complete lines of a file end.
+#[derive(Clone, Copy, Default)]
+struct FileEnd {
+    last: ChainLink,
+    /// The size of the file up to the end of the last record's line.
+    length: u64,
+}
+
+/// How far the file and the state are apart.
+#[derive(Debug, PartialEq, Eq)]
+struct Lag {
+    records: u64,
+    age_us: u64,
 }
 
 /// The running sink thread.
@@ -99,21 +124,27 @@ impl Sink {
     /// # Errors
     /// If the file cannot be read and written, or has other content.
     pub fn open(options: SinkOptions) -> Result<Sink, SinkError> {
-        let (file, kind, last, length) = if let Some(stream) = stream(&options.path)? {
-            (stream, SinkKind::NewStream, ChainLink::default(), 0)
-        } else {
-            let mut file = open(&options.path)?;
-            let (mut last, length) = last_record(&mut file, &options.path)?;
-            if length == 0
-                && let Ok(mut full) = File::open(numbered(&options.path, 1))
-            {
-                last = last_record(&mut full, &options.path)
-                    .map_or(ChainLink::default(), |(last, _)| last);
-            }
-            file.set_len(length)?;
-            (file, SinkKind::File, last, length)
-        };
-        Ok(Sink { options, file, kind, length, last, ahead_since: None, failing: false })
+        if let Some(stream) = open_stream(&options.path)? {
+            return Ok(Sink::new(options, stream, SinkKind::NewStream, FileEnd::default()));
+        }
+
+        let mut file = open_file(&options.path)?;
+        let mut end = find_end(&mut file, &options.path)?;
+        // Just after a rotation, the last record is in the previous file.
+        if end.length == 0
+            && let Ok(mut rotated) = File::open(numbered(&options.path, 1))
+            && let Ok(rotated_end) = find_end(&mut rotated, &options.path)
+        {
+            end.last = rotated_end.last;
+        }
+
+        file.set_len(end.length)?;
+        Ok(Sink::new(options, file, SinkKind::File, end))
+    }
+
+    fn new(options: SinkOptions, file: File, kind: SinkKind, end: FileEnd) -> Sink {
+        let FileEnd { last, length } = end;
+        Sink { options, file, kind, length, last, ahead_since: None, is_failing: false }
     }
 
     pub fn start(
@@ -124,30 +155,38 @@ impl Sink {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("audit file".to_owned()).spawn(move || {
             let _guard = guard;
-            loop {
-                let wait = self.poll(server);
-                let text = "it cannot write its audit file: see its log, and check that disk";
-                let problem =
-                    self.failing.then(|| Problem::new(ProblemKind::AuditFileFailing, text));
-                server.replica.report(Check::AuditFile, problem);
-                if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
-                    break;
-                }
-            }
-            // Records that were written during the shutdown.
-            self.poll(server);
+            self.run(server, &stopped);
         })?;
         Ok(SinkThread { stop, thread })
     }
 
+    fn run(&mut self, server: &ServerContext, stopped: &mpsc::Receiver<()>) {
+        loop {
+            let delay = self.poll(server);
+            let text = "it cannot write its audit file: see its log, and check that disk";
+            let problem =
+                self.is_failing.then(|| Problem::new(ProblemKind::AuditFileFailing, text));
+            server.replica.report(Check::AuditFile, problem);
+
+            if stopped.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {
+                break;
+            }
+        }
+
+        // The shutdown may have added records.
+        self.poll(server);
+    }
+
     /// Writes new records and returns the delay until the next check.
     fn poll(&mut self, server: &ServerContext) -> Duration {
-        // Checked first, so that the state below includes everything up to that position.
-        let is_whole = server.reader.has_caught_up();
+        // The replay is checked before the state is read, so that `Complete` holds for that state.
+        let replay =
+            if server.reader.has_caught_up() { Replay::Complete } else { Replay::InProgress };
         let state = server.reader.local();
-        let caught_up = self.catch_up(state.audit(), is_whole);
-        self.report(&caught_up, state.audit(), server.now().0);
-        match caught_up {
+
+        let result = self.catch_up(state.audit(), replay);
+        self.report(&result, state.audit(), server.now().0);
+        match result {
             // More records are available.
             Ok(()) if self.last.sequence < state.audit().last().sequence => Duration::ZERO,
             Ok(()) => POLL_INTERVAL,
@@ -155,25 +194,29 @@ impl Sink {
         }
     }
 
-    /// Writes and syncs the next batch of records. `is_whole`: `audit` has everything that was
-    /// committed when this replica started.
-    fn catch_up(&mut self, audit: &AuditLog, is_whole: bool) -> io::Result<()> {
-        if audit.last().sequence < self.last.sequence && !is_whole {
+    /// Writes and syncs the next batch of records, unless the sink must wait for the replay.
+    fn catch_up(&mut self, audit: &AuditLog, replay: Replay) -> io::Result<()> {
+        let is_ahead_of_state = audit.last().sequence < self.last.sequence;
+        let is_new_stream = self.kind == SinkKind::NewStream;
+        if replay == Replay::InProgress && (is_ahead_of_state || is_new_stream) {
             return Ok(());
         }
-        if self.kind == SinkKind::NewStream {
-            if !is_whole {
-                return Ok(());
-            }
+
+        if is_new_stream {
             self.last = stream_start(audit);
             self.kind = SinkKind::Stream;
         }
-        self.check_continuity(audit)?;
+        self.ensure_continuity(audit)?;
+        self.write_batch(audit)
+    }
+
+    fn write_batch(&mut self, audit: &AuditLog) -> io::Result<()> {
         let end = audit.last().sequence.min(self.last.sequence.saturating_add(BATCH));
         let first = self.last.sequence.saturating_add(1);
         if first > end {
             return Ok(());
         }
+
         let mut text = String::new();
         let mut last = self.last;
         for record in (first..=end).filter_map(|number| audit.get(number)) {
@@ -182,42 +225,45 @@ impl Sink {
             last = ChainLink::of(record);
         }
         self.write(&text)?;
+
         let written = last.sequence - self.last.sequence;
         self.last = last;
         metrics::counter!("muster_audit_records_total", "sink" => "file").increment(written);
         Ok(())
     }
 
-    /// Checks that the file matches this audit log and that the next record was not pruned.
-    fn check_continuity(&mut self, audit: &AuditLog) -> io::Result<()> {
-        let anchor = audit.anchor();
-        if self.last.sequence < anchor.sequence {
-            let lost = anchor.sequence - self.last.sequence;
+    /// Makes sure that the next record of `audit` can follow `self.last`. In two cases it cannot,
+    /// and the sink continues with the oldest record that the state still has:
+    ///
+    /// 1. The next record was pruned. The file gets a gap.
+    /// 2. The file has another history than the state, such as after a restore. A new file starts.
+    fn ensure_continuity(&mut self, audit: &AuditLog) -> io::Result<()> {
+        let last_pruned = audit.anchor();
+        if self.last.sequence < last_pruned.sequence {
             // An empty file has no gap: it starts with the oldest record that is kept.
             if self.last.sequence > 0 {
-                metrics::counter!("muster_audit_dropped_total", "sink" => "file").increment(lost);
-                tracing::error!(
-                    lost,
-                    "audit records were pruned before they were written to the audit file"
-                );
+                report_gap(last_pruned.sequence - self.last.sequence);
             }
-            self.last = anchor;
+            self.last = last_pruned;
             return Ok(());
         }
-        let known = match audit.get(self.last.sequence) {
+
+        let has_same_history = match audit.get(self.last.sequence) {
             Some(record) => record.hash.as_ref() == self.last.hash,
-            None => anchor == self.last,
+            None => last_pruned == self.last,
         };
-        if !known {
-            // An empty file needs no rotation.
-            if self.length > 0 {
-                tracing::warn!(
-                    "audit file does not match the audit log (restored?), starting a new file"
-                );
-                self.rotate()?;
-            }
-            self.last = anchor;
+        if has_same_history {
+            return Ok(());
         }
+
+        // An empty file needs no rotation.
+        if self.length > 0 {
+            tracing::warn!(
+                "audit file does not match the audit log (restored?), starting a new file"
+            );
+            self.rotate()?;
+        }
+        self.last = last_pruned;
         Ok(())
     }
 
@@ -226,14 +272,13 @@ impl Sink {
             self.file.write_all(text.as_bytes())?;
             return self.file.flush();
         }
-        let is_here = fs::metadata(&self.options.path)
-            .and_then(|named| Ok(named.ino() == self.file.metadata()?.ino()))
-            .unwrap_or(false);
-        if !is_here {
+
+        if !self.is_file_at_path() {
             self.open_new_file()?;
         } else if self.length >= self.options.bytes_max {
             self.rotate()?;
         }
+
         // A failed write may have left a partial line. Log rotation by copying and truncating makes
         // the file shorter.
         self.length = self.length.min(self.file.metadata()?.len());
@@ -244,61 +289,74 @@ impl Sink {
         Ok(())
     }
 
+    /// Returns false if the open file was moved or deleted.
+    fn is_file_at_path(&self) -> bool {
+        let Ok(at_path) = fs::metadata(&self.options.path) else { return false };
+        self.file.metadata().is_ok_and(|opened| opened.ino() == at_path.ino())
+    }
+
     /// Rotates the files, deletes the oldest one and creates a new one.
     fn rotate(&mut self) -> io::Result<()> {
         let path = self.options.path.clone();
         for number in (1..self.options.files_max).rev() {
-            rename(&numbered(&path, number), &numbered(&path, number + 1))?;
+            rename_if_exists(&numbered(&path, number), &numbered(&path, number + 1))?;
         }
+
         if self.options.files_max == 0 {
             fs::remove_file(&path)?;
         } else {
-            rename(&path, &numbered(&path, 1))?;
+            rename_if_exists(&path, &numbered(&path, 1))?;
         }
         self.open_new_file()
     }
 
     fn open_new_file(&mut self) -> io::Result<()> {
-        self.file = open(&self.options.path)?;
+        self.file = open_file(&self.options.path)?;
         self.length = self.file.metadata()?.len();
-        if let Some(folder) = self.options.path.parent().filter(|it| !it.as_os_str().is_empty()) {
+        if let Some(folder) = self.options.path.parent()
+            && !folder.as_os_str().is_empty()
+        {
             sync_parent(folder)?;
         }
         Ok(())
     }
 
-    /// The number of records that are missing in the file, and the age of the oldest one in
-    /// microseconds. If the file has more records than the state, it returns the difference and how
-    /// long it has existed, and never 0.
-    fn lag(&mut self, audit: &AuditLog, now_us: u64) -> (u64, u64) {
+    /// The number of records that the file lacks, and the age of the oldest one.
+    ///
+    /// If the file is ahead of the state, the real lag is unknown and must not look like 0. The
+    /// result then has the surplus records, and for how long the file has been ahead.
+    fn lag(&mut self, audit: &AuditLog, now_us: u64) -> Lag {
         let last = audit.last().sequence;
         if last < self.last.sequence {
             let since = *self.ahead_since.get_or_insert(now_us);
-            return (self.last.sequence - last, now_us.saturating_sub(since).max(1000));
+            let age_us = now_us.saturating_sub(since).max(1000);
+            return Lag { records: self.last.sequence - last, age_us };
         }
+
         self.ahead_since = None;
         let oldest = audit.get(self.last.sequence.saturating_add(1));
         let age_us = oldest.map_or(0, |record| now_us.saturating_sub(record.time_us));
-        (last - self.last.sequence, age_us)
+        Lag { records: last - self.last.sequence, age_us }
     }
 
     /// Updates the metrics, and logs the first failure and the recovery.
-    fn report(&mut self, caught_up: &io::Result<()>, audit: &AuditLog, now_us: u64) {
-        let (records, age_us) = self.lag(audit, now_us);
+    fn report(&mut self, result: &io::Result<()>, audit: &AuditLog, now_us: u64) {
+        let Lag { records, age_us } = self.lag(audit, now_us);
         metrics::gauge!("muster_audit_lag_records").set(float(records));
         metrics::gauge!("muster_audit_lag_seconds").set(float(age_us / 1000) / 1000.0);
-        match caught_up {
-            Ok(()) if self.failing => tracing::info!("audit file is writable again"),
+
+        match result {
+            Ok(()) if self.is_failing => tracing::info!("audit file is writable again"),
             Err(error) => {
                 metrics::counter!("muster_audit_failures_total", "sink" => "file").increment(1);
-                if !self.failing {
+                if !self.is_failing {
                     let path = self.options.path.display();
                     tracing::error!(%error, %path, "cannot write the audit file, retrying");
                 }
             }
             Ok(()) => (),
         }
-        self.failing = caught_up.is_err();
+        self.is_failing = result.is_err();
     }
 }
 
@@ -309,6 +367,14 @@ impl SinkThread {
         let _ = self.stop.send(());
         drop(self.thread.join());
     }
+}
+
+fn report_gap(dropped: u64) {
+    metrics::counter!("muster_audit_dropped_total", "sink" => "file").increment(dropped);
+    tracing::error!(
+        lost = dropped,
+        "audit records were pruned before they were written to the audit file"
+    );
 }
 
 #[expect(
@@ -322,8 +388,8 @@ fn float(value: u64) -> f64 {
 
 /// The stream at that path; `None` for a regular file. Standard output and error are duplicated
 /// instead of opened: they may be a socket, which cannot be opened, or a file with other writers.
-fn stream(path: &Path) -> io::Result<Option<File>> {
-    let own = match path.to_str() {
+fn open_stream(path: &Path) -> io::Result<Option<File>> {
+    let standard_stream = match path.to_str() {
         Some("/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1") => {
             Some(io::stdout().as_fd().try_clone_to_owned()?)
         }
@@ -332,13 +398,14 @@ fn stream(path: &Path) -> io::Result<Option<File>> {
         }
         _ => None,
     };
-    if let Some(own) = own {
-        return Ok(Some(own.into()));
+    if let Some(descriptor) = standard_stream {
+        return Ok(Some(descriptor.into()));
     }
+
     if fs::metadata(path).map_or(true, |metadata| metadata.is_file()) {
         return Ok(None);
     }
-    // Also for reading: otherwise, opening a pipe blocks until it has a reader.
+    // Opening a pipe only for writing would block until the pipe has a reader.
     OpenOptions::new().read(true).write(true).open(path).map(Some)
 }
 
@@ -348,11 +415,11 @@ fn stream_start(audit: &AuditLog) -> ChainLink {
     audit.get(before).map_or_else(|| audit.anchor(), |record| ChainLink::of(record))
 }
 
-fn open(path: &Path) -> io::Result<File> {
+fn open_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
+fn rename_if_exists(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         renamed => renamed,
@@ -365,31 +432,29 @@ fn numbered(path: &Path, number: u32) -> PathBuf {
     name.into()
 }
 
-/// The last complete record and the end of its line. Bytes after it were never synced.
-fn last_record(file: &mut File, path: &Path) -> Result<(ChainLink, u64), SinkError> {
-    let length = file.metadata()?.len();
-    let start = length.saturating_sub(TAIL_BYTES);
-    file.seek(SeekFrom::Start(start))?;
+/// Finds the last complete record. Bytes after its line were never synced.
+fn find_end(file: &mut File, path: &Path) -> Result<FileEnd, SinkError> {
+    let file_length = file.metadata()?.len();
+    let tail_start = file_length.saturating_sub(TAIL_BYTES);
+    file.seek(SeekFrom::Start(tail_start))?;
     let mut tail = Vec::new();
     file.read_to_end(&mut tail)?;
-    let mut end = tail.len();
-    while let Some(line_break) = tail.get(..end).and_then(|it| it.iter().rposition(|b| *b == b'\n'))
-    {
-        let before = tail.get(..line_break).unwrap_or_default();
-        let begin = before.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
-        let line = tail.get(begin..line_break).map(String::from_utf8_lossy);
-        if let Some(Ok(line)) = line.map(|text| AuditLine::read(&text)) {
-            let last = ChainLink::of(&line.record);
-            let end = start + u64::try_from(line_break + 1).unwrap_or(0);
-            return Ok((last, end));
+
+    let mut line_end = tail.len();
+    for line in tail.split_inclusive(|byte| *byte == b'\n').rev() {
+        if let Some(content) = line.strip_suffix(b"\n")
+            && let Ok(parsed) = AuditLine::read(&String::from_utf8_lossy(content))
+        {
+            let length = tail_start + u64::try_from(line_end).unwrap_or(0);
+            return Ok(FileEnd { last: ChainLink::of(&parsed.record), length });
         }
-        end = line_break;
+        line_end -= line.len();
     }
-    if length == 0 {
-        Ok((ChainLink::default(), 0))
-    } else {
-        Err(SinkError::OtherContent(path.to_owned()))
+
+    if file_length > 0 {
+        return Err(SinkError::OtherContent(path.to_owned()));
     }
+    Ok(FileEnd::default())
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ fn numbers(path: &Path) -> Vec<u64> {
 
 fn write_all_records(sink: &mut Sink, state: &State) {
     while sink.last.sequence < state.audit().last().sequence {
-        sink.catch_up(state.audit(), true).unwrap();
+        sink.catch_up(state.audit(), Replay::Complete).unwrap();
     }
 }
 
@@ -89,17 +89,17 @@ fn the_sink_waits_for_a_state_that_is_behind_the_file() {
     write_all_records(&mut test.open(), &state(5, "a"));
     let mut sink = test.open();
     let behind = state(2, "a");
-    sink.catch_up(behind.audit(), false).unwrap();
+    sink.catch_up(behind.audit(), Replay::InProgress).unwrap();
     assert_eq!(
         sink.lag(behind.audit(), 7_000_000),
-        (3, 1000),
+        Lag { records: 3, age_us: 1000 },
         "the lag is unknown, so it must not be 0"
     );
-    assert_eq!(sink.lag(behind.audit(), 9_000_000), (3, 2_000_000));
+    assert_eq!(sink.lag(behind.audit(), 9_000_000), Lag { records: 3, age_us: 2_000_000 });
     let state = state(6, "a");
     write_all_records(&mut sink, &state);
     assert_eq!(test.numbers(), [1, 2, 3, 4, 5, 6]);
-    assert_eq!(sink.lag(state.audit(), 9_000_000), (0, 0));
+    assert_eq!(sink.lag(state.audit(), 9_000_000), Lag { records: 0, age_us: 0 });
 }
 
 /// A restored state is older than the file, and the log has no further entries.
@@ -110,8 +110,8 @@ fn a_restored_state_gets_a_new_file() {
         write_all_records(&mut test.open(), &state(5, "a"));
         let mut restored = state(2, salt);
         let mut sink = test.open();
-        sink.catch_up(restored.audit(), true).unwrap();
-        assert_eq!(sink.lag(restored.audit(), 9_000_000), (0, 0));
+        sink.catch_up(restored.audit(), Replay::Complete).unwrap();
+        assert_eq!(sink.lag(restored.audit(), 9_000_000), Lag { records: 0, age_us: 0 });
         add(&mut restored, 1, "new");
         write_all_records(&mut sink, &restored);
         assert_eq!(test.numbers(), [1, 2, 3]);
@@ -124,10 +124,10 @@ fn an_empty_restored_state_rotates_the_file_once() {
     let test = TestSink::new();
     write_all_records(&mut test.open(), &state(5, "a"));
     for _ in 0..5 {
-        test.open().catch_up(State::default().audit(), true).unwrap();
+        test.open().catch_up(State::default().audit(), Replay::Complete).unwrap();
     }
     assert_eq!(numbers(&numbered(&test.path(), 1)), [1, 2, 3, 4, 5]);
-    test.open().catch_up(state(1, "b").audit(), true).unwrap();
+    test.open().catch_up(state(1, "b").audit(), Replay::Complete).unwrap();
     assert_eq!(test.numbers(), [1]);
 }
 
@@ -235,7 +235,7 @@ fn a_stream_starts_with_the_newest_records() {
     let mut state = state(REPEATED + 20, "a");
     let mut sink = Sink::open(SinkOptions { path: "/dev/null".into(), bytes_max: 1, files_max: 2 });
     let sink = sink.as_mut().unwrap();
-    sink.catch_up(state.audit(), false).unwrap();
+    sink.catch_up(state.audit(), Replay::InProgress).unwrap();
     assert_eq!(sink.last, ChainLink::default(), "the replica has not caught up yet");
     let (mut reader, writer) = io::pipe().unwrap();
     sink.file = std::os::fd::OwnedFd::from(writer).into();

@@ -21,7 +21,7 @@
 //! The rules are in `state`, so that all replicas decide alike. An actor does what a pure function
 //! cannot do: it generates secrets, verifies signatures, talks to other servers and runs timers.
 
-/// Lets an actor take commands as messages that need no preparation.
+/// Lets an actor accept these commands as messages, which it proposes unchanged.
 macro_rules! accept_commands {
     ($actor:ty: $($command:ident),+ $(,)?) => {$(
         const _: () = {
@@ -71,7 +71,8 @@ impl ServerContext {
     }
 }
 
-/// The call for a log entry that an actor writes on its own.
-fn own_call(part: Internal) -> Call {
-    Call::internal(part, Instant::now() + ENTRY_TIMEOUT)
+/// The call for a log entry that an actor writes on its own, with this part of the server as the
+/// caller.
+fn own_call(caller: Internal) -> Call {
+    Call::internal(caller, Instant::now() + ENTRY_TIMEOUT)
 }

@@ -2,9 +2,10 @@
 //!
 //! Messages: the `SyncRecord` of an agent, and the commands that enroll a cluster, change enrollment
 //! tokens and policies, and request and submit new secrets.
-//! Timers: on all replicas, the look for changes that wakes the waiting calls of agents.
+//! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents.
 //!
-//! All agents report after a lock. While one entry is being committed, the next one fills.
+//! A *report* is a `SyncRecord`. After a user is locked, all agents report at once. So reports are
+//! written in batches: while one log entry is being committed, the next one fills.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
-const UNCONFIRMED_MAX: Duration = Duration::from_secs(5);
+const TIME_WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(5);
 
 pub struct ManagementActor {
     server: &'static ServerContext,
@@ -36,6 +37,7 @@ pub struct ManagementActor {
 accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken,
     SetAccessPolicy, RemoveAccessPolicy, ConfirmPolicies, RequestRotation, SubmitSecrets);
 
+/// Publishes the current revision of the management, which wakes the waiting calls of agents.
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 struct Announce;
@@ -84,8 +86,13 @@ impl ReplicaActor for ManagementActor {
     const NAME: &'static str = "management";
 
     fn start_timers(&self, context: &mut Self::Context) {
-        let timer = (ANNOUNCE_INTERVAL, On::AllReplicas);
-        self.server.management.every(timer, Announce, self.server, context);
+        self.server.management.every(
+            ANNOUNCE_INTERVAL,
+            On::AllReplicas,
+            Announce,
+            self.server,
+            context,
+        );
     }
 }
 
@@ -105,9 +112,13 @@ impl Handler<Announce> for ManagementActor {
 
     fn handle(&mut self, _: Announce, _: &mut Self::Context) {
         let reader = &self.server.reader;
-        let is_current = reader.max_age().is_some_and(|age| age <= UNCONFIRMED_MAX);
+        let is_current = reader.max_age().is_some_and(|age| age <= TIME_WITHOUT_QUORUM_MAX);
         let revision = is_current.then(|| reader.with_local(|it| it.management().revision()));
         let announced = &self.server.management_revision;
-        announced.send_if_modified(|last| std::mem::replace(last, revision) != revision);
+        announced.send_if_modified(|last| {
+            let has_changed = *last != revision;
+            *last = revision;
+            has_changed
+        });
     }
 }

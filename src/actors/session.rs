@@ -5,6 +5,8 @@
 //! logins, issue, restore and revoke a token, lock a user, and change roles and groups.
 //! Timers: on the leader, sweeps that delete expired logins, and expired and revoked tokens.
 //!
+//! A *sweep* deletes in *batches*, each of which is one log entry.
+//!
 //! Tokens are not cached: every request is authorized by the state at its own log index or by a
 //! linearizable read, so revocations take effect immediately.
 
@@ -27,36 +29,39 @@ use super::own_call;
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 
-/// The pause between two entries of a sweep, so that other commands are not delayed.
+/// The pause between two batches of a sweep, so that other commands are not delayed.
 const SWEEP_PAUSE: Duration = Duration::from_millis(50);
-/// The same for a sweep that a caller waits for.
+/// The shorter pause in a sweep that a caller waits for.
 const FOREGROUND_SWEEP_PAUSE: Duration = Duration::from_millis(5);
 /// The interval for deleting revoked tokens.
 const REVOKED_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Tokens deleted by one entry: applying it takes about a millisecond, in which no other entry is
-/// applied.
-const DELETED_PER_ENTRY_MAX: u32 = 128;
+/// Deleting this many tokens takes about a millisecond, in which no other log entry is applied.
+/// The commands call this count `max` or `at_once`.
+const TOKENS_PER_BATCH: u32 = 128;
 
 pub struct SessionActor {
     server: &'static ServerContext,
 }
 
-/// Activates auth. The reply is the root token, which is generated if this one is empty.
+/// Activates auth with the given root token, or with a generated one if the string is empty. The
+/// reply is the root token.
 pub struct ActivateWithRootToken(pub String);
 
-/// Revokes all root tokens. The reply is the new one, which is generated if this one is empty.
+/// Replaces all root tokens by the given token, or by a generated one if the string is empty. The
+/// reply is the new root token.
 pub struct ReplaceRootToken(pub String);
 
-/// Generates a token for a robot, which is the reply.
+/// Generates a token for a robot. The reply is the token.
 pub struct CreateRobotToken {
     pub robot: String,
-    /// 0: it never expires.
+    /// 0: the token never expires.
     pub ttl_seconds: i64,
 }
 
-/// Revokes all tokens of a principal; the reply has their numbers. Auth tokens are invalid from the
-/// first log entry on, and the sweep deletes those that exceed the limit per entry. Refresh tokens
-/// beyond that limit take further entries.
+/// Revokes all tokens of a principal. The reply says how many there were.
+///
+/// The first log entry invalidates all auth tokens and deletes one batch of them; a later sweep
+/// deletes the rest. If there are many refresh tokens, the request takes further log entries.
 pub struct RevokePrincipal(pub String);
 
 /// Deletes all expired tokens now.
@@ -87,10 +92,11 @@ impl ReplicaActor for SessionActor {
         let server = self.server;
         let interval = self.server.config.token_sweep;
         let expired = RunSweeps(&[Sweep::Logins, Sweep::Expired]);
-        server.session.every((interval, On::Leader), expired, server, context);
+        server.session.every(interval, On::Leader, expired, server, context);
+
         let interval = interval.min(REVOKED_SWEEP_INTERVAL);
         let revoked = RunSweeps(&[Sweep::Revoked]);
-        server.session.every((interval, On::Leader), revoked, server, context);
+        server.session.every(interval, On::Leader, revoked, server, context);
     }
 }
 
@@ -102,11 +108,13 @@ impl Handler<Request<ActivateWithRootToken, String>> for SessionActor {
         request: Request<ActivateWithRootToken, String>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let ActivateWithRootToken(given) = request.message;
-        // Older releases do not store this field, and all replicas must have the same state.
-        let root_token_generated = given.is_empty()
+        let ActivateWithRootToken(given_token) = request.message;
+        // If the response with a generated token does not arrive, nobody knows the root token. So
+        // `root_token_generated` lets the state accept a repeated activation. Releases without that
+        // feature ignore the field, and their state would differ if it were set.
+        let root_token_generated = given_token.is_empty()
             && self.server.reader.with_local(|state| state.has(Feature::RepeatedActivations));
-        self.issue(request.call, given, |root_token_digest| ActivateAuth {
+        self.issue(request.call, given_token, |root_token_digest| ActivateAuth {
             root_token_digest,
             root_token_generated,
         })
@@ -123,7 +131,7 @@ impl Handler<Request<ReplaceRootToken, String>> for SessionActor {
     ) -> Self::Result {
         self.issue(request.call, request.message.0, |token_digest| RotateRootToken {
             token_digest,
-            at_once: DELETED_PER_ENTRY_MAX,
+            at_once: TOKENS_PER_BATCH,
         })
     }
 }
@@ -150,7 +158,7 @@ impl Handler<Request<RevokePrincipal, TokensRemoved>> for SessionActor {
         request: Request<RevokePrincipal, TokensRemoved>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let command = RevokeTokensOf { subject: request.message.0, at_once: DELETED_PER_ENTRY_MAX };
+        let command = RevokeTokensOf { subject: request.message.0, at_once: TOKENS_PER_BATCH };
         Box::pin(remove_all(self.server, request.call, command))
     }
 }
@@ -163,8 +171,10 @@ impl Handler<Request<DeleteExpired, TokensRemoved>> for SessionActor {
         request: Request<DeleteExpired, TokensRemoved>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let command = DeleteExpiredTokens { max: DELETED_PER_ENTRY_MAX };
-        Box::pin(remove_all(self.server, request.call.without_request_id(), command))
+        let command = DeleteExpiredTokens { max: TOKENS_PER_BATCH };
+        // With its request ID, a repeated request would get the cached reply and delete nothing.
+        let call = request.call.without_request_id();
+        Box::pin(remove_all(self.server, call, command))
     }
 }
 
@@ -178,7 +188,7 @@ impl Handler<RunSweeps> for SessionActor {
         let run = async move {
             for sweep in sweeps.iter().filter(|sweep| sweep.is_due(state.auth(), now)) {
                 // If a batch fails, the next tick retries.
-                while sweep_batch(server, *sweep).await == Some(true) {
+                while sweep_batch(server, *sweep).await {
                     tokio::time::sleep(SWEEP_PAUSE).await;
                 }
             }
@@ -192,34 +202,35 @@ impl SessionActor {
     fn issue<C: Command + 'static>(
         &self,
         call: Call,
-        given: String,
+        given_token: String,
         command: impl FnOnce(Bytes) -> C,
     ) -> Reply<String> {
-        let token = if given.is_empty() { entropy::uuid() } else { given };
+        let token = if given_token.is_empty() { entropy::uuid() } else { given_token };
         let stored =
             self.server.proposer().execute(call, command(token_digest(&token).to_vec().into()));
         Box::pin(async move { stored.await.map(|_| token) })
     }
 }
 
-/// Repeats a command until no tokens are left, and adds up their numbers.
+/// Repeats a command until no tokens are left, and adds up the counts of removed tokens.
 async fn remove_all(
     server: &ServerContext,
     call: Call,
     command: impl Command<Reply = TokensRemoved> + Clone,
 ) -> Result<TokensRemoved, CallError> {
-    let mut all = server.proposer().execute(call.clone(), command.clone()).await?;
-    while all.more {
+    let mut total = server.proposer().execute(call.clone(), command.clone()).await?;
+    while total.more {
         tokio::time::sleep(FOREGROUND_SWEEP_PAUSE).await;
+        // With the same request ID, the state would only repeat its reply to the first batch.
         let next = server.proposer().execute(call.without_request_id(), command.clone()).await?;
-        all.number += next.number;
-        all.refresh_tokens += next.refresh_tokens;
-        all.more = next.more;
+        total.number += next.number;
+        total.refresh_tokens += next.refresh_tokens;
+        total.more = next.more;
     }
-    Ok(all)
+    Ok(total)
 }
 
-/// The entries that a sweep deletes.
+/// What a sweep deletes.
 #[derive(Clone, Copy, Debug)]
 enum Sweep {
     /// Expired logins.
@@ -243,45 +254,45 @@ impl Sweep {
     fn command(self) -> command::Kind {
         match self {
             Sweep::Logins => command::Kind::DeleteExpiredLogins(DeleteExpiredLogins {}),
-            Sweep::Revoked => command::Kind::ForgetRevokedTokens(ForgetRevokedTokens {
-                max: DELETED_PER_ENTRY_MAX,
-            }),
-            Sweep::Expired => command::Kind::DeleteExpiredTokens(DeleteExpiredTokens {
-                max: DELETED_PER_ENTRY_MAX,
-            }),
+            Sweep::Revoked => {
+                command::Kind::ForgetRevokedTokens(ForgetRevokedTokens { max: TOKENS_PER_BATCH })
+            }
+            Sweep::Expired => {
+                command::Kind::DeleteExpiredTokens(DeleteExpiredTokens { max: TOKENS_PER_BATCH })
+            }
         }
     }
 
-    fn count_deleted(self, forgotten: u64) {
+    fn count_deleted(self, deleted: u64) {
         match self {
             Sweep::Logins => (),
             Sweep::Revoked => {
-                metrics::counter!("muster_revoked_tokens_forgotten_total").increment(forgotten);
+                metrics::counter!("muster_revoked_tokens_forgotten_total").increment(deleted);
             }
             Sweep::Expired => {
-                metrics::counter!("muster_expired_tokens_forgotten_total").increment(forgotten);
+                metrics::counter!("muster_expired_tokens_forgotten_total").increment(deleted);
             }
         }
     }
 }
 
-/// Deletes one batch. Returns whether there are more, or `None` on failure.
-async fn sweep_batch(server: &ServerContext, sweep: Sweep) -> Option<bool> {
+/// Deletes one batch. Returns true if that has succeeded and there is more to delete.
+async fn sweep_batch(server: &ServerContext, sweep: Sweep) -> bool {
     let committed =
         server.proposer().propose(own_call(Internal::AuthServer), sweep.command()).await;
     match committed.map(|committed| committed.reply) {
         Ok(reply::Kind::TokensRemoved(removed)) => {
             sweep.count_deleted(removed.number);
-            Some(removed.more)
+            removed.more
         }
-        Ok(_) => Some(false),
+        Ok(_) => false,
         Err(error) => {
             tracing::warn!(
                 %error,
                 ?sweep,
                 "could not delete expired or revoked entries, will retry"
             );
-            None
+            false
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct AgentCredentials {
     /// The replicas at the time of the enrollment, until the agent has learnt the current ones.
     #[serde(default, skip_serializing_if = "KnownReplicas::is_empty")]
     pub replicas: KnownReplicas,
-    /// Muster's private CA in PEM; empty for those of the system.
+    /// Muster's private CA in PEM; empty if the agent trusts the CAs of the system.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ca_cert: String,
 }
@@ -42,21 +42,24 @@ impl std::fmt::Debug for AgentCredentials {
 }
 
 impl AgentCredentials {
+    /// The address at which pachd reaches Muster.
     pub(crate) fn address_for_pachd(&self) -> &str {
         if self.license_server.is_empty() { &self.server } else { &self.license_server }
     }
 
     /// # Errors
-    /// What is wrong, without any of the text.
+    /// The error says what is wrong. It quotes nothing from `text`, which contains secrets.
     pub fn parse(text: &str) -> Result<AgentCredentials, String> {
         let credentials: AgentCredentials =
             serde_json::from_str(text).map_err(|error| parse_error::json(&error))?;
+
         let AgentCredentials { server, id, secret, cluster_token, .. } = &credentials;
         let fields =
             [("server", server), ("id", id), ("secret", secret), ("cluster_token", cluster_token)];
         if let Some((name, _)) = fields.iter().find(|(_, value)| value.is_empty()) {
             return Err(format!("`{name}` is empty"));
         }
+
         server.parse::<Address>().map_err(|error| format!("`server`: {}", error.reason()))?;
         for other in &credentials.other_servers {
             other

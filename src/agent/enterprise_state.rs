@@ -1,4 +1,8 @@
 //! The enterprise state of this cluster, in memory and on disk.
+//!
+//! The *enterprise state* says whether the cluster is licensed. It follows from the agent's record,
+//! which activations and the responses to heartbeats change. Every change is on disk before a
+//! reader can see it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +17,11 @@ use tonic::Status;
 use tracing::{error, info, warn};
 
 use super::heartbeat::{self, AcceptedHeartbeat};
-use super::record::{AgentRecord, LicenseServerCredentials, RecordError, RecordFile};
+use super::record::{AgentRecord, LicenseServerCredentials, RecordFile};
 use super::report::{HeartbeatContent, ReportSettings};
 use super::server_dialer::ServerDialer;
 
-/// The connection timeout while a caller waits.
+/// The connection timeout while a client of the agent's API waits for the result.
 pub(super) const INTERACTIVE_DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The text with which a license server rejects an unknown id or a wrong secret.
@@ -33,7 +37,7 @@ pub(super) struct EnterpriseState {
     pub(super) license_server_changed: Notify,
     clock: Arc<dyn Clock>,
     dialer: ServerDialer,
-    report: ReportSettings,
+    report_settings: ReportSettings,
 }
 
 #[derive(Debug)]
@@ -54,7 +58,7 @@ impl EnterpriseState {
         record: AgentRecord,
         clock: Arc<dyn Clock>,
         dialer: ServerDialer,
-        report: ReportSettings,
+        report_settings: ReportSettings,
     ) -> Self {
         EnterpriseState {
             file,
@@ -63,7 +67,7 @@ impl EnterpriseState {
             license_server_changed: Notify::new(),
             clock,
             dialer,
-            report,
+            report_settings,
         }
     }
 
@@ -87,16 +91,16 @@ impl EnterpriseState {
         let content = self.heartbeat_content().await;
         let AcceptedHeartbeat { license, .. } =
             heartbeat::send(&credentials, content, &self.dialer, INTERACTIVE_DIAL_TIMEOUT).await?;
-        let now = self.clock.now().0;
+        let now_us = self.clock.now().0;
         info!(
             id = %credentials.id,
             license_server = %credentials.license_server,
             "registered with a license server"
         );
+
         self.change(move |record| {
-            record.tie = Some(credentials);
-            record.heartbeat_accepted(license, now);
-            true
+            record.credentials = Some(credentials);
+            record.heartbeat_accepted(license, now_us);
         })
         .await?;
         self.license_server_changed.notify_one();
@@ -105,37 +109,29 @@ impl EnterpriseState {
 
     /// Removes the license server and the license.
     pub(super) async fn deactivate(&self) -> Result<(), Status> {
-        self.change(|record| {
-            record.deactivate();
-            true
-        })
-        .await?;
+        self.change(AgentRecord::deactivate).await?;
         info!("enterprise features deactivated");
         self.license_server_changed.notify_one();
         Ok(())
     }
 
-    /// Sends a heartbeat and saves the result.
+    /// Sends a heartbeat and saves the result. `Err` only means that saving has failed.
     pub(super) async fn send_heartbeat(
         &self,
         dial_timeout: Duration,
     ) -> Result<HeartbeatOutcome, Status> {
-        let Some(credentials) = self.record.load().tie.clone() else {
+        let Some(credentials) = self.record.load().credentials.clone() else {
             return Ok(HeartbeatOutcome::NotActivated);
         };
+
         let content = self.heartbeat_content().await;
         let result = heartbeat::send(&credentials, content, &self.dialer, dial_timeout).await;
-        let now = self.clock.now().0;
-        // Ignore the response if the license server was changed in the meantime.
-        let is_current = move |record: &AgentRecord| record.tie.as_ref() == Some(&credentials);
+        let now_us = self.clock.now().0;
+
         match result {
             Ok(AcceptedHeartbeat { license, interval }) => {
-                self.change(move |record| {
-                    let is_current = is_current(record);
-                    if is_current {
-                        record.heartbeat_accepted(license, now);
-                    }
-                    is_current
+                self.change_if_current(&credentials, move |record| {
+                    record.heartbeat_accepted(license, now_us);
                 })
                 .await?;
                 Ok(HeartbeatOutcome::Accepted(interval))
@@ -146,14 +142,7 @@ impl EnterpriseState {
                     "heartbeat rejected by the license server, enterprise features are \
                      disabled: register this cluster again"
                 );
-                self.change(move |record| {
-                    let is_current = is_current(record);
-                    if is_current {
-                        record.heartbeat_rejected();
-                    }
-                    is_current
-                })
-                .await?;
+                self.change_if_current(&credentials, AgentRecord::heartbeat_rejected).await?;
                 Ok(HeartbeatOutcome::Rejected)
             }
             Err(status) => {
@@ -166,51 +155,63 @@ impl EnterpriseState {
         }
     }
 
-    /// What the next heartbeat reports. If there is a pachd, asks it first; if that fails, its last
-    /// known status is reported with the problem.
+    /// What the next heartbeat reports. If pachd cannot be used, the heartbeat has that problem and
+    /// the last known status.
     async fn heartbeat_content(&self) -> HeartbeatContent {
-        let known = self.record.load().pachd.clone();
-        let Some(pachd) = &self.report.pachd else {
-            return self.report.content(None, String::new());
+        let last_status = self.record.load().pachd.clone();
+        let Some(pachd) = &self.report_settings.pachd else {
+            return self.report_settings.content(None, String::new());
         };
-        match pachd.status(known.as_ref()).await {
-            Ok(status) => {
-                let content = self.report.content(Some(&status), String::new());
-                if known.as_ref() != Some(&status) {
-                    // If this fails, it is logged, and repeated before the next heartbeat.
-                    let _unsaved = self
-                        .change(|record| {
-                            record.pachd = Some(status);
-                            true
-                        })
-                        .await;
-                }
-                content
-            }
+
+        let status = match pachd.status(last_status.as_ref()).await {
+            Ok(status) => status,
             Err(problem) => {
                 warn!(address = %pachd.address, problem, "the cluster is not available");
-                self.report.content(known.as_ref(), problem)
+                return self.report_settings.content(last_status.as_ref(), problem);
             }
+        };
+
+        let content = self.report_settings.content(Some(&status), String::new());
+        if last_status.as_ref() != Some(&status) {
+            // A failure to save is logged, and the next heartbeat tries again.
+            let _unsaved = self.change(|record| record.pachd = Some(status)).await;
         }
+        content
     }
 
-    /// Saves the state to disk and then in memory, if `change` returns true.
-    async fn change(&self, change: impl FnOnce(&mut AgentRecord) -> bool) -> Result<(), Status> {
-        let _turn = self.change_lock.lock().await;
+    async fn change(&self, change: impl FnOnce(&mut AgentRecord)) -> Result<(), Status> {
+        let _guard = self.change_lock.lock().await;
         let mut record = AgentRecord::clone(&self.record.load());
-        if !change(&mut record) {
+        change(&mut record);
+        self.save(record).await
+    }
+
+    /// Applies the response to a heartbeat that was sent with `credentials`. The response is
+    /// ignored if the credentials were replaced or removed in the meantime.
+    async fn change_if_current(
+        &self,
+        credentials: &LicenseServerCredentials,
+        change: impl FnOnce(&mut AgentRecord),
+    ) -> Result<(), Status> {
+        let _guard = self.change_lock.lock().await;
+        let mut record = AgentRecord::clone(&self.record.load());
+        if record.credentials.as_ref() != Some(credentials) {
             return Ok(());
         }
-        self.save(record).await.map_err(|error| {
-            error!(%error, "cannot save the agent's state");
-            Status::internal(error.to_string())
-        })
+
+        change(&mut record);
+        self.save(record).await
     }
 
-    async fn save(&self, record: AgentRecord) -> Result<(), RecordError> {
+    /// Saves the record to disk, and then in memory. The caller holds `change_lock`.
+    async fn save(&self, record: AgentRecord) -> Result<(), Status> {
         let file = self.file.clone();
         let copy = record.clone();
-        supervisor::blocking(move || file.write(&copy)).await?;
+        if let Err(error) = supervisor::blocking(move || file.write(&copy)).await {
+            error!(%error, "cannot save the agent's state");
+            return Err(Status::internal(error.to_string()));
+        }
+
         self.record.store(Arc::new(record));
         Ok(())
     }

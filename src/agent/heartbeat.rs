@@ -21,10 +21,10 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
 /// The average delay after a failed heartbeat.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// The interval if neither the operator nor the license server sets one, as Pachyderm's.
+/// The interval if neither the operator nor the license server sets one. Pachyderm uses the same.
 const INTERVAL_DEFAULT: Duration = Duration::from_hours(1);
 
-/// The shortest interval.
+/// The shortest time between heartbeats.
 pub const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The longest interval that a license server can expect: 30 days.
@@ -34,7 +34,7 @@ pub(super) const INTERVAL_MAX: Duration = Duration::from_hours(30 * 24);
 #[derive(Debug)]
 pub(super) struct AcceptedHeartbeat {
     pub(super) license: Option<LicenseRecord>,
-    /// The interval that the license server recommends; `None` if it is not Muster.
+    /// The interval that the license server recommends; `None` if that server is not Muster.
     pub(super) interval: Option<Duration>,
 }
 
@@ -47,28 +47,39 @@ pub(super) async fn send(
 ) -> Result<AcceptedHeartbeat, Status> {
     let attempt = async {
         let channel = dialer.connect(&credentials.license_server, dial_timeout).await?;
-        let HeartbeatContent { version, auth_enabled, report } = content;
-        let mut request = Request::new(HeartbeatRequest {
-            id: credentials.id.clone(),
-            secret: credentials.secret.clone(),
-            version,
-            auth_enabled,
-            client_id: String::new(),
-        });
-        heartbeat_metadata::insert_report(request.metadata_mut(), &report);
+        let request = heartbeat_request(credentials, content);
         let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let response = client.heartbeat(request).await?;
+
         let interval = heartbeat_metadata::interval(response.metadata())
             .map(|interval| interval.clamp(INTERVAL_MIN, INTERVAL_MAX));
         Ok(AcceptedHeartbeat { license: response.into_inner().license, interval })
     };
+
     tokio::time::timeout(HEARTBEAT_TIMEOUT, attempt).await.unwrap_or_else(|_| {
         Err(Status::deadline_exceeded("the license server did not respond in time"))
     })
 }
 
-/// Sends heartbeats regularly: immediately at the start and after a new activation, earlier after a
-/// failure. Without a configured interval, the license server recommends it.
+/// Pachyderm's message has no field for the agent's report, so the report is sent as metadata.
+fn heartbeat_request(
+    credentials: &LicenseServerCredentials,
+    content: HeartbeatContent,
+) -> Request<HeartbeatRequest> {
+    let HeartbeatContent { version, auth_enabled, report } = content;
+    let mut request = Request::new(HeartbeatRequest {
+        id: credentials.id.clone(),
+        secret: credentials.secret.clone(),
+        version,
+        auth_enabled,
+        client_id: String::new(),
+    });
+    heartbeat_metadata::insert_report(request.metadata_mut(), &report);
+    request
+}
+
+/// Sends a heartbeat at the start, after each activation, and then regularly. A failed heartbeat is
+/// repeated sooner. A `configured` interval overrides the license server's recommendation.
 pub(super) async fn send_heartbeats(
     enterprise_state: &EnterpriseState,
     configured: Option<Duration>,
@@ -82,39 +93,48 @@ pub(super) async fn send_heartbeats(
                 Some(with_jitter(interval, random_fraction()))
             }
             Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction())),
-            // The response could not be saved; retry like after a connection error.
+            // `Err` means that the response could not be saved.
             Ok(HeartbeatOutcome::Failed(_)) | Err(_) => {
                 Some(retry_delay(interval, random_fraction()))
             }
         };
-        let elapsed = async {
-            match pause {
-                None => std::future::pending().await,
-                Some(pause) => tokio::time::sleep(pause).await,
-            }
-        };
+
         tokio::select! {
-            () = elapsed => {}
+            () = wait(pause) => {}
             () = enterprise_state.license_server_changed.notified() => {}
         }
     }
 }
 
+/// Waits forever if there is no `pause`.
+async fn wait(pause: Option<Duration>) {
+    match pause {
+        None => std::future::pending().await,
+        Some(pause) => tokio::time::sleep(pause).await,
+    }
+}
+
 /// A random number from 0 to 1.
-pub(super) fn random_fraction() -> f64 {
-    // The upper bits, as an `f64` does not hold all 64.
-    f64::from(u32::try_from(entropy::seed() >> 32).unwrap_or(u32::MAX)) / f64::from(u32::MAX)
+fn random_fraction() -> f64 {
+    // An `f64` cannot hold all 64 bits exactly.
+    let upper_bits = u32::try_from(entropy::seed() >> 32).unwrap_or(u32::MAX);
+    f64::from(upper_bits) / f64::from(u32::MAX)
+}
+
+/// Shortens a delay at random, to spread the retries of agents that have failed together.
+pub(super) fn shorten_by_up_to_half(delay: Duration) -> Duration {
+    delay.mul_f64(0.5 + random_fraction() / 2.0)
 }
 
 /// Shortens the interval by up to a seventh, to spread the heartbeats of clusters that started
-/// together.
-fn with_jitter(interval: Duration, share: f64) -> Duration {
-    interval.mul_f64(1.0 - share / 7.0)
+/// together. `fraction` is a random number from 0 to 1.
+fn with_jitter(interval: Duration, fraction: f64) -> Duration {
+    interval.mul_f64(1.0 - fraction / 7.0)
 }
 
 /// Half to one and a half times [`RETRY_DELAY`], but at most `interval`.
-fn retry_delay(interval: Duration, share: f64) -> Duration {
-    RETRY_DELAY.mul_f64(0.5 + share).min(interval)
+fn retry_delay(interval: Duration, fraction: f64) -> Duration {
+    RETRY_DELAY.mul_f64(0.5 + fraction).min(interval)
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! The agent: a small server that registers like a Pachyderm cluster, sends heartbeats and stores
-//! the license. For clusters whose pachd does not do this, and for other licensed software.
+//! the license. It serves clusters whose *pachd* (Pachyderm's server) does not do this itself, and
+//! other licensed software. The *license server*, or *enterprise server*, receives the heartbeats.
 //!
-//! The license stays valid until it expires if the license server is not reachable. Only an
+//! While the license server is not reachable, the license stays valid until it expires. Only an
 //! explicit rejection by that server disables it.
 //!
-//! With the credentials of an enrollment, it also manages its cluster: see [`management`].
+//! With the credentials of an *enrollment* (`muster fleet enroll`), the agent also manages its
+//! cluster: see [`management`].
 
 mod credentials;
 mod enterprise_state;
@@ -59,7 +61,8 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long open connections can delay the exit.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of the encoded region and labels: leaves space for a problem and the interval in a report.
+/// The limit for the encoded region and labels. It leaves space in a report for a problem, and 64
+/// further bytes for the interval.
 pub const ATTRIBUTES_BYTES_MAX: usize =
     heartbeat_metadata::REPORT_BYTES_MAX - pachd::PROBLEM_BYTES_MAX - 64;
 
@@ -70,27 +73,30 @@ pub struct AgentOptions {
     pub tls: Option<(Vec<u8>, Vec<u8>)>,
     /// The file with the persistent state.
     pub record: PathBuf,
-    /// Between heartbeats; `None` for the one that the license server recommends.
+    /// The time between heartbeats; `None` to follow the license server's recommendation.
     pub interval: Option<Duration>,
+    /// The version that the agent serves. Heartbeats report it while pachd's version is unknown.
     pub version: Version,
     /// The region and the labels of the cluster, at most [`ATTRIBUTES_BYTES_MAX`].
     pub attributes: AgentReport,
     /// The pachd of the cluster, whose version, auth state and problems are reported.
     pub pachd: Option<Pachd>,
-    /// If `None`, that of the pachd is registered; without a pachd, one is generated and stored.
+    /// If `None`, the agent registers pachd's deployment ID, or a generated one if it has no pachd.
     pub deployment_id: Option<String>,
     /// For connections to the license server.
     pub roots: TrustedCertificates,
     /// Registers the agent at the start; otherwise it waits for an activation request.
     pub registration: Option<AgentRegistration>,
-    /// Instead of a registration: the agent manages `pachd`.
+    /// With these credentials of an enrollment, the agent manages `pachd` and needs no
+    /// registration.
     pub credentials: Option<AgentCredentials>,
 }
 
 impl AgentOptions {
-    /// Fails, for example, while only one of the certificate and its key is renewed.
+    /// Fails if the certificate and the key are invalid or do not match, as in the middle of a
+    /// renewal.
     pub fn check_certificate(&self) -> Result<(), AgentError> {
-        server(self).map(drop)
+        server_builder(self).map(drop)
     }
 }
 
@@ -133,26 +139,23 @@ pub struct Agent {
 impl Agent {
     /// Binds the listener and reads the persistent state, or creates it.
     pub async fn bind(options: AgentOptions, clock: Arc<dyn Clock>) -> Result<Agent, AgentError> {
-        let listen = |source| AgentError::Listen { address: options.listen, source };
-        let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
-        let address = listener.local_addr().map_err(listen)?;
+        let listen_error = |source| AgentError::Listen { address: options.listen, source };
+        let listener = TcpListener::bind(options.listen).await.map_err(listen_error)?;
+        let address = listener.local_addr().map_err(listen_error)?;
 
         let file = RecordFile::new(options.record.clone());
-        let mut record: AgentRecord = if let Some(record) = file.read()? {
-            record
-        } else {
-            let record = AgentRecord::new(entropy::uuid(), entropy::uuid());
-            file.write(&record)?;
-            record
-        };
+        let mut record = read_or_create_record(&file)?;
 
         let dialer = ServerDialer::new(&options);
         let mut manager = None;
         if let Some(credentials) = options.credentials.clone()
             && let Some(pachd) = &options.pachd
         {
+            // A managing agent sends its heartbeats with the credentials of the enrollment.
             let AgentCredentials { server, id, secret, .. } = credentials.clone();
-            record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
+            record.credentials =
+                Some(LicenseServerCredentials { license_server: server, id, secret });
+
             let path = &options.record;
             let clock = Arc::clone(&clock);
             let lock = file.lock()?;
@@ -182,7 +185,7 @@ impl Agent {
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(muster_pachyderm::DESCRIPTORS)
             .build_v1()?;
-        let mut server = server(&self.options)?;
+        let mut server = server_builder(&self.options)?;
 
         let stopping = CancellationToken::new();
         let stop = async {
@@ -195,10 +198,11 @@ impl Agent {
         };
         let becoming_ready = async {
             if let Some((manager, _)) = &self.manager {
-                manager.first_complete_round().await;
+                manager.wait_until_ready().await;
             }
             readiness.set_ready().await;
             info!(address = %self.address, "agent is ready");
+            // Becoming ready must not end the `select!` below.
             std::future::pending::<()>().await;
         };
 
@@ -213,6 +217,7 @@ impl Agent {
             )
             .add_service(VersionServer::new(service))
             .serve_with_incoming_shutdown(TcpListenerStream::new(self.listener), stop);
+
         let working = async {
             if let Some(registration) = &self.options.registration {
                 let options = &self.options;
@@ -227,6 +232,7 @@ impl Agent {
             std::future::pending::<()>().await;
         };
         let heartbeats = heartbeat::send_heartbeats(&self.enterprise_state, self.options.interval);
+
         tokio::select! {
             served = serving => Ok(served?),
             () = shutdown_timeout => Ok(()),
@@ -237,7 +243,19 @@ impl Agent {
     }
 }
 
-fn server(options: &AgentOptions) -> Result<Server, AgentError> {
+fn read_or_create_record(file: &RecordFile) -> Result<AgentRecord, RecordError> {
+    if let Some(record) = file.read()? {
+        return Ok(record);
+    }
+
+    let cluster_id = entropy::uuid();
+    let deployment_id = entropy::uuid();
+    let record = AgentRecord::new(cluster_id, deployment_id);
+    file.write(&record)?;
+    Ok(record)
+}
+
+fn server_builder(options: &AgentOptions) -> Result<Server, AgentError> {
     let server = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_mins(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(20)));

@@ -1,8 +1,13 @@
-//! The pachd beside which the agent runs: whether it and its database respond, its version, whether
-//! auth is active there, and whether it is registered itself.
+//! Checks *pachd*, the server of the Pachyderm cluster beside which the agent runs.
+//!
+//! Before each heartbeat, [`Pachd::status`] finds out whether pachd and its database respond, which
+//! version it has, and whether auth is active. Before a registration, [`Pachd::identity`] finds out
+//! whether pachd is registered itself.
+//!
+//! Many errors of pachd have no specific status code, so they are recognized by their text.
 
 use std::error::Error as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use muster_base::net::address::Address;
@@ -25,24 +30,24 @@ use tracing::warn;
 use super::format_version;
 use super::record::PachdStatus;
 
-/// How long connections are retried, as the pachd may just restart.
+/// How long connections are retried, because pachd may be restarting.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout for the connection with the first requests, and again for the request that needs the
-/// database, so that the heartbeat is not late.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits each of the two steps of a check, so that the heartbeat is not late: first the connection
+/// with the simple requests, and then the request that needs the database.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes of a reported version: the size of Pachyderm's column.
+/// A reported version is cut to this length, the size of its column in Pachyderm's database.
 const VERSION_BYTES_MAX: usize = 64;
 
-/// Bytes of a reported problem. Enterprise servers accept twice as much.
+/// A reported problem is cut to this length. Enterprise servers accept twice as much.
 pub(super) const PROBLEM_BYTES_MAX: usize = 256;
 
-/// The text of every pachd while auth is not active.
+/// The error text of every version of pachd while auth is not active.
 pub(super) const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";
 
-/// Parts of the errors that only a pachd with auth returns, whose status codes are not specific: for
-/// a missing or unknown token, an expired token, and a license that is not active.
+/// Parts of the errors that pachd returns only while auth is active: for a missing or unknown
+/// token, for an expired token, and for a license that is not active.
 const AUTH_ERRORS: [&str; 3] =
     ["(try logging in", "token expiration is in the past", "Pachyderm Enterprise"];
 
@@ -54,11 +59,12 @@ const HEARTBEAT_REJECTED: &str = "pachd has disabled its enterprise features, be
 
 const PAUSED: &str = "pachd is paused";
 
-/// What a registration must not replace.
+/// What the agent must know about pachd, so that registering does not break pachd's own
+/// registration.
 #[derive(Debug)]
 pub(super) struct PachdIdentity {
     pub(super) deployment_id: String,
-    /// It may send heartbeats itself, with its own secret.
+    /// pachd may send heartbeats itself, with its own secret.
     pub(super) may_be_registered: bool,
 }
 
@@ -69,13 +75,14 @@ pub struct Pachd {
     /// File with a token, read for each heartbeat. Without one, a pachd with auth logs an error for
     /// each heartbeat.
     pub token_file: Option<PathBuf>,
-    /// The token of a managing agent, instead of the file; marked as sensitive.
+    /// The token of a managing agent, which has no `token_file`. The value is marked as sensitive,
+    /// so `Debug` does not print it.
     pub token: Option<MetadataValue<Ascii>>,
 }
 
 impl Pachd {
-    /// Asks the pachd for its version and whether auth is active. If the latter remains unknown, it
-    /// is as in `previous`.
+    /// Asks pachd for its version and whether auth is active. If the response does not show the
+    /// state of auth, the `previous` one is kept.
     ///
     /// # Errors
     /// Why the pachd cannot be used, for operators; at most [`PROBLEM_BYTES_MAX`].
@@ -83,45 +90,58 @@ impl Pachd {
         &self,
         previous: Option<&PachdStatus>,
     ) -> Result<PachdStatus, String> {
-        let requests = async {
-            let channel = dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| {})
-                .await
-                .map_err(|error| dial_problem(&error))?;
-            let version = match VersionClient::new(channel.clone()).get_version(()).await {
-                Ok(version) => version,
-                Err(_) if is_paused(channel.clone()).await => return Err(PAUSED.to_owned()),
-                Err(status) => return Err(no_response(reason(&status))),
-            };
-            let version = limit_text(&format_version(version.get_ref()), VERSION_BYTES_MAX);
-            if enterprise_state(channel.clone()).await == Some(State::HeartbeatFailed) {
-                return Err(HEARTBEAT_REJECTED.to_owned());
-            }
-            Ok((channel, version))
-        };
-        let status = async {
-            let responses = tokio::time::timeout(TIMEOUT, requests).await;
-            let (channel, version) = responses.map_err(|_| no_response("timeout"))??;
-            let auth_enabled = self.check_database_and_auth(channel).await?;
-            let previous = previous.is_some_and(|status| status.auth_enabled);
-            Ok(PachdStatus { version, auth_enabled: auth_enabled.unwrap_or(previous) })
-        };
-        status.await.map_err(|problem: String| limit_text(&problem, PROBLEM_BYTES_MAX))
+        self.read_status(previous).await.map_err(|problem| limit_text(&problem, PROBLEM_BYTES_MAX))
     }
 
-    /// The deployment ID is empty if the pachd does not respond.
-    pub(super) async fn identity(&self) -> PachdIdentity {
-        let requests = async {
-            let channel =
-                dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| {}).await.ok()?;
-            let mut admin = AdminClient::new(channel.clone());
-            let info = admin.inspect_cluster(InspectClusterRequest::default()).await;
-            Some(PachdIdentity {
-                deployment_id: info.map(|info| info.into_inner().deployment_id).unwrap_or_default(),
-                may_be_registered: enterprise_state(channel).await != Some(State::None),
-            })
+    async fn read_status(&self, previous: Option<&PachdStatus>) -> Result<PachdStatus, String> {
+        let connected = tokio::time::timeout(STEP_TIMEOUT, self.connect_and_read_version()).await;
+        let (channel, version) = connected.map_err(|_| no_response_problem("timeout"))??;
+
+        let auth_enabled = self.check_database_and_auth(channel).await?;
+        let was_auth_enabled = previous.is_some_and(|status| status.auth_enabled);
+        Ok(PachdStatus { version, auth_enabled: auth_enabled.unwrap_or(was_auth_enabled) })
+    }
+
+    /// Also fails if pachd is paused, or if its license server has rejected it.
+    async fn connect_and_read_version(&self) -> Result<(Channel, String), String> {
+        let channel = self.connect().await.map_err(|error| dial_problem(&error))?;
+
+        let version = match VersionClient::new(channel.clone()).get_version(()).await {
+            Ok(version) => version,
+            Err(_) if is_paused(channel.clone()).await => return Err(PAUSED.to_owned()),
+            Err(status) => return Err(no_response_problem(reason(&status))),
         };
-        let identity = tokio::time::timeout(TIMEOUT, requests).await.ok().flatten();
-        identity.unwrap_or(PachdIdentity { deployment_id: String::new(), may_be_registered: true })
+        let version = limit_text(&format_version(version.get_ref()), VERSION_BYTES_MAX);
+
+        if enterprise_state(channel.clone()).await == Some(State::HeartbeatFailed) {
+            return Err(HEARTBEAT_REJECTED.to_owned());
+        }
+        Ok((channel, version))
+    }
+
+    async fn connect(&self) -> Result<Channel, DialError> {
+        dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| {}).await
+    }
+
+    /// If pachd does not respond, the deployment ID is empty. pachd then counts as possibly
+    /// registered, so that the agent does not replace its secret.
+    pub(super) async fn identity(&self) -> PachdIdentity {
+        match tokio::time::timeout(STEP_TIMEOUT, self.read_identity()).await {
+            Ok(Ok(identity)) => identity,
+            Ok(Err(_)) | Err(_) => {
+                PachdIdentity { deployment_id: String::new(), may_be_registered: true }
+            }
+        }
+    }
+
+    async fn read_identity(&self) -> Result<PachdIdentity, DialError> {
+        let channel = self.connect().await?;
+        let mut admin = AdminClient::new(channel.clone());
+        let info = admin.inspect_cluster(InspectClusterRequest::default()).await;
+        Ok(PachdIdentity {
+            deployment_id: info.map(|info| info.into_inner().deployment_id).unwrap_or_default(),
+            may_be_registered: enterprise_state(channel).await != Some(State::None),
+        })
     }
 
     /// Returns whether auth is active; `None` if the response does not show it.
@@ -136,55 +156,66 @@ impl Pachd {
         if let Some(token) = self.token() {
             request.metadata_mut().insert(TOKEN, token);
         }
+
         let mut client = AuthClient::new(channel);
-        match tokio::time::timeout(TIMEOUT, client.authorize(request)).await {
+        match tokio::time::timeout(STEP_TIMEOUT, client.authorize(request)).await {
             Ok(Ok(_)) => Ok(Some(true)),
-            Ok(Err(status)) if is_database_error(&status) => Err(no_database(reason(&status))),
+            Ok(Err(status)) if is_database_error(&status) => Err(database_problem(reason(&status))),
             Ok(Err(status)) => Ok(shows_active_auth(&status)),
-            Err(_) => Err(no_database(&format!("no response within {} s", TIMEOUT.as_secs()))),
+            Err(_) => {
+                Err(database_problem(&format!("no response within {} s", STEP_TIMEOUT.as_secs())))
+            }
         }
     }
 
     fn token(&self) -> Option<MetadataValue<Ascii>> {
         let Some(path) = &self.token_file else { return self.token.clone() };
-        let text = muster_text::read(path).map_err(|error| error.to_string());
-        let token = text.and_then(|text| {
-            text.trim().parse().map_err(|_| "it has invalid characters".to_owned())
-        });
-        token
-            .inspect_err(|reason| {
+        match read_token(path) {
+            Ok(token) => Some(token),
+            Err(reason) => {
                 warn!(file = %file_name(path), reason, "cannot read the token for pachd");
-            })
-            .ok()
+                None
+            }
+        }
     }
 }
 
-/// A paused pachd has no version service.
+fn read_token(path: &Path) -> Result<MetadataValue<Ascii>, String> {
+    let text = muster_text::read(path).map_err(|error| error.to_string())?;
+    text.trim().parse().map_err(|_| "it has invalid characters".to_owned())
+}
+
+/// A paused pachd has no version service, but its admin service still responds.
 async fn is_paused(channel: Channel) -> bool {
     let info = AdminClient::new(channel).inspect_cluster(InspectClusterRequest::default()).await;
     info.is_ok_and(|info| info.get_ref().paused)
 }
 
-/// `State::None` also for a pachd without the service, as from 2.12 on. `None` if it is unknown.
+/// Returns `None` if the state is unknown. From 2.12 on, pachd has no enterprise service, which
+/// counts as `State::None`.
 async fn enterprise_state(channel: Channel) -> Option<State> {
     match EnterpriseClient::new(channel).get_state(GetStateRequest {}).await {
         Ok(response) => Some(response.get_ref().state()),
-        Err(status) => (status.code() == Code::Unimplemented).then_some(State::None),
+        Err(status) if status.code() == Code::Unimplemented => Some(State::None),
+        Err(_) => None,
     }
 }
 
 /// Whether auth is active, according to an error of `Authorize`; `None` if it does not show that.
 pub(super) fn shows_active_auth(status: &Status) -> Option<bool> {
+    // A server without an auth service responds with `Unimplemented`.
     if status.message().contains(AUTH_NOT_ACTIVATED) || status.code() == Code::Unimplemented {
         return Some(false);
     }
+
     let is_active = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code())
         || AUTH_ERRORS.iter().any(|text| status.message().contains(text));
-    is_active.then_some(true)
+    if is_active { Some(true) } else { None }
 }
 
-/// Whether an error of `Authorize` is one of the database driver, which pachd passes on without a
-/// status code. An error with a source, or with another code, is one of the connection or a proxy.
+/// Whether an error of `Authorize` comes from the database driver. pachd passes those errors on
+/// with the code `Unknown`. An error with a source or with another code comes from the connection
+/// or a proxy.
 pub(super) fn is_database_error(status: &Status) -> bool {
     status.code() == Code::Unknown
         && status.source().is_none()
@@ -192,7 +223,7 @@ pub(super) fn is_database_error(status: &Status) -> bool {
         && shows_active_auth(status).is_none()
 }
 
-pub(super) fn no_database(reason: &str) -> String {
+pub(super) fn database_problem(reason: &str) -> String {
     format!("pachd cannot use its database: {reason}")
 }
 
@@ -203,13 +234,13 @@ fn dial_problem(error: &DialError) -> String {
         }
         DialError::NoAddress => error.to_string(),
         DialError::InvalidOptions { reason, .. } | DialError::TimedOut { reason, .. } => {
-            no_response(reason)
+            no_response_problem(reason)
         }
     }
 }
 
-/// `reason` can be an error of the operating system, such as `Connection refused (os error 111)`.
-fn no_response(reason: &str) -> String {
+/// Shortens a `reason` such as `Connection refused (os error 111)` to `connection refused`.
+fn no_response_problem(reason: &str) -> String {
     let reason = match reason.split_once(" (os error") {
         Some((text, _)) => text.to_lowercase(),
         None => reason.to_owned(),
@@ -224,7 +255,8 @@ fn reason(status: &Status) -> &str {
 /// Replaces control characters, and cuts the text, so that enterprise servers accept it.
 pub(super) fn limit_text(text: &str, bytes_max: usize) -> String {
     let mut limited = String::new();
-    for character in text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }) {
+    for character in text.chars() {
+        let character = if character.is_control() { ' ' } else { character };
         if limited.len() + character.len_utf8() > bytes_max {
             break;
         }
@@ -280,7 +312,7 @@ mod tests {
     #[test]
     fn problems_are_short_texts() {
         assert_eq!(
-            no_response("Connection refused (os error 111)"),
+            no_response_problem("Connection refused (os error 111)"),
             "pachd does not respond: connection refused"
         );
         assert_eq!(limit_text("a\nb\u{85}c", 9), "a b c");

@@ -1,4 +1,4 @@
-//! The gRPC health service of the agent. The empty name is for liveness, and `ready` for readiness.
+//! The gRPC health service of the agent. A probe selects liveness or readiness by a service name.
 
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -6,23 +6,24 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::{HealthReporter, health_reporter};
 
-use crate::{AgentError, AgentOptions, server};
+use crate::{AgentError, AgentOptions, server_builder};
 
-const READY: &str = "ready";
+const LIVENESS_SERVICE: &str = "";
+const READINESS_SERVICE: &str = "ready";
 
 pub(crate) struct Readiness(HealthReporter);
 
 impl Readiness {
-    /// It is never taken back: an agent keeps enforcing locks while Muster is away.
+    /// Readiness is never taken back: an agent keeps enforcing locks while Muster is away.
     pub(crate) async fn set_ready(&self) {
-        self.0.set_service_status(READY, ServingStatus::Serving).await;
+        self.0.set_service_status(READINESS_SERVICE, ServingStatus::Serving).await;
     }
 }
 
 pub(crate) async fn service() -> (Readiness, HealthServer<impl Health>) {
     let (reporter, service) = health_reporter();
-    reporter.set_service_status("", ServingStatus::Serving).await;
-    reporter.set_service_status(READY, ServingStatus::NotServing).await;
+    reporter.set_service_status(LIVENESS_SERVICE, ServingStatus::Serving).await;
+    reporter.set_service_status(READINESS_SERVICE, ServingStatus::NotServing).await;
     (Readiness(reporter), service)
 }
 
@@ -36,8 +37,9 @@ pub async fn serve_unready(
     let listener = listener.map_err(|source| AgentError::Listen { address, source })?;
 
     let (_, health) = service().await;
-    let serving =
-        server(options)?.add_service(health).serve_with_incoming(TcpListenerStream::new(listener));
+    let serving = server_builder(options)?
+        .add_service(health)
+        .serve_with_incoming(TcpListenerStream::new(listener));
     tokio::select! {
         served = serving => Ok(served?),
         () = stop => Ok(()),

@@ -1,5 +1,11 @@
-//! The agent's persistent state: the license server and the license. It is written atomically to
-//! one file, and synced before it is used.
+//! The agent's persistent state, which is called its *record*.
+//!
+//! [`AgentRecord`] holds the license server and the license. [`RecordFile`] stores a record as JSON
+//! with a checksum, and replaces the file atomically. A managing agent has a second such file for
+//! its management record.
+//!
+//! The checksum is verified by serializing the parsed record again. So a new field must be left out
+//! while it is empty, or the files of earlier releases would count as damaged.
 
 use std::fs;
 use std::io::{self, Write};
@@ -19,9 +25,9 @@ const FORMAT: u32 = 1;
 /// The license server, with the credentials for heartbeats.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LicenseServerCredentials {
-    /// `[scheme://]host[:port]`, unchanged.
+    /// `[scheme://]host[:port]`, exactly as it was given to the agent.
     pub(super) license_server: String,
-    /// The cluster id.
+    /// The ID under which the cluster is registered at the license server.
     pub(super) id: String,
     pub(super) secret: String,
 }
@@ -73,18 +79,20 @@ impl AgentLicense {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AgentRecord {
-    /// The id in `InspectCluster`, permanent.
+    /// The ID that `InspectCluster` returns. It is generated at the first start, and is unrelated
+    /// to the ID in `credentials`.
     pub(super) cluster_id: String,
     /// Used if no deployment id is configured.
     pub(super) deployment_id: String,
-    pub(super) tie: Option<LicenseServerCredentials>,
+    /// `None` while the agent has no license server. The file keeps an older name for the field.
+    #[serde(rename = "tie")]
+    pub(super) credentials: Option<LicenseServerCredentials>,
     pub(super) license: Option<AgentLicense>,
     /// The last heartbeat was rejected because of an invalid id or secret.
     pub(super) heartbeat_failed: bool,
-    /// Microseconds since the Unix epoch.
+    /// When the last heartbeat was accepted, in microseconds since the Unix epoch.
     pub(super) last_heartbeat_us: Option<u64>,
-    /// The last known status of the pachd of `--cluster`. Absent in files without that flag, whose
-    /// checksum must stay valid.
+    /// The last known status of the pachd that `--cluster` names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) pachd: Option<PachdStatus>,
 }
@@ -101,7 +109,7 @@ impl AgentRecord {
         AgentRecord {
             cluster_id,
             deployment_id,
-            tie: None,
+            credentials: None,
             license: None,
             heartbeat_failed: false,
             last_heartbeat_us: None,
@@ -109,20 +117,18 @@ impl AgentRecord {
         }
     }
 
+    /// The enterprise state, as `GetState` reports it.
     pub(super) fn state(&self, now: &Timestamp) -> State {
         if self.heartbeat_failed {
             return State::HeartbeatFailed;
         }
-        match &self.license {
-            None => State::None,
-            Some(license) => {
-                let expires = (license.expires_seconds, license.expires_nanos);
-                if (now.seconds, now.nanos) > expires { State::Expired } else { State::Active }
-            }
-        }
+        let Some(license) = &self.license else { return State::None };
+
+        let expires = (license.expires_seconds, license.expires_nanos);
+        if (now.seconds, now.nanos) > expires { State::Expired } else { State::Active }
     }
 
-    /// Stores the license in a successful response, which may have none.
+    /// Stores the license from a successful response. A response without one removes the license.
     pub(super) fn heartbeat_accepted(&mut self, license: Option<LicenseRecord>, now_us: u64) {
         self.license = license.map(AgentLicense::from);
         self.heartbeat_failed = false;
@@ -137,7 +143,7 @@ impl AgentRecord {
 
     /// Removes the license server and the license.
     pub(super) fn deactivate(&mut self) {
-        self.tie = None;
+        self.credentials = None;
         self.license = None;
         self.heartbeat_failed = false;
         self.last_heartbeat_us = None;
@@ -164,7 +170,7 @@ pub enum RecordError {
 #[serde(deny_unknown_fields)]
 struct ChecksummedRecord<R> {
     format: u32,
-    /// Hexadecimal, of the record in compact JSON.
+    /// The hexadecimal digest of `record` as compact JSON.
     sha256: String,
     record: R,
 }
@@ -175,19 +181,21 @@ impl<R: Clone + Serialize> ChecksummedRecord<R> {
         Ok(ChecksummedRecord { format: FORMAT, sha256, record: record.clone() })
     }
 
-    /// Verifies the checksum.
+    /// Returns the record if its format and checksum are right.
     fn verify(self) -> Result<R, String> {
         if self.format != FORMAT {
             return Err(format!("unknown format {}", self.format));
         }
-        let again = ChecksummedRecord::new(&self.record).map_err(|error| error.to_string())?;
-        if again.sha256 != self.sha256 {
+
+        let expected = ChecksummedRecord::new(&self.record).map_err(|error| error.to_string())?;
+        if expected.sha256 != self.sha256 {
             return Err("checksum mismatch".to_owned());
         }
         Ok(self.record)
     }
 }
 
+/// The file that stores one record of type `R`.
 #[derive(Clone, Debug)]
 pub(super) struct RecordFile<R = AgentRecord> {
     path: PathBuf,
@@ -208,10 +216,11 @@ impl<R: Clone + Serialize + DeserializeOwned> RecordFile<R> {
                 return Err(RecordError::Io { path: self.path.clone(), operation: "read", source });
             }
         };
+
         let damaged = |reason: String| RecordError::Damaged { path: self.path.clone(), reason };
-        let sealed: ChecksummedRecord<R> =
+        let content: ChecksummedRecord<R> =
             serde_json::from_slice(&text).map_err(|error| damaged(parse_error::json(&error)))?;
-        sealed.verify().map(Some).map_err(damaged)
+        content.verify().map(Some).map_err(damaged)
     }
 
     /// Keeps other agents out until the result is dropped. The record itself is replaced by each
@@ -239,14 +248,18 @@ impl<R: Clone + Serialize + DeserializeOwned> RecordFile<R> {
     }
 
     fn replace(&self, record: &R) -> io::Result<()> {
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let folder = folder.unwrap_or_else(|| Path::new("."));
+        let folder = match self.path.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => parent,
+            _ => Path::new("."),
+        };
         fs::create_dir_all(folder)?;
+
         // Temporary files are only readable by their owner, which also protects the secret.
         let mut file = tempfile::Builder::new().prefix(".muster-agent-").tempfile_in(folder)?;
         file.write_all(&serde_json::to_vec_pretty(&ChecksummedRecord::new(record)?)?)?;
         file.write_all(b"\n")?;
         file.as_file().sync_all()?;
+
         file.persist(&self.path).map_err(|error| error.error)?;
         sync_parent(folder)
     }
@@ -299,7 +312,7 @@ mod tests {
         let file = RecordFile::new(folder.path().join("new/agent.json"));
         assert_eq!(file.read().unwrap(), None);
         let mut record = record();
-        record.tie = Some(LicenseServerCredentials {
+        record.credentials = Some(LicenseServerCredentials {
             license_server: "grpc://es:31650".to_owned(),
             id: "i".to_owned(),
             secret: "s".to_owned(),

@@ -1,4 +1,8 @@
 //! Registers the agent's cluster with a license server.
+//!
+//! pachd may be registered under the same ID. Replacing its secret would get its heartbeats
+//! rejected, which disables its enterprise features. So the agent marks its secret as an *agent
+//! secret*, which the server keeps beside pachd's. Older servers keep only one secret for each ID.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +20,7 @@ use tracing::{info, warn};
 
 use super::AgentOptions;
 use super::enterprise_state::EnterpriseState;
-use super::heartbeat::random_fraction;
+use super::heartbeat::shorten_by_up_to_half;
 use super::pachd::PachdIdentity;
 use super::record::LicenseServerCredentials;
 use super::server_dialer::ServerDialer;
@@ -51,10 +55,12 @@ pub struct AgentRegistration {
     pub token: Option<LicenseServerToken>,
     /// The cluster id.
     pub id: String,
-    /// If `None`, the stored secret or a generated one.
+    /// If `None`, the agent uses its stored secret, or generates one.
     pub secret: Option<String>,
-    /// The address for the license server.
+    /// The cluster's address for the license server, as Pachyderm's API defines it. Muster stores
+    /// and shows the address, but never connects to it.
     pub address: String,
+    /// The address at which users reach the cluster.
     pub user_address: String,
 }
 
@@ -71,9 +77,9 @@ impl std::fmt::Debug for AgentRegistration {
 /// The text with which a license server rejects an existing id.
 const ID_NOT_UNIQUE: &str = "cluster ID is not unique";
 
-const ONE_SECRET: &str = "the ID is registered, and this enterprise server has only one secret for \
-                          it, which pachd may use: upgrade the server, set ENTERPRISE_SECRET to \
-                          that secret, or use another --id";
+const ONLY_ONE_SECRET_ERROR: &str = "the ID is registered, and this enterprise server has only one \
+                                     secret for it, which pachd may use: upgrade the server, set \
+                                     ENTERPRISE_SECRET to that secret, or use another --id";
 
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 
@@ -118,18 +124,19 @@ impl Registrar<'_> {
                     );
                 }
             }
-            tokio::time::sleep(delays.next_delay().mul_f64(0.5 + random_fraction() / 2.0)).await;
+            tokio::time::sleep(shorten_by_up_to_half(delays.next_delay())).await;
         }
     }
 
     /// The configured secret, or the stored one.
     fn known_secret(&self) -> Option<String> {
-        let stored = self.enterprise_state.record().tie.clone();
+        let stored = self.enterprise_state.record().credentials.clone();
         let stored = stored.filter(|credentials| credentials.id == self.registration.id);
         self.registration.secret.clone().or(stored.map(|credentials| credentials.secret))
     }
 
-    /// The identity of pachd. Without a pachd, the agent itself is the cluster.
+    /// The identity of pachd. An agent without `--cluster` has no pachd, and registers itself as
+    /// the cluster.
     async fn identity(&self) -> PachdIdentity {
         let mut identity = match &self.options.pachd {
             Some(pachd) => pachd.identity().await,
@@ -151,7 +158,7 @@ impl Registrar<'_> {
         let dialer = ServerDialer::new(self.options);
         let channel = dialer.connect(&registration.server, DIAL_TIMEOUT).await?;
         let PachdIdentity { deployment_id, may_be_registered } = self.identity().await;
-        let mut license = ApiClient::new(channel);
+        let mut client = ApiClient::new(channel);
 
         let add = AddClusterRequest {
             id: registration.id.clone(),
@@ -161,11 +168,11 @@ impl Registrar<'_> {
             cluster_deployment_id: deployment_id.clone(),
             enterprise_server: false,
         };
-        let mut add = with_token(add, registration)?;
+        let mut add = request_with_token(add, registration)?;
         heartbeat_metadata::insert_agent_secret(add.metadata_mut());
-        let rejection = match license.add_cluster(add).await {
+        let rejection = match client.add_cluster(add).await {
             Err(status) if status.message().contains(ID_NOT_UNIQUE) => status,
-            added => return added.map(drop),
+            result => return result.map(drop),
         };
         log_warnings(&rejection, registration);
 
@@ -176,17 +183,21 @@ impl Registrar<'_> {
             cluster_deployment_id: deployment_id,
             secret: secret.to_owned(),
         };
-        let mut update = with_token(update, registration)?;
-        if heartbeat_metadata::has_agent_secret(rejection.metadata()) {
+        let mut update = request_with_token(update, registration)?;
+
+        let server_keeps_agent_secret = heartbeat_metadata::has_agent_secret(rejection.metadata());
+        if server_keeps_agent_secret {
             heartbeat_metadata::insert_agent_secret(update.metadata_mut());
         } else if may_be_registered {
             // This server keeps one secret for each cluster, which pachd may be using.
             if is_secret_new {
-                return Err(Status::failed_precondition(ONE_SECRET));
+                return Err(Status::failed_precondition(ONLY_ONE_SECRET_ERROR));
             }
+            // An empty secret leaves the server's secret unchanged. The activation then shows
+            // whether the agent has the same one.
             update.get_mut().secret.clear();
         }
-        license.update_cluster(update).await.map(drop)
+        client.update_cluster(update).await.map(drop)
     }
 }
 
@@ -198,7 +209,10 @@ fn log_warnings(rejection: &Status, registration: &AgentRegistration) {
     }
 }
 
-fn with_token<T>(message: T, registration: &AgentRegistration) -> Result<Request<T>, Status> {
+fn request_with_token<T>(
+    message: T,
+    registration: &AgentRegistration,
+) -> Result<Request<T>, Status> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_mins(1));
     if let Some(token) = &registration.token {

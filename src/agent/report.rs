@@ -10,7 +10,7 @@ use super::record::PachdStatus;
 pub(super) struct ReportSettings {
     /// The reported version if there is no pachd, or until it has responded.
     pub(super) version: String,
-    /// Without a problem.
+    /// The part of the report that never changes. Each heartbeat adds the current problem.
     pub(super) report: AgentReport,
     pub(super) pachd: Option<Pachd>,
 }
@@ -24,8 +24,7 @@ pub(super) struct HeartbeatContent {
 }
 
 impl ReportSettings {
-    /// The content with the last known status of the pachd, and its current problem or an empty
-    /// text.
+    /// `pachd` is the last known status. `problem` says why pachd cannot be used now, or is empty.
     pub(super) fn content(&self, pachd: Option<&PachdStatus>, problem: String) -> HeartbeatContent {
         HeartbeatContent {
             version: pachd.map_or(&self.version, |status| &status.version).clone(),

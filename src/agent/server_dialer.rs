@@ -10,15 +10,17 @@ use tonic::Status;
 
 use super::AgentOptions;
 
-/// These only report the present state, so a repetition changes nothing.
-const REPEATABLE: [&str; 2] = ["/license_v2.API/Heartbeat", "/muster.v1.Agent/Sync"];
+/// These methods only report the present state, so a repetition changes nothing.
+const REPEATABLE_METHODS: [&str; 2] = ["/license_v2.API/Heartbeat", "/muster.v1.Agent/Sync"];
 
 #[derive(Clone, Debug)]
 pub(super) struct ServerDialer {
     roots: TrustedCertificates,
-    /// Where the learnt addresses are stored.
-    folder: PathBuf,
+    /// Where the agent stores the addresses of the replicas that it learns from the server.
+    cache_folder: PathBuf,
+    /// Further addresses that the administrator has given at the enrollment.
     other_servers: Vec<String>,
+    /// The replicas at the time of the enrollment.
     enrolled_replicas: KnownReplicas,
 }
 
@@ -27,7 +29,7 @@ impl ServerDialer {
         let credentials = options.credentials.clone().unwrap_or_default();
         ServerDialer {
             roots: options.roots.clone(),
-            folder: options.record.with_extension("replicas"),
+            cache_folder: options.record.with_extension("replicas"),
             other_servers: credentials.other_servers,
             enrolled_replicas: credentials.replicas,
         }
@@ -37,29 +39,30 @@ impl ServerDialer {
     pub(super) async fn connect(
         &self,
         addresses: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<ServerChannel, Status> {
-        let given = self.given(addresses).map_err(|error| {
+        let given = self.parse_with_other_servers(addresses).map_err(|error| {
             let reason = error.reason();
+            // The address is the enterprise server's. Pachyderm calls it a "pachd address", because
+            // its enterprise server is a pachd, and Muster keeps that wording.
             Status::invalid_argument(format!("could not parse the pachd address: {reason}"))
         })?;
         let servers = Servers {
-            cache: Some(ReplicaCache::new(&self.folder, &given)),
+            cache: Some(ReplicaCache::new(&self.cache_folder, &given)),
             given,
             roots: self.roots.clone(),
             known: self.enrolled_replicas.clone(),
             ..Servers::default()
         };
 
-        match ServerChannel::connect(servers, |path| REPEATABLE.contains(&path), limit, |_| ())
-            .await
-        {
+        let is_repeatable = |path: &str| REPEATABLE_METHODS.contains(&path);
+        match ServerChannel::connect(servers, is_repeatable, timeout, |_| ()).await {
             Ok((channel, _)) => Ok(channel),
             Err(error) => Err(Status::unavailable(error.to_string())),
         }
     }
 
-    fn given(&self, addresses: &str) -> Result<Vec<Address>, AddressError> {
+    fn parse_with_other_servers(&self, addresses: &str) -> Result<Vec<Address>, AddressError> {
         let others = self.other_servers.iter().map(String::as_str);
         addresses.split(',').chain(others).map(|text| text.trim().parse()).collect()
     }

@@ -16,19 +16,29 @@ use muster_pachyderm::versionpb_v2::{Version, api_server as version};
 use tonic::{Request, Response, Status};
 
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome, INTERACTIVE_DIAL_TIMEOUT};
-use super::record::LicenseServerCredentials;
+use super::record::{AgentLicense, LicenseServerCredentials};
 
 #[derive(Clone, Debug)]
 pub(super) struct AgentService {
     pub(super) enterprise_state: Arc<EnterpriseState>,
     pub(super) version: Version,
     pub(super) deployment_id: String,
+    /// Whether the agent has the credentials of an enrollment, and so manages a pachd.
     pub(super) is_managing: bool,
 }
 
+/// The license as clients see it.
+struct LicenseView {
+    state: State,
+    /// The expiry. Clients require this field in every state except `NONE`.
+    info: Option<TokenInfo>,
+    activation_code: String,
+}
+
 impl AgentService {
-    /// The registration of a managing agent is that of its credentials file.
-    fn check_unmanaged(&self) -> Result<(), Status> {
+    /// A managing agent takes its registration from its credentials file. So it rejects the
+    /// requests that change the registration, and also the request for the activation code.
+    fn reject_if_managing(&self) -> Result<(), Status> {
         if self.is_managing {
             let text = "this agent manages a cluster: send the request to its pachd";
             return Err(Status::failed_precondition(text));
@@ -36,18 +46,22 @@ impl AgentService {
         Ok(())
     }
 
-    /// The state, the expiry and the activation code.
-    fn state_and_code(&self) -> (State, Option<TokenInfo>, String) {
+    fn license_view(&self) -> LicenseView {
         let state = self.enterprise_state.state();
         let license = self.enterprise_state.record().license.clone();
+
         match state {
-            State::None => (state, None, String::new()),
-            // Clients require `info` in every state except `NONE`.
-            State::HeartbeatFailed => (state, Some(TokenInfo::default()), String::new()),
+            State::None => LicenseView { state, info: None, activation_code: String::new() },
+            State::HeartbeatFailed => LicenseView {
+                state,
+                info: Some(TokenInfo::default()),
+                activation_code: String::new(),
+            },
             State::Active | State::Expired => {
-                let expires = license.as_ref().map(super::record::AgentLicense::expires);
-                let code = license.map(|license| license.activation_code).unwrap_or_default();
-                (state, Some(TokenInfo { expires }), code)
+                let expires = license.as_ref().map(AgentLicense::expires);
+                let activation_code =
+                    license.map(|license| license.activation_code).unwrap_or_default();
+                LicenseView { state, info: Some(TokenInfo { expires }), activation_code }
             }
         }
     }
@@ -58,7 +72,7 @@ impl enterprise::Api for AgentService {
         &self,
         request: Request<ActivateRequest>,
     ) -> Result<Response<ActivateResponse>, Status> {
-        self.check_unmanaged()?;
+        self.reject_if_managing()?;
         let ActivateRequest { license_server, id, secret } = request.into_inner();
         self.enterprise_state
             .activate(LicenseServerCredentials { license_server, id, secret })
@@ -70,8 +84,8 @@ impl enterprise::Api for AgentService {
         &self,
         _: Request<GetStateRequest>,
     ) -> Result<Response<GetStateResponse>, Status> {
-        let (state, info, code) = self.state_and_code();
-        let activation_code = license::redact(&code).unwrap_or_default();
+        let LicenseView { state, info, activation_code } = self.license_view();
+        let activation_code = license::redact(&activation_code).unwrap_or_default();
         Ok(Response::new(GetStateResponse { state: state.into(), info, activation_code }))
     }
 
@@ -79,8 +93,8 @@ impl enterprise::Api for AgentService {
         &self,
         _: Request<GetActivationCodeRequest>,
     ) -> Result<Response<GetActivationCodeResponse>, Status> {
-        self.check_unmanaged()?;
-        let (state, info, activation_code) = self.state_and_code();
+        self.reject_if_managing()?;
+        let LicenseView { state, info, activation_code } = self.license_view();
         let response = GetActivationCodeResponse { state: state.into(), info, activation_code };
         Ok(Response::new(response))
     }
@@ -105,7 +119,7 @@ impl enterprise::Api for AgentService {
         &self,
         _: Request<DeactivateRequest>,
     ) -> Result<Response<DeactivateResponse>, Status> {
-        self.check_unmanaged()?;
+        self.reject_if_managing()?;
         self.enterprise_state.deactivate().await?;
         Ok(Response::new(DeactivateResponse {}))
     }
@@ -137,6 +151,7 @@ impl admin::Api for AgentService {
         Ok(Response::new(ClusterInfo {
             id: self.enterprise_state.record().cluster_id.clone(),
             deployment_id: self.deployment_id.clone(),
+            // Without this flag, clients report that the server is too old.
             warnings_ok: true,
             ..ClusterInfo::default()
         }))

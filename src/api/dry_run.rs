@@ -18,7 +18,7 @@ pub(crate) struct DryRun<'a> {
     pub(crate) search: &'a Search,
     pub(crate) now: LogTime,
     pub(crate) before: &'a State,
-    /// With the commands so far.
+    /// The state after the commands that were executed so far.
     pub(crate) after: State,
     caller: Caller,
 }
@@ -61,28 +61,31 @@ impl DryRun<'_> {
     }
 
     pub(crate) fn effects_on<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Effects {
-        let shows_receivers = self.may_call("/muster.v1.Notification/List");
-        let mut comparison = Comparison::new(self.before, &self.after, shows_receivers);
+        let mut comparison = Comparison::new(self.before, &self.after);
+        if self.may_call("/muster.v1.Notification/List") {
+            comparison.include_receivers();
+        }
         for id in self.search.scan(ids) {
             comparison.add_cluster(id);
         }
+
         let mut effects = comparison.into_effects();
-        effects.effects.extend(self.lost_own_roles());
+        effects.effects.extend(self.ended_own_roles());
         effects
     }
 
-    fn lost_own_roles(&self) -> Option<Effect> {
+    fn ended_own_roles(&self) -> Option<Effect> {
         let caller = &self.before.authenticate(Some(&self.caller), self.now).ok()?.subject;
         let roles_in = |state: &State| -> BTreeSet<&str> {
             state.auth().roles_on(&Resource::Cluster, caller).iter().map(|role| role.name).collect()
         };
         let remaining = roles_in(&self.after);
-        let lost: Vec<String> =
+        let ended: Vec<String> =
             roles_in(self.before).difference(&remaining).map(|role| (*role).to_owned()).collect();
 
-        if lost.is_empty() || remaining.contains("clusterAdmin") {
+        if ended.is_empty() || remaining.contains("clusterAdmin") {
             return None;
         }
-        Some(Effect { roles: lost, ..named(EffectKind::OwnRolesEnd, caller) })
+        Some(Effect { roles: ended, ..named(EffectKind::OwnRolesEnd, caller) })
     }
 }

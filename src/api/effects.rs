@@ -15,15 +15,15 @@ use muster_views::effects::EffectSum;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use crate::role_effects;
+use crate::role_effects::ClusterRoles;
 
 pub(crate) struct Comparison<'a> {
     before: Side<'a>,
     after: Side<'a>,
-    /// The names in both states, and those of them whose windows differ.
+    /// The names of the maintenance windows that exist in either state.
     windows: BTreeSet<&'a str>,
     changed_windows: BTreeSet<&'a str>,
-    /// The earlier and the later versions.
+    /// Both the earlier and the later version of each policy that has changed.
     changed_policies: Vec<&'a Policy>,
     receivers: Vec<Routes<'a>>,
     sum: EffectSum,
@@ -32,8 +32,17 @@ pub(crate) struct Comparison<'a> {
 
 struct Side<'a> {
     state: &'a State,
-    /// With the incidents that the leader's next evaluation opens and ends.
+    /// The state with the incidents that the leader's next evaluation opens and ends.
     evaluated: State,
+}
+
+/// One cluster in both states.
+struct ClusterChange<'a> {
+    id: &'a str,
+    old: Option<&'a Cluster>,
+    new: &'a Cluster,
+    /// Whether the cluster is new, is newly enrolled, or has other attributes.
+    is_changed: bool,
 }
 
 /// The conditions of a receiver in both states.
@@ -44,6 +53,7 @@ struct Routes<'a> {
     is_changed: bool,
 }
 
+/// How far a maintenance covers a cluster. A greater value means more maintenance.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Coverage {
     None,
@@ -52,7 +62,7 @@ enum Coverage {
 }
 
 impl<'a> Comparison<'a> {
-    pub(crate) fn new(before: &'a State, after: &'a State, shows_receivers: bool) -> Self {
+    pub(crate) fn new(before: &'a State, after: &'a State) -> Self {
         let mut windows = BTreeSet::new();
         let mut changed_windows = BTreeSet::new();
         let mut changed_policies = Vec::new();
@@ -70,21 +80,26 @@ impl<'a> Comparison<'a> {
                 twin.is_none_or(|twin| twin.definition != policy.definition)
             }));
         }
-        let mut receivers: BTreeSet<&str> = BTreeSet::new();
-        if shows_receivers {
-            let all = before.receivers().iter().chain(after.receivers().iter());
-            receivers.extend(all.map(|receiver| name_of(receiver)));
-        }
+
         Comparison {
             before: Side { state: before, evaluated: before.clone() },
             after: Side { state: after, evaluated: after.clone() },
             windows,
             changed_windows,
             changed_policies,
-            receivers: receivers.into_iter().map(|name| Routes::new(name, before, after)).collect(),
+            receivers: Vec::new(),
             sum: EffectSum::default(),
             digest: Sha256::new(),
         }
+    }
+
+    /// Also compares the routing of notifications, which reveals the names of the receivers.
+    pub(crate) fn include_receivers(&mut self) {
+        let before = self.before.state;
+        let after = self.after.state;
+        let receivers = before.receivers().iter().chain(after.receivers().iter());
+        let names: BTreeSet<&str> = receivers.map(|receiver| name_of(receiver)).collect();
+        self.receivers = names.into_iter().map(|name| Routes::new(name, before, after)).collect();
     }
 
     pub(crate) fn into_effects(mut self) -> Effects {
@@ -97,7 +112,7 @@ impl<'a> Comparison<'a> {
         let before = self.before.state;
         let windows = before.fleet().monitoring().maintenance();
         for old in self.changed_windows.iter().filter_map(|name| windows.get(name)) {
-            // Without what changes by itself.
+            // The digest omits the fields that change as time passes.
             let lasting = MaintenanceWindow {
                 start_us: 0,
                 end_us: if old.window.schedule.is_empty() { old.window.end_us } else { 0 },
@@ -106,6 +121,7 @@ impl<'a> Comparison<'a> {
             };
             self.digest.update(lasting.encode_length_delimited_to_vec());
         }
+
         let changed = self.receivers.iter().filter(|routes| routes.is_changed);
         for old in
             changed.filter_map(|routes| before.receivers().get(routes.name)?.settings.as_ref())
@@ -119,35 +135,17 @@ impl<'a> Comparison<'a> {
         let after = self.after.state;
         let Some(new) = after.fleet().get(id) else { return };
         let old = before.fleet().get(id);
+
         let is_enrolled = |state: &State| state.management().clusters().get(id).is_some();
         // The first enrollment also brings the policies into force that selected the cluster before.
-        let with_roles = if is_enrolled(before) == is_enrolled(after) { old } else { None };
-        let is_changed = with_roles.is_none_or(|old| old.attributes != new.attributes);
-        let is_selected = || self.changed_policies.iter().any(|policy| policy.selects(new));
-        let mut effects = role_effects::of_cluster(
-            id,
-            (before, with_roles),
-            (after, new),
-            is_changed || is_selected(),
-        );
-        let windows = if is_changed { &self.windows } else { &self.changed_windows };
-        let own =
-            [old.and_then(|old| self.before.own_maintenance(old)), self.after.own_maintenance(new)];
-        for name in windows.union(&own.into_iter().flatten().collect()) {
-            let had = old.map_or(Coverage::None, |old| self.before.coverage(name, id, old));
-            let has = self.after.coverage(name, id, new);
-            // No window stands for it in `digest_replaced`.
-            if had != has && before.fleet().monitoring().maintenance().get(name).is_none() {
-                self.digest.update(format!("{had:?}"));
-            }
-            if had < has {
-                effects.push(named(EffectKind::MaintenanceBegins, name));
-            } else if had > has && has <= Coverage::Planned {
-                effects.push(named(EffectKind::MaintenanceEnds, name));
-            } else if had > has {
-                effects.push(named(EffectKind::MaintenanceShortens, name));
-            }
-        }
+        let old_with_roles = if is_enrolled(before) == is_enrolled(after) { old } else { None };
+        let is_changed = old_with_roles.is_none_or(|old| old.attributes != new.attributes);
+        let is_touched =
+            is_changed || self.changed_policies.iter().any(|policy| policy.selects(new));
+
+        let roles = ClusterRoles { id, before, after, old: old_with_roles, new, is_touched };
+        let mut effects = roles.effects();
+        effects.extend(self.maintenance_effects(&ClusterChange { id, old, new, is_changed }));
         let incidents =
             if is_changed || !effects.is_empty() { self.incidents(id) } else { Vec::new() };
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
@@ -156,6 +154,7 @@ impl<'a> Comparison<'a> {
         if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
             effects.push(named(EffectKind::SimilarTier, new.tier()));
         }
+
         if is_changed || !effects.is_empty() {
             self.digest.update(format!("{id:?} {}:", effects.len()));
             for effect in &effects {
@@ -167,9 +166,42 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    fn maintenance_effects(&mut self, change: &ClusterChange<'_>) -> Vec<Effect> {
+        let ClusterChange { id, old, new, is_changed } = *change;
+        let old_windows = self.before.state.fleet().monitoring().maintenance();
+        let window_names = if is_changed { &self.windows } else { &self.changed_windows };
+        let old_name = old.and_then(|old| self.before.own_maintenance(old));
+        let new_name = self.after.own_maintenance(new);
+        let own_names: BTreeSet<&str> = old_name.into_iter().chain(new_name).collect();
+
+        let mut effects = Vec::new();
+        for name in window_names.union(&own_names) {
+            let had = old.map_or(Coverage::None, |old| self.before.coverage(name, id, old));
+            let has = self.after.coverage(name, id, new);
+            if had == has {
+                continue;
+            }
+
+            // `digest_replaced` covers only a maintenance that had a window.
+            if old_windows.get(name).is_none() {
+                self.digest.update(format!("{had:?}"));
+            }
+            let kind = if had < has {
+                EffectKind::MaintenanceBegins
+            } else if has <= Coverage::Planned {
+                EffectKind::MaintenanceEnds
+            } else {
+                EffectKind::MaintenanceShortens
+            };
+            effects.push(named(kind, name));
+        }
+        effects
+    }
+
     fn incidents(&mut self, id: &str) -> Vec<Effect> {
         self.before.evaluated.rehearse_evaluation(id);
         self.after.evaluated.rehearse_evaluation(id);
+
         let mut changes = BTreeSet::new();
         for kind in CLUSTER_KINDS {
             let old = self.before.severity(kind, id);
@@ -208,12 +240,13 @@ impl<'a> Routes<'a> {
             };
             let had = self.before.as_ref().zip(old).is_some_and(|(route, old)| gets(route, old));
             let has = self.after.as_ref().is_some_and(|route| gets(route, new));
-            (had != has).then_some(if has {
-                EffectKind::RoutingBegins
-            } else {
-                EffectKind::RoutingEnds
-            })
+            match (had, has) {
+                (false, true) => Some(EffectKind::RoutingBegins),
+                (true, false) => Some(EffectKind::RoutingEnds),
+                _ => None,
+            }
         };
+
         // The incidents of clusters have no other severities.
         let (kind, severity) = match (change(Severity::Warning), change(Severity::Critical)) {
             (Some(kind), Some(_)) => (kind, ""),
@@ -227,23 +260,25 @@ impl<'a> Routes<'a> {
 impl Side<'_> {
     /// The name of the running maintenance that was started with the ID of the cluster.
     fn own_maintenance<'c>(&self, cluster: &'c Cluster) -> Option<&'c str> {
-        let own = cluster.attributes.as_deref()?;
-        (own.maintenance_until > self.state.time()).then_some(own.maintenance_name.as_str())
+        let attributes = cluster.attributes.as_deref()?;
+        let is_running = attributes.maintenance_until > self.state.time();
+        is_running.then_some(attributes.maintenance_name.as_str())
     }
 
     fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
-        let own = match cluster.attributes.as_deref() {
-            Some(own) if self.own_maintenance(cluster) == Some(window) => {
-                Coverage::RunningUntil(own.maintenance_until)
+        let by_attributes = match cluster.attributes.as_deref() {
+            Some(attributes) if self.own_maintenance(cluster) == Some(window) => {
+                Coverage::RunningUntil(attributes.maintenance_until)
             }
             _ => Coverage::None,
         };
         let window = self.state.fleet().monitoring().maintenance().get(window);
-        own.max(match window.filter(|window| window.selects(id, cluster)) {
+        let by_window = match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,
             Some(parsed) if parsed.window.is_waiting => Coverage::Planned,
             Some(parsed) => Coverage::RunningUntil(LogTime(parsed.window.end_us)),
-        })
+        };
+        by_attributes.max(by_window)
     }
 
     /// None without an open incident.

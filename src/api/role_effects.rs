@@ -1,4 +1,7 @@
 //! The roles that begin and end in one cluster between two states.
+//!
+//! After a restore, an agent may enforce *newer* policies, which the restore has discarded at the
+//! server. Changes at the server do not affect such a cluster until its agent follows the server again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,43 +19,66 @@ use crate::effects::named;
 /// A list with less room than this may lack further roles.
 const ROLE_BYTES: usize = 512;
 
-/// `old` is none if no policies were in force. `is_touched`: its attributes or one of its policies change.
-pub(crate) fn of_cluster(
-    id: &str,
-    (before, old): (&State, Option<&Cluster>),
-    (after, new): (&State, &Cluster),
-    is_touched: bool,
-) -> Vec<Effect> {
-    let of_server = || old.map(|old| policies(before, old)).unwrap_or_default();
-    let changes = |had: Vec<&AccessPolicy>| -> Vec<Effect> {
-        let has = policies(after, new);
-        let unmanaged = u64::from(after.management().clusters().report(id).is_none());
-        let by_hand = given_by_hand(before, id, &had);
+/// One cluster in the states before and after a change.
+pub(crate) struct ClusterRoles<'a> {
+    pub(crate) id: &'a str,
+    pub(crate) before: &'a State,
+    pub(crate) after: &'a State,
+    /// None if no policies were in force in the cluster.
+    pub(crate) old: Option<&'a Cluster>,
+    pub(crate) new: &'a Cluster,
+    /// Whether the attributes of the cluster or one of its policies change.
+    pub(crate) is_touched: bool,
+}
+
+impl ClusterRoles<'_> {
+    pub(crate) fn effects(&self) -> Vec<Effect> {
+        let is_confirmed = self.after.management().unconfirmed_restore().is_none();
+        let adoption = is_confirmed.then(|| named(EffectKind::NewerPoliciesEnd, ""));
+        let delay = |roles: &[Effect]| {
+            (!roles.is_empty()).then(|| named(EffectKind::NewerPoliciesStay, ""))
+        };
+
+        let agent_before = self.before.agent_policies(self.id);
+        let agent_after = self.after.agent_policies(self.id);
+        let (mut roles, warning) = match (agent_before, agent_after) {
+            (Newer(bound), Current) => {
+                let discarded = discarded_policies(bound);
+                let had: Vec<&AccessPolicy> = discarded.iter().collect();
+                (self.changes_from(&had), adoption)
+            }
+            (Unknown, Current) => (self.changes_at_server(), adoption),
+            _ if !self.is_touched => return Vec::new(),
+            (Newer(_), _) => (Vec::new(), delay(&self.changes_at_server())),
+            (_, Unknown) => {
+                let roles = self.changes_at_server();
+                let warning = delay(&roles);
+                (roles, warning)
+            }
+            _ => (self.changes_at_server(), None),
+        };
+        roles.extend(warning);
+        roles
+    }
+
+    /// The changes if the cluster had the policies that the server stores for it.
+    fn changes_at_server(&self) -> Vec<Effect> {
+        let had = self.old.map(|old| policies(self.before, old)).unwrap_or_default();
+        self.changes_from(&had)
+    }
+
+    fn changes_from(&self, had: &[&AccessPolicy]) -> Vec<Effect> {
+        let has = policies(self.after, self.new);
+        let unmanaged = u64::from(self.after.management().clusters().report(self.id).is_none());
+        let by_hand = given_by_hand(self.before, self.id, had);
         let by_hand: Vec<&AccessPolicy> = by_hand.iter().collect();
         let remaining = [has.as_slice(), &by_hand].concat();
 
-        let mut roles = roles_only_in(EffectKind::RolesBegin, &has, &had);
-        roles.extend(roles_only_in(EffectKind::RolesEnd, &had, &remaining));
+        let mut roles = roles_only_in(EffectKind::RolesBegin, &has, had);
+        roles.extend(roles_only_in(EffectKind::RolesEnd, had, &remaining));
         roles.extend(roles_only_in(EffectKind::RolesStay, &by_hand, &has));
         roles.into_iter().map(|effect| Effect { unmanaged, ..effect }).collect()
-    };
-    let is_confirmed = after.management().unconfirmed_restore().is_none();
-    let adoption = is_confirmed.then(|| named(EffectKind::NewerPoliciesEnd, ""));
-    let delay =
-        |roles: &[Effect]| (!roles.is_empty()).then(|| named(EffectKind::NewerPoliciesStay, ""));
-    let (mut roles, warning) = match (before.agent_policies(id), after.agent_policies(id)) {
-        (Newer(bound), Current) => (changes(lost_policies(bound).iter().collect()), adoption),
-        (Unknown, Current) => (changes(of_server()), adoption),
-        _ if !is_touched => return Vec::new(),
-        (Newer(_), _) => (Vec::new(), delay(&changes(of_server()))),
-        (_, agent) => {
-            let roles = changes(of_server());
-            let warning = if matches!(agent, Unknown) { delay(&roles) } else { None };
-            (roles, warning)
-        }
-    };
-    roles.extend(warning);
-    roles
+    }
 }
 
 /// The parts of the applied `policies` that the agent has found in its cluster, and never removes.
@@ -68,9 +94,9 @@ fn given_by_hand(state: &State, id: &str, policies: &[&AccessPolicy]) -> Vec<Acc
     }
 
     // A role with drift is one that the agent could not bind, or has bound again.
-    let own = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn);
+    let bound_by_agent = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn);
     let mut explained: BTreeSet<_> =
-        own.map(|bound| (&bound.project, &bound.role, &bound.principal)).collect();
+        bound_by_agent.map(|bound| (&bound.project, &bound.role, &bound.principal)).collect();
     explained
         .extend(report.drift.iter().map(|drift| (&drift.project, &drift.role, &drift.principal)));
 
@@ -99,7 +125,7 @@ fn policies<'a>(state: &'a State, cluster: &Cluster) -> Vec<&'a AccessPolicy> {
 }
 
 /// Policies without a name that grant what an agent has bound.
-fn lost_policies(roles: &[BoundRole]) -> Vec<AccessPolicy> {
+fn discarded_policies(roles: &[BoundRole]) -> Vec<AccessPolicy> {
     let mut by_role = BTreeMap::<_, BTreeSet<String>>::new();
     for bound in roles.iter().filter(|bound| !bound.is_withdrawn) {
         by_role.entry((&bound.project, &bound.role)).or_default().insert(bound.principal.clone());
@@ -124,18 +150,12 @@ fn roles_only_in(
     for policy in policies.iter().filter(|policy| !is_shared(policy)) {
         let mut by_roles = BTreeMap::<Vec<String>, Vec<String>>::new();
         for principal in &policy.principals {
-            let mut roles = policy.roles.clone();
-            for other in others {
-                if other.project == policy.project
-                    && other.principals.binary_search(principal).is_ok()
-                {
-                    roles.retain(|role| !other.roles.contains(role));
-                }
-            }
+            let roles = exclusive_roles(policy, principal, others);
             if !roles.is_empty() {
                 by_roles.entry(roles).or_default().push(principal.clone());
             }
         }
+
         effects.extend(by_roles.into_iter().map(|(roles, principals)| Effect {
             principals,
             roles,
@@ -144,4 +164,19 @@ fn roles_only_in(
         }));
     }
     effects
+}
+
+/// The roles that `policy` grants to the principal, and `others` do not.
+fn exclusive_roles(
+    policy: &AccessPolicy,
+    principal: &str,
+    others: &[&AccessPolicy],
+) -> Vec<String> {
+    let mut roles = policy.roles.clone();
+    for other in others.iter().filter(|other| other.project == policy.project) {
+        if other.principals.binary_search_by(|name| name.as_str().cmp(principal)).is_ok() {
+            roles.retain(|role| !other.roles.contains(role));
+        }
+    }
+    roles
 }

@@ -76,6 +76,16 @@ pub fn serve(
     (local, served)
 }
 
+/// Sets the message size limits and the compression of a service.
+macro_rules! tuned {
+    ($service:expr) => {
+        $service
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+            .accept_compressed(CompressionEncoding::Gzip)
+    };
+}
+
 fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Services {
     let config = &server.config;
     let limits = ConcurrencyLimits::default();
@@ -106,6 +116,7 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Ser
     let identity = IdentityService { server, admission: requests() };
     let admin = AdminService { server };
     let version = VersionService(config.compat_version.clone());
+
     let snapshots = streams(&limits.operators);
     let replica = ReplicaService { server, admission: operators(), snapshots, diagnostics };
     let auto_join_key = config.admission_secret().map(|it| AutoJoinKey::new(it.expose()));
@@ -124,15 +135,7 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Ser
         FleetService { server, admission: operators(), watchers: streams(&limits.watchers) };
     let management = ManagementService { server, admission: requests() };
     let agent = AgentService::new(admit(&limits.agents), limits.cluster_agents.clone());
-    /// Sets the message size limits and the compression of a service.
-    macro_rules! tuned {
-        ($service:expr) => {
-            $service
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(MESSAGE_BYTES_MAX)
-                .accept_compressed(CompressionEncoding::Gzip)
-        };
-    }
+
     let routes = Services::default()
         .add_service(tuned!(license_v2::api_server::ApiServer::new(license)))
         .add_service(tuned!(enterprise_v2::api_server::ApiServer::new(enterprise)))

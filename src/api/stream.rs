@@ -18,7 +18,7 @@ use super::middleware::admission::RequestAdmission;
 use super::middleware::concurrency::{CallerLimits, CallerPermit, RequestPermit};
 use super::search::Search;
 
-/// Between two checks of the caller's access, and two looks for changes of the state.
+/// How often a stream checks the caller's access, and looks for changes of the state.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A replica confirms its state every second. After this time without that, a stream asks a quorum.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ pub(super) struct AdmittedStream {
     principal_permit: Option<CallerPermit<String>>,
 }
 
-/// What produces the messages of a stream uses this.
+/// The handle with which the producer of a stream sends its messages.
 pub(super) struct StreamSender<T> {
     streams: StreamAdmission,
     call: Call,
@@ -100,10 +100,11 @@ impl AdmittedStream {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let (messages, received) = mpsc::channel(1);
-        // Separate from the messages, so that a stream that is not read can end.
+        // The end has its own channel, so that a stream that is not read can end.
         let (mut end, ended) = oneshot::channel();
         // An ended stream keeps its last messages until they are read, so it counts for its principal.
         let principal_permit = self.principal_permit.take();
+
         let streams = self.streams.clone();
         let call = self.call.clone();
         let produced = produce(StreamSender { streams, call, messages });
@@ -116,6 +117,7 @@ impl AdmittedStream {
             // The client may have gone.
             let _sent = end.send(result);
         });
+
         let aborted = |_| Err(Status::internal("the stream was aborted"));
         let error = stream::once(async move {
             let _permit = principal_permit;

@@ -101,12 +101,14 @@ pub enum DataKeyError {
 /// Fails if the license, or all secrets, cannot be decrypted with `key`. Otherwise returns the number
 /// of secrets that cannot: the group may have lost their key before.
 pub fn check_data_key(state: &State, key: Option<&DataKey>) -> Result<usize, DataKeyError> {
-    let lost = SecretCounts::of(state, key).unreadable;
-    let is_license_lost = ActivationCodeCipher::new(key.cloned()).is_undecryptable(state);
+    let unreadable = SecretCounts::of(state, key).unreadable;
+    let is_license_unreadable = ActivationCodeCipher::new(key.cloned()).is_undecryptable(state);
     match key {
-        None if is_license_lost || lost > 0 => Err(DataKeyError::Missing),
-        Some(key) if is_license_lost || !is_key_of_group(state, key) => Err(DataKeyError::Other),
-        _ => Ok(lost),
+        None if is_license_unreadable || unreadable > 0 => Err(DataKeyError::Missing),
+        Some(key) if is_license_unreadable || !is_key_of_group(state, key) => {
+            Err(DataKeyError::Other)
+        }
+        _ => Ok(unreadable),
     }
 }
 
@@ -115,16 +117,24 @@ pub fn needs_data_key(state: &State) -> bool {
     check_data_key(state, None).is_err()
 }
 
-/// Creates a new group with one replica in `folder` from a snapshot. `reset_clock` sets the group's
-/// time to this machine's clock, even if the snapshot's time is later.
+/// Optional changes to the state of a snapshot that is restored.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreChanges {
+    /// See [`RestoreOptions::drop_tokens`].
+    pub drop_tokens: bool,
+    /// Sets the group's time to this machine's clock, even if the snapshot's time is later.
+    pub reset_clock: bool,
+}
+
+/// Creates a new group with one replica in `folder` from a snapshot.
 pub fn restore(
     verified: RestorableSnapshot,
     predecessor: Predecessor,
     folder: &Path,
     name: &str,
-    drop_tokens: bool,
-    reset_clock: bool,
+    changes: RestoreChanges,
 ) -> Result<Identity, RecoveryError> {
+    let RestoreChanges { drop_tokens, reset_clock } = changes;
     let RestorableSnapshot { meta, mut state } = verified;
     if reset_clock {
         state = state
@@ -132,8 +142,8 @@ pub fn restore(
             .map_err(|_| RecoveryError::Inconsistent("its clock cannot be reset"))?;
     }
     let cause = RestoreCause::Snapshot;
-    let after = (meta.index, meta.term);
-    let new_group = prepare_new_group(&mut state, cause, name, predecessor, after, drop_tokens);
+    let log_end = LogEnd { index: meta.index, term: meta.term };
+    let new_group = prepare_new_group(&mut state, cause, name, predecessor, log_end, drop_tokens);
     Ok(offline::create_group::<Machine>(folder, &new_group, state)?)
 }
 
@@ -146,8 +156,9 @@ pub fn restore_in(
 ) -> Result<Identity, OfflineError> {
     let RestorableSnapshot { meta, mut state } = verified;
     let cause = RestoreCause::Snapshot;
-    let after = (meta.index, meta.term);
-    let new_group = prepare_new_group(&mut state, cause, name, predecessor, after, false);
+    let log_end = LogEnd { index: meta.index, term: meta.term };
+    let drop_tokens = false;
+    let new_group = prepare_new_group(&mut state, cause, name, predecessor, log_end, drop_tokens);
     offline::create_group_in::<Machine>(folder, &new_group, state)
 }
 
@@ -168,7 +179,7 @@ impl InspectedReplica {
         &self.state
     }
 
-    /// The other members of its group, which are lost when this replica starts a new group.
+    /// The other members of its group, which are rejected once this replica starts a new group.
     pub fn other_members(&self) -> &BTreeMap<ReplicaId, String> {
         &self.summary().other_members
     }
@@ -182,35 +193,39 @@ impl InspectedReplica {
 /// Reads the data folders of stopped replicas, sorted by log position, the newest first. They stay
 /// locked until the result is dropped.
 pub fn inspect_replicas(folders: &[PathBuf]) -> Result<Vec<InspectedReplica>, RecoveryError> {
-    let mut all = Vec::new();
+    let mut replicas = Vec::new();
     for folder in folders {
         let survivor = offline::open_stopped::<Machine>(folder)?;
         let state = survivor.machine.view();
         if let Some(broken) = invariants::first_broken(&state) {
             return Err(RecoveryError::Inconsistent(broken));
         }
-        all.push(InspectedReplica { stopped: survivor, state });
+        replicas.push(InspectedReplica { stopped: survivor, state });
     }
-    all.sort_by_key(|stopped| std::cmp::Reverse(stopped.summary().log_position()));
+    replicas.sort_by_key(|stopped| std::cmp::Reverse(stopped.summary().log_position()));
+
     let group = |stopped: &InspectedReplica| stopped.summary().identity.group;
-    if let Some(first) = all.first()
-        && let Some(other) = all.iter().find(|other| group(other) != group(first))
+    if let Some(first) = replicas.first()
+        && let Some(other) = replicas.iter().find(|other| group(other) != group(first))
     {
-        let paths = (other.summary().path.clone(), first.summary().path.clone());
-        return Err(RecoveryError::OtherGroup(paths.0, paths.1));
+        let other_path = other.summary().path.clone();
+        let first_path = first.summary().path.clone();
+        return Err(RecoveryError::OtherGroup(other_path, first_path));
     }
-    Ok(all)
+    Ok(replicas)
 }
 
 /// Selects a replica by name or id, unless another one has more log entries.
 pub fn select_survivor(
-    mut all: Vec<InspectedReplica>,
+    mut replicas: Vec<InspectedReplica>,
     name_or_id: &str,
 ) -> Result<InspectedReplica, RecoveryError> {
-    let index = all.iter().position(|stopped| stopped.has_name_or_id(name_or_id));
+    let index = replicas.iter().position(|stopped| stopped.has_name_or_id(name_or_id));
     let index = index.ok_or_else(|| RecoveryError::UnknownReplica(name_or_id.to_owned()))?;
-    let chosen = all.swap_remove(index);
-    match all.iter().find(|other| other.summary().log_position() > chosen.summary().log_position())
+    let chosen = replicas.swap_remove(index);
+    match replicas
+        .iter()
+        .find(|other| other.summary().log_position() > chosen.summary().log_position())
     {
         Some(newer) => Err(RecoveryError::NotMostRecent(newer.summary().path.clone())),
         None => Ok(chosen),
@@ -225,33 +240,41 @@ pub fn force_new_group(survivor: InspectedReplica) -> Result<Identity, RecoveryE
     let mut lineage = summary.identity.lineage.clone();
     lineage.epoch += 1;
     lineage.replaced_groups.push(summary.identity.group);
+
     let name = summary.identity.name.clone();
-    let last_position = (summary.last.index, summary.term.max(summary.last.term));
+    let log_end = LogEnd { index: summary.last.index, term: summary.term.max(summary.last.term) };
     let cause = RestoreCause::Survivor;
     let predecessor = Predecessor::group(summary.identity.group);
-    let new_group = prepare_new_group(&mut state, cause, &name, predecessor, last_position, false);
+    let drop_tokens = false;
+    let new_group = prepare_new_group(&mut state, cause, &name, predecessor, log_end, drop_tokens);
     Ok(offline::replace_group(survivor, &NewGroup { lineage, ..new_group }, state)?)
 }
 
-/// Prepares `state` for a new group. `after` has the last index and the highest term of the
-/// previous group.
+/// The last index and the highest term of the previous group.
+#[derive(Clone, Copy)]
+struct LogEnd {
+    index: u64,
+    term: u64,
+}
+
+/// Prepares `state` for a new group, whose log starts after `log_end`.
 fn prepare_new_group(
     state: &mut State,
     cause: RestoreCause,
     name: &str,
     predecessor: Predecessor,
-    after: (u64, u64),
+    log_end: LogEnd,
     drop_tokens: bool,
 ) -> NewGroup {
     let now = SystemClock.now();
-    let index = after.0.saturating_add(INDEX_MARGIN);
+    let index = log_end.index.saturating_add(INDEX_MARGIN);
     state.restore(RestoreOptions { cause, index, now: LogTime(now.0), drop_tokens });
     NewGroup {
         group: predecessor.successor(),
         name: name.to_owned(),
         lineage: Lineage::default(),
         index: state.index(),
-        term: after.1.saturating_add(TERM_MARGIN),
+        term: log_end.term.saturating_add(TERM_MARGIN),
         time: Timestamp(state.time().0),
         created: now,
     }

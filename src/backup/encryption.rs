@@ -131,6 +131,7 @@ impl BackupKeys {
         let truncated = || CipherError::Damaged("it is truncated");
         let header: [u8; HEADER_BYTES] = *file.first_chunk().ok_or_else(truncated)?;
         let key = self.file_key(&header)?;
+
         let mut read = HEADER_BYTES;
         let mut written = 0;
         for number in 0.. {
@@ -148,6 +149,7 @@ impl BackupKeys {
                 break;
             }
         }
+
         file.truncate(written);
         Ok(file)
     }
@@ -158,11 +160,11 @@ impl BackupKeys {
         if checksum(fields) != stored {
             return Err(CipherError::Damaged("its header has a wrong checksum"));
         }
-        let (start, rest) = fields.split_at(MAGIC.len() + 1);
+        let (start, id_and_salt) = fields.split_at(MAGIC.len() + 1);
         if let Some(version) = start.last().filter(|version| **version != VERSION) {
             return Err(CipherError::NewerFormat(*version));
         }
-        let (id, salt) = rest.split_at(ID_BYTES);
+        let (id, salt) = id_and_salt.split_at(ID_BYTES);
         if let Some(key) = self.0.iter().find(|key| key.id == id) {
             return key.file_key(salt);
         }
@@ -184,20 +186,22 @@ fn encrypt(
     let mut header = [MAGIC, &[VERSION], &key.id, salt].concat();
     header.extend(checksum(&header));
     let key = key.file_key(salt)?;
+
     let chunks = content.len().div_ceil(CHUNK_BYTES).max(1);
     let mut file = Vec::with_capacity(HEADER_BYTES + content.len() + chunks * TAG_BYTES);
     file.extend_from_slice(&header);
-    let mut rest = content;
+
+    let mut remaining = content;
     for number in 0.. {
         let chunk;
-        (chunk, rest) = rest.split_at(rest.len().min(CHUNK_BYTES));
+        (chunk, remaining) = remaining.split_at(remaining.len().min(CHUNK_BYTES));
         let start = file.len();
         file.extend_from_slice(chunk);
         let (_, chunk) = file.split_at_mut(start);
-        let nonce = nonce(number, rest.is_empty());
+        let nonce = nonce(number, remaining.is_empty());
         let tag = key.seal_in_place_separate_tag(nonce, Aad::from(&header), chunk);
         file.extend_from_slice(tag.map_err(|_| CipherError::Library)?.as_ref());
-        if rest.is_empty() {
+        if remaining.is_empty() {
             break;
         }
     }

@@ -1,6 +1,6 @@
 //! Which groups continue each other, and so which backup is the latest.
 //!
-//! A restored group is a new group, but its ID is derived from that of its predecessor. So the names
+//! A restored group is a new group, but its ID is derived from its predecessor's ID. So the names
 //! of the backups show the succession, without a further file and without reading one. The 16 hex
 //! digits in a name are:
 //!
@@ -32,7 +32,7 @@ pub struct Predecessor {
 }
 
 impl Predecessor {
-    /// Also that of a migration, whose snapshot belongs to no group.
+    /// No predecessor. This also applies to a migration, whose snapshot belongs to no group.
     pub(super) const NONE: Predecessor = Predecessor { group: 0, backup: None };
 
     pub fn group(group: GroupId) -> Predecessor {
@@ -107,6 +107,7 @@ pub fn latest(backups: &[StoredBackup]) -> Vec<BackupName> {
     for backup in sorted {
         spans.entry(backup.name.group).or_insert((backup, backup)).1 = backup;
     }
+
     // A group that wrote backups after the start of its successor was copied, not replaced. The
     // first backup of a schedule is dated back, so its name alone does not show that.
     let is_replaced = |last: &StoredBackup| {
@@ -129,17 +130,9 @@ pub async fn most_advanced<F: Future<Output = Option<u64>>>(
     backups: &[StoredBackup],
     read_index: impl Fn(BackupName) -> F,
 ) -> BackupName {
-    let own = backups.iter().filter(|backup| backup.name.group == newest.group);
-    let (scheduled, manual): (Vec<_>, Vec<_>) =
-        own.partition(|backup| backup.name.kind == BackupKind::Scheduled);
-    let candidates = [
-        scheduled.iter().copied().max_by_key(|backup| backup.name),
-        scheduled.iter().copied().max_by_key(|backup| order(backup)),
-        manual.into_iter().max_by_key(|backup| (backup.name.kind, order(backup))),
-    ];
-    let mut candidates: Vec<&StoredBackup> = candidates.into_iter().flatten().collect();
-    candidates.dedup_by_key(|backup| backup.name);
+    let candidates = most_advanced_candidates(newest.group, backups);
     let last_written = candidates.iter().map(|backup| backup.written).max();
+
     let mut ranked = Vec::new();
     for backup in &candidates {
         let index = match backup.name.kind {
@@ -152,6 +145,21 @@ pub async fn most_advanced<F: Future<Output = Option<u64>>>(
         ranked.push((index.or(may_be_latest.then_some(u64::MAX)), order(backup), backup.name));
     }
     ranked.into_iter().max().map_or(newest, |(.., name)| name)
+}
+
+/// The backups of a group that may have its highest log index.
+fn most_advanced_candidates(group: u64, backups: &[StoredBackup]) -> Vec<&StoredBackup> {
+    let group_backups = backups.iter().filter(|backup| backup.name.group == group);
+    let (scheduled, manual): (Vec<_>, Vec<_>) =
+        group_backups.partition(|backup| backup.name.kind == BackupKind::Scheduled);
+    let candidates = [
+        scheduled.iter().copied().max_by_key(|backup| backup.name),
+        scheduled.iter().copied().max_by_key(|backup| order(backup)),
+        manual.into_iter().max_by_key(|backup| (backup.name.kind, order(backup))),
+    ];
+    let mut candidates: Vec<&StoredBackup> = candidates.into_iter().flatten().collect();
+    candidates.dedup_by_key(|backup| backup.name);
+    candidates
 }
 
 /// The newest backup of a group that was restored from `name`.

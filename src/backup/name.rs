@@ -20,7 +20,7 @@ pub enum BackupKind {
 /// Ordered by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupName {
-    /// The scheduled time, or that of the request, in seconds since the Unix epoch.
+    /// The scheduled time, or the time of the request, in seconds since the Unix epoch.
     pub seconds: i64,
     /// The first half of the group's ID.
     pub group: u64,

@@ -42,16 +42,22 @@ impl FromStr for Schedule {
             _ => (Zone::default(), text),
         };
         let times = match first_word(times) {
-            (word, interval) if word.eq_ignore_ascii_case("@every") => go_duration::parse(interval)
-                .ok()
-                .filter(|interval| !interval.is_zero() && interval.subsec_nanos() == 0)
-                .and_then(|interval| i64::try_from(interval.as_secs()).ok())
+            (word, interval) if word.eq_ignore_ascii_case("@every") => interval_seconds(interval)
                 .map(Times::Every)
                 .ok_or("needs an interval of whole seconds after @every, such as 90m, 6h or 2d")?,
             _ => Times::Cron(times.parse()?),
         };
         Ok(Schedule { text: text.to_owned(), zone, times })
     }
+}
+
+/// Returns `None` unless the text is a positive duration of whole seconds.
+fn interval_seconds(text: &str) -> Option<i64> {
+    let interval = go_duration::parse(text).ok()?;
+    if interval.is_zero() || interval.subsec_nanos() != 0 {
+        return None;
+    }
+    i64::try_from(interval.as_secs()).ok()
 }
 
 fn first_word(text: &str) -> (&str, &str) {
@@ -82,13 +88,14 @@ impl Schedule {
         if !cron.matches_every_hour() {
             return Some(next);
         }
+
         let offset = |time| Some(self.zone.local(time)? - time);
-        let later = offset(time + CLOCK_CHANGE_SECONDS_MAX)?;
-        let repeated = following(time + later).map(|local| local - later);
+        let later_offset = offset(time + CLOCK_CHANGE_SECONDS_MAX)?;
+        let repeated = following(time + later_offset).map(|local| local - later_offset);
         Some(
             repeated
                 .take_while(|it| *it < next)
-                .find(|it| offset(*it) == Some(later))
+                .find(|it| offset(*it) == Some(later_offset))
                 .unwrap_or(next),
         )
     }
@@ -105,8 +112,8 @@ impl Schedule {
         }
     }
 
-    /// The scheduled time of the backup to write at `now`, if any. `newest` is that of the newest
-    /// existing backup.
+    /// The scheduled time of the backup to write at `now`, if any. `newest` is the scheduled time
+    /// of the newest existing backup.
     pub fn due(&self, newest: Option<i64>, now: i64) -> Option<i64> {
         let Some(newest) = newest else { return self.up_to(now) };
         let next = self.after(newest).filter(|next| *next <= now)?;

@@ -100,10 +100,12 @@ impl Keygen {
                     .hint("use another --out: keys are never overwritten"));
             }
         }
+
         let pair = license::keygen(self.bits)
             .map_err(|error| Failure::new("cannot generate a key pair").caused_by(&error))?;
         create_file(&private, &pair.private, 0o600)?;
         create_file(&public, &pair.public, 0o644)?;
+
         output::write_stderr_line(&format!(
             "{private} signs activation codes: keep it secret.\n\
              Copy {public} to every replica: muster serve --license-public-key {public}",
@@ -156,6 +158,25 @@ impl Issue {
 
 impl Inspect {
     fn run(self) -> Result<(), Failure> {
+        let roots = self.trust_roots()?;
+        let code = self.code()?;
+        let inspection = roots
+            .inspect(&code)
+            .map_err(|error| Failure::new("invalid activation code").caused_by(&error))?;
+        let now = clock::to_message(SystemClock.now());
+        self.shown
+            .print(&format_inspection(&inspection, &now), &inspection_json(&inspection, &now))?;
+
+        // The code is verified only if keys are given.
+        if self.license_public_keys.is_empty() {
+            return Ok(());
+        }
+        roots.verify(&code, &now).map(drop).map_err(|error| {
+            Failure::new("a server with these keys would reject this code").caused_by(&error)
+        })
+    }
+
+    fn trust_roots(&self) -> Result<TrustRoots, Failure> {
         let mut roots = Vec::new();
         for path in &self.license_public_keys {
             let root = TrustRoot::from_pem(&path.display().to_string(), &read(path)?);
@@ -169,21 +190,7 @@ impl Inspect {
                 Failure::new("cannot load Pachyderm's public key").caused_by(&error)
             })?);
         }
-        let code = self.code()?;
-        let roots = TrustRoots::new(roots);
-        let inspection = roots
-            .inspect(&code)
-            .map_err(|error| Failure::new("invalid activation code").caused_by(&error))?;
-        let now = clock::to_message(SystemClock.now());
-        self.shown
-            .print(&format_inspection(&inspection, &now), &inspection_json(&inspection, &now))?;
-        // The code is verified only if keys are given.
-        if self.license_public_keys.is_empty() {
-            return Ok(());
-        }
-        roots.verify(&code, &now).map(drop).map_err(|error| {
-            Failure::new("a server with these keys would reject this code").caused_by(&error)
-        })
+        Ok(TrustRoots::new(roots))
     }
 
     fn code(&self) -> Result<String, Failure> {

@@ -155,13 +155,7 @@ impl Failure {
     /// because scripts match the text.
     fn render(&self, to_terminal: bool) -> String {
         let mut text = if self.is_pachctl_format {
-            let mut text = self.message.trim().to_owned();
-            for cause in &self.causes {
-                text.push_str(": ");
-                text.push_str(cause.trim());
-            }
-            text.push('\n');
-            text
+            self.summary() + "\n"
         } else {
             let mut text = format!("error: {}\n", self.message.trim());
             for cause in &self.causes {
@@ -171,6 +165,7 @@ impl Failure {
             }
             text
         };
+
         if let Some(hint) = &self.hint
             && (to_terminal || self.is_hint_for_scripts)
         {

@@ -57,32 +57,47 @@ impl Confirm {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect_for_plan(invocation).await?;
         let mut before = fetch_status(&server).await?;
-        let strays = before.strays.len();
-        if strays > 0 && !self.yes {
-            output::write_stderr(&format_status(&before));
-            let question = format!(
-                "{strays} unknown clusters send heartbeats. Confirming deactivates their \
-                 enterprise features."
-            );
-            confirm::require_typed(
-                &question,
-                "confirm",
-                "muster restore status, then muster restore confirm --yes",
-            )?;
-            let was_shown = |stray: &StrayCluster| before.strays.iter().any(|it| it.id == stray.id);
-            let is_same = |current: &RestoreStatus| current.strays.iter().all(was_shown);
-            before = confirm::require_same(fetch_status(&server), is_same).await?;
+        if !before.strays.is_empty() && !self.yes {
+            before = confirm_unknown_clusters(&server, &before).await?;
         }
+
         let response = server.call(server.restore().confirm(ConfirmRestoreRequest {})).await;
         response
             .map_err(|status| request_failure(&server, "cannot confirm the restore of", &status))?;
-        let was = before.quarantined;
+
+        let was_quarantined = before.quarantined;
         output::data(&match self.remote.output {
-            Format::Table if was => "confirmed: unknown clusters are rejected\n".to_owned(),
+            Format::Table if was_quarantined => {
+                "confirmed: unknown clusters are rejected\n".to_owned()
+            }
             Format::Table => "nothing to confirm\n".to_owned(),
-            Format::Json => format!("{:#}\n", json!({ "quarantined": false, "was": was })),
+            Format::Json => {
+                format!("{:#}\n", json!({ "quarantined": false, "was": was_quarantined }))
+            }
         })
     }
+}
+
+/// Asks the user, and returns the status after the answer. Fails if it has further unknown clusters.
+async fn confirm_unknown_clusters(
+    server: &Server,
+    shown: &RestoreStatus,
+) -> Result<RestoreStatus, Failure> {
+    output::write_stderr(&format_status(shown));
+    let count = shown.strays.len();
+    let question = format!(
+        "{count} unknown clusters send heartbeats. Confirming deactivates their \
+         enterprise features."
+    );
+    confirm::require_typed(
+        &question,
+        "confirm",
+        "muster restore status, then muster restore confirm --yes",
+    )?;
+
+    let was_shown = |stray: &StrayCluster| shown.strays.iter().any(|it| it.id == stray.id);
+    let is_same = |current: &RestoreStatus| current.strays.iter().all(was_shown);
+    confirm::require_same(fetch_status(server), is_same).await
 }
 
 fn origin_text(status: &RestoreStatus) -> &'static str {
@@ -97,6 +112,7 @@ fn format_status(status: &RestoreStatus) -> String {
     if !status.quarantined {
         return "not in quarantine: unknown clusters are rejected\n".to_owned();
     }
+
     let mut text = properties(&[
         ("quarantine", "unknown clusters have to retry their heartbeats".to_owned()),
         ("restored from", origin_text(status).to_owned()),
@@ -105,18 +121,16 @@ fn format_status(status: &RestoreStatus) -> String {
         ("other heartbeats", status.untold_beats.to_string()),
     ]);
     if !status.strays.is_empty() {
-        let rows: Vec<_> = status
-            .strays
-            .iter()
-            .map(|stray| {
-                let reason = if stray.registered { "wrong secret" } else { "not registered" };
-                let last = go_format::rfc3339_or_nil(stray.last_beat.as_ref());
-                [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
-            })
-            .collect();
+        let rows: Vec<_> = status.strays.iter().map(stray_row).collect();
         text.push_str(&table(["ID", "HEARTBEATS", "LAST", "WHY"], &rows));
     }
     text
+}
+
+fn stray_row(stray: &StrayCluster) -> [String; 4] {
+    let reason = if stray.registered { "wrong secret" } else { "not registered" };
+    let last = go_format::rfc3339_or_nil(stray.last_beat.as_ref());
+    [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
 }
 
 fn status_json(status: &RestoreStatus) -> Value {

@@ -71,6 +71,7 @@ impl ShowStatus {
         if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);
         }
+
         let (fleet, incidents, management) = tokio::join!(
             fetch_fleet(&server),
             fetch_incidents(&server),
@@ -87,6 +88,7 @@ impl ShowStatus {
             None => fetch_license_seconds_left(&server).await,
             left => left,
         };
+
         let summary = fleet.as_ref().ok();
         let incidents = incidents.as_ref().ok();
         output::data(&match self.remote.output {
@@ -103,14 +105,20 @@ impl ShowStatus {
                 format!("{value:#}\n")
             }
         })?;
-        require_healthy(&health)?;
-        if !self.has_voters(&health) {
-            let what = format!("the group has {} of {} voters", health.voters, self.voters);
-            return Err(Failure::new(what).hint("muster replica list").exit(Exit::Degraded));
-        }
+
+        self.check_group(&health)?;
         fleet.map(drop).map_err(|status| {
             request_failure(&server, "cannot get the state of the fleet from", &status)
         })
+    }
+
+    fn check_group(&self, health: &GroupHealth) -> Result<(), Failure> {
+        require_healthy(health)?;
+        if !self.has_voters(health) {
+            let what = format!("the group has {} of {} voters", health.voters, self.voters);
+            return Err(Failure::new(what).hint("muster replica list").exit(Exit::Degraded));
+        }
+        Ok(())
     }
 
     fn has_voters(&self, health: &GroupHealth) -> bool {
@@ -123,6 +131,7 @@ impl ShowStatus {
         if status.code() != Code::PermissionDenied {
             return Err(failure.exit_if_unreached(Exit::Down));
         }
+
         let (fleet, incidents) = tokio::join!(fetch_fleet(server), fetch_incidents(server));
         if let Ok(fleet) = &fleet {
             let incidents = incidents.as_ref().ok();
@@ -172,7 +181,7 @@ pub async fn fetch_incidents(server: &Server) -> Result<ListIncidentsResponse, S
         limit_per_alert: SHOWN_MAX.into(),
         ..ListIncidentsRequest::default()
     };
-    // Not `Server::call`: the age of a stale response is printed once, with that of the summary.
+    // `Server::call` would print the age of a stale response, which the summary prints already.
     with_timeout(FLEET_TIMEOUT, client.list(request)).await.map(Response::into_inner)
 }
 
@@ -268,11 +277,11 @@ fn problems(
     incidents: Option<&ListIncidentsResponse>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let of_group: Vec<&str> =
+    let group_lines: Vec<&str> =
         health.problems.iter().chain(&health.notices).map(String::as_str).collect();
-    if !of_group.is_empty() {
+    if !group_lines.is_empty() {
         let command = "muster replica status".to_owned();
-        problems.push(Problem { text: of_group.join("\n"), command });
+        problems.push(Problem { text: group_lines.join("\n"), command });
     }
     if let Some(incidents) = incidents {
         problems.extend(incident_problems(incidents));

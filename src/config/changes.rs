@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
 
-use super::definitions::SETTINGS;
+use super::definitions::{SETTINGS, SettingDefinition};
 use super::settings::Settings;
 
 /// Settings that `serve::reload` applies to a running replica.
@@ -55,7 +55,7 @@ pub struct SettingChange {
     pub effect: ChangeEffect,
 }
 
-/// The settings that a replica uses: those of its start, and the reloaded ones.
+/// The settings that a replica uses: the settings that it started with, updated by reloads.
 #[derive(Clone, Debug)]
 pub struct ActiveSettings {
     settings: Settings,
@@ -66,13 +66,8 @@ pub struct ActiveSettings {
 impl ActiveSettings {
     /// Reads the key files that the settings name.
     pub fn new(settings: Settings) -> ActiveSettings {
-        let digest = |name| {
-            let texts =
-                settings.values(name).iter().map(|path| muster_text::pem::read(path.as_ref()));
-            let add = |hash: Sha256, text: String| hash.chain_update(Sha256::digest(text.trim()));
-            (name, texts.flatten().fold(Sha256::new(), add).finalize().into())
-        };
-        ActiveSettings { contents: READ_AT_START.into_iter().map(digest).collect(), settings }
+        let digests = READ_AT_START.map(|name| (name, digest_of_files(settings.values(name))));
+        ActiveSettings { settings, contents: BTreeMap::from(digests) }
     }
 
     pub fn settings(&self) -> &Settings {
@@ -84,30 +79,11 @@ impl ActiveSettings {
         self.settings.print()
     }
 
-    /// Takes the reloadable settings from `new`, and returns all differences. Those that need a
-    /// restart are returned again by the next call.
+    /// Takes the reloadable settings from `new`, and returns all differences. A difference that needs
+    /// a restart is returned again by the next call.
     pub fn update(&mut self, new: &ActiveSettings) -> Vec<SettingChange> {
-        let mut changes = Vec::new();
-        for key in SETTINGS {
-            let name = key.name;
-            let shown = |it: &Settings| it.display(key).unwrap_or_else(|| "not set".to_owned());
-            let old = shown(&self.settings);
-            let mut value = shown(&new.settings);
-            if self.settings.values(name) == new.settings.values(name) {
-                if self.contents.get(name) == new.contents.get(name) {
-                    continue;
-                }
-                value.push_str(" with other content");
-            }
-            let effect = if RELOADABLE.contains(&name) {
-                ChangeEffect::Applied
-            } else if FIRST_START_ONLY.contains(&name) {
-                ChangeEffect::Unused
-            } else {
-                ChangeEffect::NeedsRestart
-            };
-            changes.push(SettingChange { name, old, new: value, effect });
-        }
+        let changes = SETTINGS.iter().filter_map(|key| self.difference(key, new)).collect();
+
         for name in RELOADABLE {
             match new.settings.values.get(name) {
                 Some(value) => self.settings.values.insert(name, value.clone()),
@@ -116,6 +92,44 @@ impl ActiveSettings {
         }
         changes
     }
+
+    /// How one setting differs in `new`: by its value, or by the content of its files.
+    fn difference(&self, key: &SettingDefinition, new: &ActiveSettings) -> Option<SettingChange> {
+        let name = key.name;
+        let has_same_value = self.settings.values(name) == new.settings.values(name);
+        if has_same_value && self.contents.get(name) == new.contents.get(name) {
+            return None;
+        }
+
+        let display = |it: &Settings| it.display(key).unwrap_or_else(|| "not set".to_owned());
+        let old_value = display(&self.settings);
+        let mut new_value = display(&new.settings);
+        if has_same_value {
+            new_value.push_str(" with other content");
+        }
+        Some(SettingChange { name, old: old_value, new: new_value, effect: effect_of_change(name) })
+    }
+}
+
+fn effect_of_change(name: &'static str) -> ChangeEffect {
+    if RELOADABLE.contains(&name) {
+        ChangeEffect::Applied
+    } else if FIRST_START_ONLY.contains(&name) {
+        ChangeEffect::Unused
+    } else {
+        ChangeEffect::NeedsRestart
+    }
+}
+
+/// Unreadable files are left out of the digest.
+fn digest_of_files(paths: &[String]) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    for path in paths {
+        if let Ok(text) = muster_text::pem::read(path.as_ref()) {
+            hash.update(Sha256::digest(text.trim()));
+        }
+    }
+    hash.finalize().into()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use expect_test::expect_file;
 
 use super::changes::RELOADABLE;
-use super::definitions::{SETTINGS, ValueKind};
+use super::definitions::{SETTINGS, SettingDefinition, ValueKind};
 
 const INTRODUCTION: &str = "\
 # Configuration
@@ -53,27 +53,31 @@ fn configuration_reference_is_up_to_date() {
     let mut page = INTRODUCTION.to_owned();
     page.push_str("\nA [reload](../guides/operations.md#reload-the-configuration) applies these settings without a restart:\n\n");
     page.extend(RELOADABLE.map(|name| format!("- `{name}`\n")));
+
     let mut sections = 0;
     for setting in SETTINGS {
         if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {
             let _ = write!(page, "\n## {heading}\n\n| flag | default | meaning |\n|---|---|---|\n");
             sections += 1;
         }
-        let flag = match setting.kind {
-            ValueKind::Switch => format!("--{}", setting.name),
-            ValueKind::Single | ValueKind::List => {
-                format!("--{} {}", setting.name, setting.value_name)
-            }
-        };
-        // A default that depends on other settings is a part of the help text.
-        let (help, default) = match (setting.help.split_once(" [default: "), setting.default) {
-            (Some((help, default)), _) => (help, default.trim_end_matches(']').to_owned()),
-            (None, "") => (setting.help, String::new()),
-            (None, default) => (setting.help, format!("`{default}`")),
-        };
-        let help = help.replace('|', "\\|");
-        let _ = writeln!(page, "| `{}` | {default} | {help} |", flag.replace('|', "\\|"));
+        write_row(&mut page, setting);
     }
+
     assert_eq!(sections, SECTIONS.len());
     expect_file!["../../docs/reference/configuration.md"].assert_eq(&page);
+}
+
+fn write_row(page: &mut String, setting: &SettingDefinition) {
+    let flag = match setting.kind {
+        ValueKind::Switch => format!("--{}", setting.name),
+        ValueKind::Single | ValueKind::List => format!("--{} {}", setting.name, setting.value_name),
+    };
+    // A default that depends on other settings is a part of the help text.
+    let (help, default) = match (setting.help.split_once(" [default: "), setting.default) {
+        (Some((help, default)), _) => (help, default.trim_end_matches(']').to_owned()),
+        (None, "") => (setting.help, String::new()),
+        (None, default) => (setting.help, format!("`{default}`")),
+    };
+    let help = help.replace('|', "\\|");
+    let _ = writeln!(page, "| `{}` | {default} | {help} |", flag.replace('|', "\\|"));
 }

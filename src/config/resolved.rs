@@ -246,7 +246,7 @@ pub struct PachydermEnvironment {
 }
 
 impl PachydermEnvironment {
-    /// The parts that differ from those of `earlier`.
+    /// The parts that have changed since `earlier`.
     #[must_use]
     pub fn changes_since(&self, earlier: &PachydermEnvironment) -> PachydermEnvironment {
         fn clear_if_same<T: Default + PartialEq>(part: &mut T, earlier: &T) {

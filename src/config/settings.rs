@@ -73,42 +73,60 @@ impl Settings {
     /// Merges the defaults, the file from `flags` or `MUSTER_CONFIG`, environment variables and
     /// flags. [`super::Config::check`] reports an unreadable file and unknown settings.
     pub fn merge(flags: &Flags, variable: &dyn Fn(&str) -> Option<String>) -> Settings {
-        let mut values = BTreeMap::new();
-        let mut problems = Vec::new();
-        let mut is_partial = false;
-        for key in SETTINGS.iter().filter(|key| !key.default.is_empty()) {
-            values.insert(key.name, (vec![key.default.to_owned()], SettingSource::Default));
-        }
+        let non_empty_variable = |name: &str| variable(name).filter(|text| !text.is_empty());
+
+        // Each source overrides the sources before it.
+        let mut settings = Settings::with_defaults();
         if let Some(path) = flags.file.clone().or_else(|| variable("MUSTER_CONFIG")) {
-            match read_file(&path, &mut problems) {
-                Ok(found) => {
-                    let origin = |(name, found)| (name, (found, SettingSource::File(path.clone())));
-                    values.extend(found.into_iter().map(origin));
-                }
-                Err(problem) => {
-                    problems.push(problem);
-                    is_partial = true;
-                }
-            }
+            settings.merge_file(&path);
         }
         for key in SETTINGS {
             let name = names::variable(key.name);
-            if let Some(text) = variable(&name).filter(|text| !text.is_empty()) {
-                values.insert(key.name, (split(key, &text), SettingSource::Variable(name)));
+            if let Some(text) = non_empty_variable(&name) {
+                settings
+                    .values
+                    .insert(key.name, (split(key, &text), SettingSource::Variable(name)));
             }
         }
         for (name, given) in &flags.given {
-            values.insert(*name, (given.clone(), SettingSource::Flag((*name).to_owned())));
+            settings.values.insert(*name, (given.clone(), SettingSource::Flag((*name).to_owned())));
         }
-        let set = |name: &&'static str| variable(name).filter(|text| !text.is_empty());
-        let pachyderm = PACHYDERM
-            .into_iter()
-            .filter_map(|name| Some((name, Secret::new(set(&name)?))))
-            .collect();
-        let mut settings =
-            Settings { values, pachyderm, problems, warnings: Vec::new(), is_partial };
+
+        for name in PACHYDERM {
+            if let Some(text) = non_empty_variable(name) {
+                settings.pachyderm.insert(name, Secret::new(text));
+            }
+        }
         settings.check_variable_files();
         settings.with_current_files()
+    }
+
+    fn with_defaults() -> Settings {
+        let mut values = BTreeMap::new();
+        for key in SETTINGS.iter().filter(|key| !key.default.is_empty()) {
+            values.insert(key.name, (vec![key.default.to_owned()], SettingSource::Default));
+        }
+        Settings {
+            values,
+            pachyderm: BTreeMap::new(),
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            is_partial: false,
+        }
+    }
+
+    fn merge_file(&mut self, path: &str) {
+        match read_file(path, &mut self.problems) {
+            Ok(entries) => {
+                for (name, texts) in entries {
+                    self.values.insert(name, (texts, SettingSource::File(path.to_owned())));
+                }
+            }
+            Err(problem) => {
+                self.problems.push(problem);
+                self.is_partial = true;
+            }
+        }
     }
 
     #[must_use]
@@ -187,24 +205,22 @@ fn read_file(
         .map_err(|error| format!("{path}: cannot read the file: {error}"))?;
     let table = text.parse::<toml::Table>();
     let table = table.map_err(|error| format!("{path}: {}", toml_error(&text, &error)))?;
-    let mut found = Vec::new();
+
+    let mut entries = Vec::new();
     for (name, value) in table {
-        match SETTINGS.iter().find(|key| key.name == name) {
-            None => {
-                let hint = names::suggestion(&name);
-                problems.push(format!("{path}: {name}: there is no such setting{hint}"));
-            }
-            Some(key) => match value_texts(key, &value) {
-                Some(texts) => found.push((key.name, texts)),
-                None => {
-                    problems.push(format!(
-                        "{path}: {name}: must be a string, integer, boolean or list of strings"
-                    ));
-                }
-            },
+        let Some(key) = SETTINGS.iter().find(|key| key.name == name) else {
+            let hint = names::suggestion(&name);
+            problems.push(format!("{path}: {name}: there is no such setting{hint}"));
+            continue;
+        };
+        match value_texts(key, &value) {
+            Some(texts) => entries.push((key.name, texts)),
+            None => problems.push(format!(
+                "{path}: {name}: must be a string, integer, boolean or list of strings"
+            )),
         }
     }
-    Ok(found)
+    Ok(entries)
 }
 
 /// The parse error and its line number, without the line itself, which may contain a secret.

@@ -1,5 +1,5 @@
-//! The settings that all voters should share, because the group uses those of its leader, or because
-//! clients would get different answers.
+//! The settings that all voters should share, because the group uses its leader's values, or
+//! because clients would get different answers.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -10,24 +10,16 @@ pub fn check(given: ClientSettings) -> Result<log::ClientSettings, &'static str>
     if given.public && given.client_credentials {
         return Err("a public client has no credentials: remove public or client_credentials");
     }
-    let parse = |uri: &String| Url::parse(uri).ok().filter(|url| url.fragment().is_none());
-    let is_redirect = |uri: &String| {
-        let is_page = parse(uri).is_some_and(|it| !["javascript", "data"].contains(&it.scheme()));
-        is_page && !uri.contains(char::is_control)
-    };
-    if !given.post_logout_redirect_uris.iter().all(is_redirect) {
+    if !given.post_logout_redirect_uris.iter().all(|uri| is_valid_redirect(uri)) {
         return Err("post_logout_redirect_uris must be absolute addresses without a fragment");
     }
-    let is_callable = |url: Url| {
-        let has_credentials = !url.username().is_empty() || url.password().is_some();
-        ["http", "https"].contains(&url.scheme()) && !has_credentials && check_address(&url).is_ok()
-    };
     let backchannel = &given.backchannel_logout_uri;
-    if !backchannel.is_empty() && !parse(backchannel).is_some_and(is_callable) {
+    if !backchannel.is_empty() && !is_valid_backchannel(backchannel) {
         return Err(
             "backchannel_logout_uri must be an HTTP URL without password, fragment or link-local address",
         );
     }
+
     Ok(log::ClientSettings {
         is_public: given.public,
         allows_device_flow: given.device_flow,
@@ -37,6 +29,21 @@ pub fn check(given: ClientSettings) -> Result<log::ClientSettings, &'static str>
     })
 }
 
+fn is_valid_redirect(uri: &str) -> bool {
+    let Some(url) = parse_without_fragment(uri) else { return false };
+    !["javascript", "data"].contains(&url.scheme()) && !uri.contains(char::is_control)
+}
+
+fn is_valid_backchannel(uri: &str) -> bool {
+    let Some(url) = parse_without_fragment(uri) else { return false };
+    let has_credentials = !url.username().is_empty() || url.password().is_some();
+    ["http", "https"].contains(&url.scheme()) && !has_credentials && check_address(&url).is_ok()
+}
+
+fn parse_without_fragment(uri: &str) -> Option<Url> {
+    Url::parse(uri).ok().filter(|url| url.fragment().is_none())
+}
+
 /// The settings of a new client; none if they are the defaults. As in Dex, a client that is given a
 /// secret must always send it.
 pub fn of_new_client(
@@ -44,7 +51,10 @@ pub fn of_new_client(
     has_secret: bool,
 ) -> Result<Option<log::ClientSettings>, &'static str> {
     let checked = check(ClientSettings { public: given.public && !has_secret, ..given })?;
-    Ok(Some(checked).filter(|it| *it != log::ClientSettings::default()))
+    if checked == log::ClientSettings::default() {
+        return Ok(None);
+    }
+    Ok(Some(checked))
 }
 
 pub fn of_client(client: &log::OidcClient) -> ClientSettings {

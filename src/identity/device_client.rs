@@ -70,7 +70,7 @@ pub struct PendingDevice {
 
 impl DeviceClient {
     /// `login_url` is from `GetOIDCLogin`: it names the provider, the audience and the scopes. The CAs
-    /// in `trusted` count in addition to those of the system.
+    /// in `trusted` count in addition to the system's CAs.
     pub fn new(
         login_url: &str,
         client_id: &str,
@@ -84,11 +84,13 @@ impl DeviceClient {
         let audience = parameter("client_id");
         let scope = parameter("scope");
         let base = login_url.split('?').next().and_then(|it| it.strip_suffix("/auth"));
+
         let pem = match trusted {
             TrustedCertificates::System => "",
             TrustedCertificates::Pem(pem) | TrustedCertificates::Pinned(pem) => pem,
         };
         let roots = TrustedRoots::load(pem.as_bytes()).map_err(DeviceError::Tls)?;
+
         Ok(DeviceClient {
             http: HttpClient::new(&ClientTlsOptions::with_roots(&roots))
                 .map_err(DeviceError::Tls)?,
@@ -114,6 +116,7 @@ impl DeviceClient {
             }
             _ => return Err(DeviceError::Rejected(answer.error_description)),
         }
+
         let seconds = if answer.interval == 0 { DEFAULT_INTERVAL_SECONDS } else { answer.interval };
         Ok(PendingDevice {
             user_code: answer.user_code,
@@ -156,11 +159,12 @@ impl DeviceClient {
         let form = HeaderValue::from_static("application/x-www-form-urlencoded");
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, form)]);
         let mut response = self.http.send(Method::POST, url, headers, body.into_bytes()).await?;
+
         let status = response.status();
         let body = read_body(&mut response, RESPONSE_BYTES_MAX).await?;
-        let answer = serde_json::from_slice(&body).ok();
-        answer
-            .filter(|it: &Answer| status.is_success() == it.error.is_empty())
-            .ok_or(HttpError::Status(status.as_u16()))
+        match serde_json::from_slice::<Answer>(&body) {
+            Ok(answer) if status.is_success() == answer.error.is_empty() => Ok(answer),
+            _ => Err(HttpError::Status(status.as_u16())),
+        }
     }
 }

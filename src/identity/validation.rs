@@ -1,5 +1,5 @@
 //! Validates the provider's settings, connectors and clients, and encrypts their secrets for the
-//! Raft command. Identity providers are not contacted: they may become available later (D-61).
+//! Raft command. Identity providers are not contacted: they may become available later.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub enum ValidationError {
     Secret(#[from] SecretEncryptionError),
 }
 
-/// Validates the settings of the provider (D-60).
+/// Validates the settings of the provider.
 pub fn check_settings(given: IdentityServerConfig) -> Result<log::IdentityConfig, ValidationError> {
     let durations = [
         ("id_token_expiry", &given.id_token_expiry),
@@ -103,18 +103,13 @@ pub fn check_connector(
     options: &ConnectorOptions,
     key: Option<&DataKey>,
 ) -> Result<CheckedConnector, ValidationError> {
-    for (text, missing) in [
-        (&given.id, "no id specified"),
-        (&given.r#type, "no type specified"),
-        (&given.name, "no name specified"),
-    ] {
-        if text.is_empty() {
-            return Err(ValidationError::MissingField(missing));
-        }
-    }
+    require_field(&given.id, "no id specified")?;
+    require_field(&given.r#type, "no type specified")?;
+    require_field(&given.name, "no name specified")?;
     let config =
         config_text(&given).ok_or(ValidationError::MissingField("no configs are defined"))?;
-    let opened = create_connector(&given.r#type, &config, options)?;
+
+    let connector = create_connector(&given.r#type, &config, options)?;
     let record = log::Connector {
         config_sealed: encrypt_connector_config(&given.id, &config, key)?,
         id: given.id,
@@ -122,19 +117,27 @@ pub fn check_connector(
         r#type: given.r#type,
         version: given.config_version,
     };
-    Ok(CheckedConnector { record, connector: opened })
+    Ok(CheckedConnector { record, connector })
+}
+
+fn require_field(value: &str, message: &'static str) -> Result<(), ValidationError> {
+    if value.is_empty() {
+        return Err(ValidationError::MissingField(message));
+    }
+    Ok(())
 }
 
 /// The configuration as JSON text. A non-empty object takes precedence over the text. The texts
 /// `null` and blank count as no configuration.
 pub fn config_text(given: &IdpConnector) -> Option<String> {
-    match &given.config {
-        Some(config) if !config.fields.is_empty() => {
-            Some(protobuf_struct::to_json(config).to_string())
-        }
-        _ => Some(given.json_config.trim())
-            .filter(|text| !text.is_empty() && *text != "null")
-            .map(str::to_owned),
+    if let Some(config) = &given.config
+        && !config.fields.is_empty()
+    {
+        return Some(protobuf_struct::to_json(config).to_string());
+    }
+    match given.json_config.trim() {
+        "" | "null" => None,
+        text => Some(text.to_owned()),
     }
 }
 
@@ -158,13 +161,9 @@ pub fn check_client(
     given: OidcClient,
     key: Option<&DataKey>,
 ) -> Result<log::OidcClient, ValidationError> {
-    for (text, missing) in
-        [(&given.name, "no client name specified"), (&given.id, "no client id specified")]
-    {
-        if text.is_empty() {
-            return Err(ValidationError::MissingField(missing));
-        }
-    }
+    require_field(&given.name, "no client name specified")?;
+    require_field(&given.id, "no client id specified")?;
+
     Ok(log::OidcClient {
         secret_sealed: encrypt_client_secret(&given.id, &given.secret, key)?,
         id: given.id,

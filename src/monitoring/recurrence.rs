@@ -6,14 +6,15 @@ use std::iter::successors;
 use muster_base::calendar::CronExpression;
 pub use muster_base::calendar::Zone;
 use muster_log::{MaintenanceWindow, NextOccurrence, Rejection, RejectionKind};
+use muster_state::monitoring::attributes::invalid;
 use muster_state::monitoring::maintenance::SCHEDULE_BYTES_MAX;
 use muster_state::monitoring::sentences::format_seconds;
-use muster_state::{LogTime, State, limits, monitoring, rejection};
+use muster_state::{LogTime, State, limits, rejection};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Starts whose distances are compared with the duration: those of a monthly schedule span two leap
-/// years.
+/// How many starts are checked for overlapping occurrences. With a monthly schedule, they span two
+/// leap years.
 const COMPARED_STARTS: usize = 100;
 
 /// The number of values of each field of a cron expression.
@@ -35,7 +36,7 @@ pub fn next_start(window: &MaintenanceWindow, now: LogTime) -> Option<LogTime> {
     Some(LogTime(u64::try_from(start).ok()?.checked_mul(SECOND_US)?))
 }
 
-/// For the windows whose occurrence is over.
+/// The next start of each recurring window whose occurrence is over.
 pub fn next_occurrences(state: &State, now: LogTime) -> Vec<NextOccurrence> {
     let windows = state.fleet().monitoring().maintenance().iter().map(|it| &it.window);
     let over = windows.filter(|it| !it.schedule.is_empty() && it.end_us <= now.0);
@@ -55,6 +56,7 @@ pub fn check_unambiguous(schedule: &str) -> Result<(), &'static str> {
     if fields.len() > FIELD_SIZES.len() {
         return Err("it must have five fields: minute, hour, day of the month, month and weekday");
     }
+
     let is_any = |field: &str| matches!(field, "*" | "?");
     if let [_, _, days, _, weekdays] = fields.as_slice()
         && !(is_any(days) || is_any(weekdays) || weekdays.starts_with('+'))
@@ -62,6 +64,7 @@ pub fn check_unambiguous(schedule: &str) -> Result<(), &'static str> {
         return Err("the day of the month or the weekday must be *; write 0 2 * * SAT#2 for the \
                     second Saturday, or 0 2 1-7 * +SAT for days that match both");
     }
+
     let exceeds = |(field, size): (&&str, u32)| {
         let mut steps = field.split(',').filter_map(|it| it.split_once('/')?.1.parse::<u32>().ok());
         steps.any(|step| step > size)
@@ -75,28 +78,41 @@ pub fn check_unambiguous(schedule: &str) -> Result<(), &'static str> {
 /// Checks the schedule of a new window, and returns the start of its first occurrence, which may be
 /// running at `now`.
 pub fn first_start(window: &MaintenanceWindow, now: LogTime) -> Result<LogTime, Rejection> {
-    use monitoring::attributes::invalid;
     limits::check_text("schedule", &window.schedule, SCHEDULE_BYTES_MAX)?;
     let unusable = || {
         invalid("schedule", "it must be a cron expression such as 0 2 * * SAT, of days that exist")
     };
     let schedule: CronExpression = window.schedule.parse().map_err(|_| unusable())?;
     check_unambiguous(&window.schedule).map_err(|problem| invalid("schedule", problem))?;
+    check_duration(window, &schedule, now)?;
+
+    next_start(window, now).ok_or_else(unusable)
+}
+
+/// Checks that each occurrence ends before the next one starts. Otherwise a mistake could prevent
+/// all incidents of the clusters forever.
+fn check_duration(
+    window: &MaintenanceWindow,
+    schedule: &CronExpression,
+    now: LogTime,
+) -> Result<(), Rejection> {
     if window.duration_us < SECOND_US {
         return Err(invalid("duration", "it must be at least a second"));
     }
+
     let first = seconds(now).and_then(|now| schedule.after(now));
     let starts: Vec<i64> =
         successors(first, |last| schedule.after(*last)).take(COMPARED_STARTS).collect();
     let gaps = starts.iter().zip(starts.iter().skip(1)).map(|(one, next)| next.abs_diff(*one));
-    // Otherwise a mistake could prevent all incidents of the clusters, without an end.
-    if let Some(gap) = gaps.min().filter(|it| it.saturating_mul(SECOND_US) <= window.duration_us) {
+    if let Some(gap) = gaps.min()
+        && gap.saturating_mul(SECOND_US) <= window.duration_us
+    {
         let gap = format_seconds(gap);
         let problem =
             format!("duration: it must be shorter than the time between two starts, {gap}");
         return Err(rejection::with_subject(RejectionKind::FieldInvalid, &problem));
     }
-    next_start(window, now).ok_or_else(unusable)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -22,11 +22,11 @@ const HORIZON_SECONDS: u64 = 10 * 60;
 #[derive(Debug, Default)]
 pub struct EvaluationSchedule {
     term: u64,
-    /// The feature level whose rules it has used; 0 = it is not built.
+    /// The feature level with which the schedule was built, or 0 if it is not built yet.
     level: u32,
-    /// Changes of clusters up to this log index are part of it.
+    /// Changes of clusters up to this log index are in the schedule.
     index: u64,
-    /// Later deadlines are not part of it.
+    /// Later deadlines are not in the schedule.
     horizon: LogTime,
     deadlines: BTreeSet<(LogTime, Arc<str>)>,
 }
@@ -40,6 +40,7 @@ impl EvaluationSchedule {
             return Vec::new();
         }
         self.update(state, now);
+
         let mut due: Vec<String> = Vec::new();
         let mut bytes = 0;
         while due.len() < limits::CLUSTERS_PER_COMMAND_MAX
@@ -64,28 +65,34 @@ impl EvaluationSchedule {
     /// Adds the clusters that changed since the last time. Their old deadlines stay: an evaluation
     /// that is not necessary changes nothing, and then both have the same next deadline.
     fn update(&mut self, state: &State, now: LogTime) {
-        let fleet = state.fleet();
-        let started = Instant::now();
-        let is_built = std::mem::replace(&mut self.level, state.level()) == state.level()
-            && now <= self.horizon;
-
-        if is_built && let Some(changed) = fleet.changes().after(self.index) {
+        let is_valid = self.level == state.level() && now <= self.horizon;
+        if is_valid && let Some(changed) = state.fleet().changes().after(self.index) {
             self.deadlines.extend(changed.map(|id| (now, Arc::clone(id))));
         } else {
-            let monitoring = fleet.monitoring();
-            let horizon = now.plus_seconds(HORIZON_SECONDS);
-            let deadlines = fleet.iter_shared().filter_map(|(id, cluster)| {
-                let (evaluation, next) = monitoring.evaluate(cluster, now);
-                let is_due = evaluation != cluster.health.evaluation();
-                let at = if is_due { now } else { next.filter(|at| *at <= horizon)? };
-                Some((at, Arc::clone(id)))
-            });
-            self.deadlines = deadlines.collect();
-            self.horizon = horizon;
-            let milliseconds = started.elapsed().as_millis();
-            tracing::debug!(clusters = fleet.len(), milliseconds, "evaluated all clusters");
+            self.rebuild(state, now);
         }
         self.index = state.index();
+    }
+
+    /// Evaluates all clusters, and keeps the deadlines up to a new horizon.
+    fn rebuild(&mut self, state: &State, now: LogTime) {
+        let started = Instant::now();
+        let fleet = state.fleet();
+        let monitoring = fleet.monitoring();
+        let horizon = now.plus_seconds(HORIZON_SECONDS);
+
+        let deadlines = fleet.iter_shared().filter_map(|(id, cluster)| {
+            let (evaluation, next) = monitoring.evaluate(cluster, now);
+            let is_due = evaluation != cluster.health.evaluation();
+            let deadline = if is_due { now } else { next.filter(|at| *at <= horizon)? };
+            Some((deadline, Arc::clone(id)))
+        });
+        self.deadlines = deadlines.collect();
+        self.horizon = horizon;
+        self.level = state.level();
+
+        let milliseconds = started.elapsed().as_millis();
+        tracing::debug!(clusters = fleet.len(), milliseconds, "evaluated all clusters");
     }
 }
 

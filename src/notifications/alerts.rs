@@ -1,5 +1,8 @@
 //! Incidents as alerts of Alertmanager's API v2. The opening and each escalation are alerts of their
 //! own, which all stay active until the incident is resolved: getting worse never ends an alert.
+//!
+//! At feature level 2, the state stores no incidents. They are then derived from the current problems
+//! and have the ID 0.
 
 use std::collections::BTreeMap;
 
@@ -18,25 +21,31 @@ pub(crate) const ALERTS_PATH: &str = "/api/v2/alerts";
 
 /// How long an alert stays active if it is not sent again: an outage of Muster must not end it.
 const VALID_SECONDS: u64 = 4 * 60 * 60;
-/// The same for an alert whose end is not sent: a test, or a problem at feature level 2.
+/// How long an alert stays active if its end is never sent: a test, or a problem at feature level
+/// 2.
 const SHORT_VALID_SECONDS: u64 = 4 * 60;
 
 /// Labels identify an alert, so nothing in them may change while it is active.
 type Labels = BTreeMap<String, String>;
 
-/// The alerts of an incident for the receiver with this `bit`. `now` is the time of the wall clock.
+/// The alerts of an incident for one receiver, which `receiver_bit` identifies in the updates.
+/// `now` is the time of the wall clock.
 pub(crate) fn of(
     incident: &Incident,
-    bit: u64,
+    receiver_bit: u64,
     state: &State,
     links: &Links,
     now: LogTime,
 ) -> Vec<Value> {
     let is_stored = incident.id != 0;
-    let starts = incident.updates.iter();
-    let starts = starts.filter(|it| it.is_start() && (it.addressed & bit != 0 || !is_stored));
+    let starts = incident.updates.iter().filter(|update| {
+        // An incident of feature level 2 is not stored, and so is addressed to no receiver.
+        let is_addressed = update.addressed & receiver_bit != 0 || !is_stored;
+        update.is_start() && is_addressed
+    });
+
     let alert = |event: &FleetEvent| {
-        // The group's time may be ahead.
+        // Events have log time, which may be ahead of the wall clock.
         let start = LogTime(event.time_us).min(now);
         let end = match incident.resolution() {
             Some(end) => LogTime(end.time_us).clamp(start, now),
@@ -82,7 +91,7 @@ fn incident_labels(incident: &Incident, event: &FleetEvent, state: &State) -> La
     labels.insert("tier".to_owned(), event.tier.clone());
 
     // Incidents have no ID at feature level 2. The previous release may then lead again, and it
-    // does not send the labels of the incident.
+    // does not send these labels, so the alert would change its identity.
     if incident.id != 0 {
         for label in &incident.labels {
             let key = label.key.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
@@ -100,18 +109,18 @@ fn annotations(
     now: LogTime,
 ) -> BTreeMap<&'static str, String> {
     let end = incident.resolution();
-    let age =
-        end.map_or(now.0, |end| end.time_us).saturating_sub(incident.last_seen_us) / 1_000_000;
+    let until_us = end.map_or(now.0, |end| end.time_us);
+    let silent_seconds = until_us.saturating_sub(incident.last_seen_us) / 1_000_000;
     let was_seen = incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0;
-    let reported = incident.reported_labels.join(",");
+    let agent_label_keys = incident.reported_labels.join(",");
 
     let annotations = [
         ("summary", Some(event_sentence(event))),
         ("description", Some(Problem::next_step(incident))),
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
         ("address", non_empty(incident.address.clone())),
-        ("from_agent_ignored_by_policies", non_empty(reported)),
-        ("last_heartbeat_age", was_seen.then(|| format_seconds(age))),
+        ("from_agent_ignored_by_policies", non_empty(agent_label_keys)),
+        ("last_heartbeat_age", was_seen.then(|| format_seconds(silent_seconds))),
         ("acknowledgement", incident.acknowledgement().map(event_sentence)),
         ("resolution", end.map(event_sentence)),
     ];

@@ -1,4 +1,7 @@
-//! What a receiver has not got yet, by subject.
+//! Collects what a receiver has not got yet, and groups it by subject, such as a cluster.
+//!
+//! There are two sources. Each update of an incident lists the receivers that wait for it. *Plain
+//! events* belong to no incident and go only to webhooks, so a [`Cursor`] tracks them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,31 +18,46 @@ use super::message::Notice;
 #[derive(Clone, Debug)]
 pub(super) struct Chain {
     pub(super) subject: String,
-    /// Not empty.
+    /// A chain has at least one notice.
     pub(super) notices: Vec<Notice>,
-    /// The highest one.
+    /// The highest severity among the notices.
     pub(super) severity: Severity,
 }
 
+/// The order in which chains are sent. Earlier fields take precedence, and `false` comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    severity: Reverse<Severity>,
+    /// No incident of the chain is still open.
+    is_over: bool,
+    /// No incident of the chain is about a region or Muster itself.
+    is_specific: bool,
+    first_sequence: u64,
+}
+
 impl Chain {
-    /// The order of sending: by severity, open incidents before ends, and clusters last.
-    pub(super) fn rank(&self) -> (Reverse<Severity>, bool, bool, u64) {
-        let is_open = self.notices.iter().filter_map(Notice::incident).any(|it| it.is_open());
-        let is_general = self.notices.iter().any(Notice::is_general);
-        (Reverse(self.severity), !is_open, !is_general, self.first_sequence())
+    pub(super) fn rank(&self) -> Rank {
+        let mut incidents = self.notices.iter().filter_map(Notice::incident);
+        Rank {
+            severity: Reverse(self.severity),
+            is_over: !incidents.any(|incident| incident.is_open()),
+            is_specific: !self.notices.iter().any(Notice::is_general),
+            first_sequence: self.first_sequence(),
+        }
     }
 
+    /// The sequence number that the oldest notice has in the event log.
     pub(super) fn first_sequence(&self) -> u64 {
         self.notices.first().map_or(0, |it| it.event().sequence)
     }
 }
 
-/// How far a webhook has got the events that belong to no incident.
+/// Tracks which plain events a webhook has got.
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
-    /// No event up to this number has to be sent.
+    /// No event up to this sequence number has to be sent.
     pub(super) position: u64,
-    /// Later ones that were delivered, while an earlier one waits.
+    /// The events after `position` that were delivered while an earlier event still waits.
     delivered: BTreeSet<u64>,
 }
 
@@ -48,32 +66,50 @@ impl Cursor {
         self.delivered.insert(sequence);
     }
 
-    /// The events that wait. Moves the position up to the first one.
-    pub(super) fn waiting(&mut self, state: &State, receiver: &ReceiverRecord) -> Vec<Notice> {
+    /// Moves the position to just before the next event that must be sent, and returns all plain
+    /// events that wait.
+    pub(super) fn advance(&mut self, state: &State, receiver: &ReceiverRecord) -> Vec<Notice> {
         let events = state.fleet().monitoring().events();
         let start = self.position.max(receiver.position);
-        let new = plain_events(receiver, state, start);
-        let new: Vec<_> = new.filter(|it| !self.delivered.contains(&it.sequence)).collect();
-        self.position = new.first().map_or(events.last(), |first| first.sequence - 1).max(start);
-        self.delivered = self.delivered.split_off(&(self.position + 1));
-        // A leader of the previous release moves the position past a failed delivery.
-        let failed = receiver.failed.iter().filter(|it| it.event <= start && it.next_us > 0);
-        let failed = failed.filter_map(|it| events.get(it.event)).filter(|it| it.incident == 0);
-        failed.chain(new).map(|event| Notice::Event(Arc::clone(event))).collect()
+        let new_events: Vec<_> = plain_events(receiver, state, start)
+            .filter(|event| !self.delivered.contains(&event.sequence))
+            .collect();
+
+        let last_done = new_events.first().map_or(events.last(), |first| first.sequence - 1);
+        self.position = last_done.max(start);
+        let delivered_after_position = self.delivered.split_off(&(self.position + 1));
+        self.delivered = delivered_after_position;
+
+        // A leader of the previous release moves the position past a failed delivery, so events
+        // before the position may still need another attempt.
+        let failed_events = receiver
+            .failed
+            .iter()
+            .filter(|failure| failure.event <= start && failure.next_us > 0)
+            .filter_map(|failure| events.get(failure.event))
+            .filter(|event| event.incident == 0);
+        failed_events.chain(new_events).map(|event| Notice::Event(Arc::clone(event))).collect()
     }
 }
 
-/// The `events` and all updates of incidents that wait for a receiver.
-pub(super) fn chains(state: &State, to: Recipient, events: Vec<Notice>) -> Vec<Chain> {
-    let updates = state.incidents().undelivered(to.receiver).flat_map(|incident| {
-        let pending = incident.updates.iter().enumerate().filter(|(_, it)| to.waits_for(it));
-        pending.map(|(at, _)| Notice::Update(Arc::clone(incident), at))
+/// Groups the plain `events` and the updates that wait for a recipient into chains, which are
+/// ordered by subject.
+pub(super) fn chains(state: &State, recipient: Recipient, events: Vec<Notice>) -> Vec<Chain> {
+    let updates = state.incidents().undelivered(recipient.receiver).flat_map(|incident| {
+        incident
+            .updates
+            .iter()
+            .enumerate()
+            .filter(|(_, update)| recipient.waits_for(update))
+            .map(|(position, _)| Notice::Update(Arc::clone(incident), position))
     });
+
     let mut by_subject = BTreeMap::<String, Vec<Notice>>::new();
     for notice in updates.chain(events) {
         let subject = notice.incident().map_or(&notice.event().subject, |it| &it.subject);
         by_subject.entry(subject.clone()).or_default().push(notice);
     }
+
     let chain = |(subject, mut notices): (String, Vec<Notice>)| {
         notices.sort_by_key(|it| it.event().sequence);
         let severity = notices.iter().map(Notice::severity).max().unwrap_or_default();

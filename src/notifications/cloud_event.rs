@@ -20,19 +20,21 @@ const REMINDER_TYPE: &str = "muster.IncidentReminder";
 const TEST_TYPE: &str = "muster.Test";
 
 /// The key in `data` of the link to the console.
-const LINK: &str = "console_url";
+const LINK_KEY: &str = "console_url";
 
 /// What a webhook receives.
 pub(crate) struct CloudEvent {
-    /// The same in each delivery of an event.
+    /// The ID is the same in each delivery of an event.
     pub(crate) id: String,
     pub(crate) body: String,
 }
 
 impl CloudEvent {
-    /// One event, or one with `count` and `clusters` for several of the same type.
+    /// The event of a single notice. Several notices, which must have the same type, become one
+    /// *combined* event that lists them in `clusters`.
     pub(crate) fn of(notices: &[Notice], state: &State, links: &Links) -> Option<CloudEvent> {
-        let (first, event) = notices.first().map(|first| (first, first.event()))?;
+        let first = notices.first()?;
+        let event = first.event();
         let kind = format!("muster.{}", kind_name(event.kind()));
         if notices.len() == 1 {
             return Some(CloudEvent::new(
@@ -44,6 +46,8 @@ impl CloudEvent {
                 state,
             ));
         }
+
+        // A field of the combined event is empty unless all events agree on it.
         let shared = |field: fn(&FleetEvent) -> &String| {
             let is_shared = notices.iter().all(|it| field(it.event()) == field(event));
             if is_shared { field(event).as_str() } else { "" }
@@ -59,7 +63,7 @@ impl CloudEvent {
             "count": notices.len(),
             "clusters": entries(notices, links),
         });
-        let data = links::add(data, LINK, links.notices(notices));
+        let data = links::add(data, LINK_KEY, links.notices(notices));
         Some(CloudEvent::new(combined_id(notices), &kind, "", event.time_us, &data, state))
     }
 
@@ -67,7 +71,8 @@ impl CloudEvent {
     pub(crate) fn reminder(
         notices: &[Notice],
         omitted: usize,
-        (previous, now): (LogTime, LogTime),
+        previous: LogTime,
+        now: LogTime,
         state: &State,
         links: &Links,
     ) -> CloudEvent {
@@ -78,7 +83,7 @@ impl CloudEvent {
             "count": count,
             "incidents": entries(notices, links),
         });
-        let data = links::add(data, LINK, links.notices(notices));
+        let data = links::add(data, LINK_KEY, links.notices(notices));
         let id = format!("reminder-{}-{}", previous.0, combined_id(notices));
         CloudEvent::new(id, REMINDER_TYPE, "", now.0, &data, state)
     }
@@ -88,7 +93,14 @@ impl CloudEvent {
             "severity": "info",
             "message": "this is a test of the notifications of Muster",
         });
-        CloudEvent::new(id, TEST_TYPE, "", time_us, &links::add(data, LINK, links.list()), state)
+        CloudEvent::new(
+            id,
+            TEST_TYPE,
+            "",
+            time_us,
+            &links::add(data, LINK_KEY, links.list()),
+            state,
+        )
     }
 
     fn new(
@@ -133,7 +145,7 @@ fn data(notice: &Notice, links: &Links) -> Value {
         "duration_seconds": event.duration_us / 1_000_000,
         "incident": notice.incident().map(|it| incident(it, notice.change())),
     });
-    links::add(data, LINK, notice.incident().and_then(|it| links.incident(it)))
+    links::add(data, LINK_KEY, notice.incident().and_then(|it| links.incident(it)))
 }
 
 fn incident(incident: &Incident, change: IncidentChange) -> Value {
@@ -163,19 +175,23 @@ pub fn change_name(change: IncidentChange) -> &'static str {
     }
 }
 
-/// Each one has the ID, subject and data that the event has when it is sent alone.
+/// Each entry has the ID, subject and data that the event has when it is sent alone.
 fn entries(notices: &[Notice], links: &Links) -> Vec<Value> {
     let entry = |notice: &Notice| json!({"id": event_id(notice.event()), "subject": notice.event().subject, "data": data(notice, links)});
     notices.iter().map(entry).collect()
 }
 
-/// The same only for the same events.
+/// The ID of a combined event. Two such IDs are equal only if they combine the same events.
 fn combined_id(notices: &[Notice]) -> String {
-    let hash =
-        notices.iter().fold(Sha256::new(), |hash, it| hash.chain_update(event_id(it.event())));
-    let first = notices.first().map(|it| event_id(it.event())).unwrap_or_default();
-    let hash = hash.finalize().into_iter().take(8).fold(0, |all, byte| all << 8 | u64::from(byte));
-    format!("{first}-{hash:016x}")
+    let mut hasher = Sha256::new();
+    for notice in notices {
+        hasher.update(event_id(notice.event()));
+    }
+    let first_bytes = hasher.finalize().into_iter().take(8);
+    let hash = first_bytes.fold(0, |number, byte| (number << 8) | u64::from(byte));
+
+    let first_id = notices.first().map(|notice| event_id(notice.event())).unwrap_or_default();
+    format!("{first_id}-{hash:016x}")
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ const RESERVED_HEADERS: [&str; 8] = [
     "webhook-timestamp",
 ];
 
-/// Empty = none. Its JSON is part of the stored format.
+/// An empty field is not set. The JSON of this struct is part of the stored format.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Credentials {
@@ -45,7 +45,7 @@ impl Credentials {
         *self == Credentials::default()
     }
 
-    /// Which ones there are, without their values.
+    /// The names of the credentials that are set.
     pub fn names(&self) -> Vec<&'static str> {
         let all = [
             ("password", self.password.is_empty()),
@@ -56,7 +56,8 @@ impl Credentials {
         all.into_iter().filter(|(_, is_empty)| !is_empty).map(|(name, _)| name).collect()
     }
 
-    /// Takes from `stored` what is not given. A password and a token replace each other.
+    /// Fills the empty fields from `stored`. The user name, password and token count as one field,
+    /// so a new token removes a stored password, and the reverse.
     #[must_use]
     pub fn or(mut self, stored: Credentials) -> Credentials {
         if self.username.is_empty() && self.password.is_empty() && self.token.is_empty() {
@@ -73,16 +74,18 @@ impl Credentials {
         self
     }
 
-    /// Returns what is wrong with them for a receiver of this kind.
+    /// Checks that the credentials suit a receiver of this kind, and returns the first problem.
     pub fn check(&self, kind: ReceiverKind) -> Result<(), &'static str> {
+        let has_username = !self.username.is_empty();
         let has_password = !self.password.is_empty();
         let has_token = !self.token.is_empty();
         let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
         let has_authorization = self.headers.iter().any(|(name, _)| name == "authorization");
         let is_pagerduty = kind == ReceiverKind::Pagerduty;
         let is_email = kind == ReceiverKind::Email;
+
         let problems = [
-            (self.username.is_empty() == has_password, "give both a user name and a password"),
+            (has_username != has_password, "give both a user name and a password"),
             (has_password && has_token, "give either a password or a token"),
             (
                 has_authorization && (has_password || has_token),
@@ -105,11 +108,16 @@ impl Credentials {
                 "e-mail has no token or headers: give a user name and a password",
             ),
         ];
-        problems.into_iter().find(|(is_present, _)| *is_present).map_or(Ok(()), |it| Err(it.1))
+
+        match problems.into_iter().find(|(is_present, _)| *is_present) {
+            Some((_, problem)) => Err(problem),
+            None => Ok(()),
+        }
     }
 }
 
-/// Splits `Name: value`; the name is returned in lower case. Errors contain nothing of the line.
+/// Splits `Name: value`; the name is returned in lower case. Errors never quote the line, because
+/// it may be a secret.
 pub fn parse_header(line: &str) -> Result<(String, String), &'static str> {
     let (name, value) = line.split_once(':').ok_or("it must be like Name: value")?;
     let name = HeaderName::from_bytes(name.trim().as_bytes())
@@ -122,8 +130,8 @@ pub fn parse_header(line: &str) -> Result<(String, String), &'static str> {
     Ok((name.as_str().to_owned(), value.to_owned()))
 }
 
-/// The stored form; empty if there are none. It is deterministic, so that a repeated request is
-/// recognized.
+/// Returns the stored form, which is empty without credentials. The encryption is deterministic, so
+/// that a repeated request is recognized.
 pub fn encrypt(
     receiver: &str,
     credentials: &Credentials,
@@ -164,7 +172,8 @@ pub fn reencrypt(receiver: &ReceiverRecord, key: &DataKey) -> Option<ReencryptRe
     })
 }
 
-/// Associated data of the encrypted credentials. Part of the stored format.
+/// The associated data, which binds encrypted credentials to their receiver. The text is part of
+/// the stored format.
 fn purpose(receiver: &str) -> String {
     format!("credentials of the notification receiver {receiver}")
 }

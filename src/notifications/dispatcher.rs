@@ -2,6 +2,15 @@
 //!
 //! What must be delivered is in the replicated state. A dispatcher only knows the failures and the
 //! pace of one leader. A message is recorded after it was sent, so a new leader may repeat it.
+//!
+//! - A *notice* is an update of an incident, or a *plain event*, which has no incident. A *chain* has
+//!   the waiting notices about one *subject*, such as a cluster.
+//! - A notice is *settled* when the receiver has accepted it, or when it is *skipped* (given up). A
+//!   delivery *covers* the notices that it settles by sending them.
+//! - A *repetition* settles nothing. It is a reminder, a sign of life for a watchdog, or all alerts
+//!   for an Alertmanager.
+//! - A *rejection* is a failure of one request, not of the whole receiver. The module `retries`
+//!   explains how rejections make a subject a *suspect*, and when a later notice *overtakes*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +27,13 @@ use muster_state::{LogTime, State, limits};
 
 use super::backlog::{self, Chain, Cursor};
 use super::message::{Message, SendError};
-use super::pace::{CardLimit, Clock, FULL_INTERVAL, Pace, SECOND, SINGLE_EVENTS_MAX};
+use super::pace::{CardLimit, Clock, INTERVAL_MIN, Pace, SECOND, SINGLE_EVENTS_MAX, packing_for};
 pub use super::packing::Delivery;
+use super::packing::{ChainNotice, EventPacking};
 use super::retries::Retries;
 use super::{packing, pages};
 
-/// The longest `Retry-After` that is observed.
+/// The longest `Retry-After` that Muster follows.
 const PAUSE_MAX: u64 = 3600 * SECOND;
 /// How often Alertmanager gets all alerts, because it forgets them when it restarts.
 const ALERT_INTERVAL: u64 = 60 * SECOND;
@@ -31,9 +41,10 @@ const ALERT_INTERVAL: u64 = 60 * SECOND;
 const RESOLVED_ALERT_TIME: u64 = 300 * SECOND;
 /// A sign of life needs a report of the leader that is at most this old.
 const REPORT_AGE_MAX: u64 = 15 * SECOND;
-/// A position without deliveries is recorded after this many events.
-const POSITION_EVENTS: u64 = 1000;
+/// Without deliveries, the cursor's position is recorded once it has advanced by this many events.
+const UNRECORDED_EVENTS_MAX: u64 = 1000;
 
+/// The error of a notice that was skipped in favour of a later one.
 const OVERTAKEN: &str = "the receiver has refused it, and accepted a later one";
 
 /// The deliveries to one receiver, or to one of its recipients.
@@ -42,23 +53,23 @@ pub struct Dispatcher {
     /// The revision of the receiver. An operator who changes the receiver ends all delays.
     revision: u64,
     cursor: Cursor,
+    /// The position of one address of an e-mail receiver, or `None` for the whole receiver.
     recipient: Option<u32>,
     retries: Retries,
     cards: CardLimit,
-    /// Failures of the receiver in a row.
-    failures: u32,
+    /// Counts only failures of the whole receiver, not rejections.
+    failures_in_a_row: u32,
     paused_until: LogTime,
     idle: EmptySearch,
     pace: Pace,
-    /// The last repetition of this leader.
-    repeated: LogTime,
+    last_repetition: LogTime,
     rejected_repetitions: u32,
-    next_repetition: LogTime,
+    repetition_retry_at: LogTime,
     /// The incidents in each part of a rejected reminder. The last part is sent next.
     reminder_parts: Vec<BTreeSet<u64>>,
 }
 
-/// The last search that found nothing to send.
+/// The last search that found nothing to send. Without a new event, the next search is delayed.
 #[derive(Debug, Default)]
 struct EmptySearch {
     last_event: u64,
@@ -70,17 +81,17 @@ struct EmptySearch {
 pub struct Plan {
     /// To be sent in this order, each followed by [`Dispatcher::finish`].
     pub deliveries: Vec<Delivery>,
-    /// Without deliveries: what the state must learn anyway.
+    /// What the state must record although there are no deliveries.
     pub record: Option<RecordDeliveries>,
 }
 
 impl Dispatcher {
-    /// All methods expect the receiver's view for this recipient.
+    /// The `receiver` that is passed to the methods must be the `recipient_view` of this recipient.
     pub fn new(recipient: Option<u32>) -> Dispatcher {
         Dispatcher { recipient, ..Dispatcher::default() }
     }
 
-    /// `state` must contain all records that this dispatcher has returned.
+    /// Decides what to send. All records that this dispatcher has returned must be applied in `state`.
     pub fn plan(&mut self, state: &State, receiver: &ReceiverRecord, now: LogTime) -> Plan {
         let clock = Clock::of(state, now);
         let last_event = state.fleet().monitoring().events().last();
@@ -89,21 +100,21 @@ impl Dispatcher {
         }
 
         let is_idle =
-            self.idle.last_event == last_event && !clock.has_passed(self.idle.time, FULL_INTERVAL);
-        let is_limited =
+            self.idle.last_event == last_event && !clock.has_passed(self.idle.time, INTERVAL_MIN);
+        let is_rate_limited =
             kind_of(receiver) == ReceiverKind::Teams && !self.cards.allows(receiver, now);
-        if receiver.disabled || self.is_paused(receiver, now) || is_idle || is_limited {
+        if receiver.disabled || self.is_paused(receiver, now) || is_idle || is_rate_limited {
             return Plan::default();
         }
 
         let chains = backlog::chains(
             state,
             Recipient::new(receiver, self.recipient),
-            self.cursor.waiting(state, receiver),
+            self.cursor.advance(state, receiver),
         );
         let has_backlog = !chains.is_empty();
         let mut deliveries = self.pack(state, receiver, chains, clock);
-        if deliveries.is_empty() && now >= self.next_repetition {
+        if deliveries.is_empty() && now >= self.repetition_retry_at {
             deliveries.extend(self.repetition(state, receiver, clock));
         }
         if !deliveries.is_empty() {
@@ -111,19 +122,20 @@ impl Dispatcher {
         }
 
         self.idle = EmptySearch { last_event, time: now };
-        let mut record = self.record(receiver);
-        if !has_backlog && now >= self.next_repetition {
+        let mut record = self.new_record(receiver);
+        if !has_backlog && now >= self.repetition_retry_at {
             // Nothing is left to retry, so the receiver no longer counts as failing.
-            self.failures = 0;
-            record.is_failing = (receiver.failing_since_us != 0).then_some(false);
-            let retried = receiver.failed.iter().filter(|it| it.next_us > 0);
-            record.settled = retried.map(|it| it.event).collect();
+            self.failures_in_a_row = 0;
+            if receiver.failing_since_us != 0 {
+                record.is_failing = Some(false);
+            }
+            record.settled = events_to_retry(receiver).collect();
         }
 
-        let is_due = record.is_failing.is_some()
+        let must_record = record.is_failing.is_some()
             || !record.settled.is_empty()
-            || record.position >= receiver.position + POSITION_EVENTS;
-        Plan { deliveries, record: is_due.then_some(record) }
+            || record.position >= receiver.position + UNRECORDED_EVENTS_MAX;
+        Plan { deliveries, record: must_record.then_some(record) }
     }
 
     /// Forgets the failures and delays, because the change of the receiver may have repaired it.
@@ -133,16 +145,18 @@ impl Dispatcher {
             Dispatcher { revision, cursor, cards: self.cards, ..Dispatcher::new(self.recipient) };
     }
 
-    /// Whether the rest of a plan must not be sent.
+    /// Whether nothing may be sent now, not even the remaining deliveries of a plan.
     pub fn is_paused(&self, receiver: &ReceiverRecord, now: LogTime) -> bool {
         now < self.paused_until.max(LogTime(receiver.paused_until_us))
     }
 
     /// Whether a delivery of a plan may still be sent. `confirmed` is the state of a linearizable read
     /// just before: a leader that was suspended has planned from a state that is long past.
+    /// An attempt to overtake is also obsolete once its subject is no longer stuck.
     pub fn may_send(
         &self,
-        (state, receiver): (&State, &ReceiverRecord),
+        state: &State,
+        receiver: &ReceiverRecord,
         confirmed: &State,
         delivery: &Delivery,
     ) -> bool {
@@ -150,45 +164,49 @@ impl Dispatcher {
         let current = confirmed.receivers().get(name_of(receiver));
         (term(state) == term(confirmed) || mutant!(FormerLeaderSends))
             && current.is_some_and(|current| current.revision == receiver.revision)
-            && delivery.overtakes.iter().all(|(subject, _)| self.retries.is_refused(subject))
+            && delivery.overtakes.iter().all(|earlier| self.retries.is_stuck(&earlier.subject))
     }
 
-    /// Packs the new notices first. Suspects, which may have caused a failure, follow separately.
+    /// Packs the chains that are due. Suspects come last, in messages of their own.
     fn pack(
         &mut self,
         state: &State,
         receiver: &ReceiverRecord,
-        mut new: Vec<Chain>,
+        mut chains: Vec<Chain>,
         clock: Clock,
     ) -> Vec<Delivery> {
         let kind = kind_of(receiver);
-        let to = Recipient::new(receiver, self.recipient);
-        let mut suspects = self.retries.take_suspects(&mut new, clock.now);
+        let recipient = Recipient::new(receiver, self.recipient);
+        let mut suspects = self.retries.take_suspects(&mut chains, clock.now);
         if kind == ReceiverKind::Pagerduty {
-            new.retain(|chain| !pages::is_gathering(chain, state.incidents(), to, clock.now));
+            chains.retain(|chain| {
+                !pages::is_gathering(chain, state.incidents(), recipient, clock.now)
+            });
         }
-        new.sort_by_cached_key(Chain::rank);
+        chains.sort_by_cached_key(Chain::rank);
 
-        let pack = |chains: &[Chain], combines: bool| match kind {
-            ReceiverKind::Webhook => packing::events(chains, combines),
-            ReceiverKind::Pagerduty => pages::pack(chains, state.incidents(), to),
+        let pack = |chains: &[Chain], event_packing: EventPacking| match kind {
+            ReceiverKind::Webhook => packing::events(chains, event_packing),
+            ReceiverKind::Pagerduty => pages::pack(chains, state.incidents(), recipient),
             ReceiverKind::Alertmanager => Vec::from_iter(packing::alerts(chains)),
             ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => {
                 Vec::from_iter(packing::digest(chains))
             }
             ReceiverKind::Watchdog | ReceiverKind::Unspecified => Vec::new(),
         };
-        let mut deliveries = self.pace.admit(kind, &new, clock, pack);
+        let mut deliveries = self.pace.pack_if_due(kind, &chains, clock, pack);
         if deliveries.is_empty()
             && state.has(Feature::SeparateDeliveries)
-            && let Some(chain) = self.retries.take_blocked(&mut suspects, clock)
+            && let Some(chain) = self.retries.take_for_overtaking(&mut suspects, clock)
         {
-            return packing::overtaking(&chain, |rest| pack(&[rest], false));
+            return packing::overtaking(&chain, |remainder| {
+                pack(&[remainder], EventPacking::Single)
+            });
         }
 
-        let parts = if kind == ReceiverKind::Webhook { SINGLE_EVENTS_MAX } else { 1 };
-        for part in suspects.chunks(self.retries.part_size()).take(parts) {
-            deliveries.extend(pack(part, part.len() > SINGLE_EVENTS_MAX));
+        let parts_max = if kind == ReceiverKind::Webhook { SINGLE_EVENTS_MAX } else { 1 };
+        for part in suspects.chunks(self.retries.part_size()).take(parts_max) {
+            deliveries.extend(pack(part, packing_for(part.len())));
         }
         deliveries
     }
@@ -206,17 +224,17 @@ impl Dispatcher {
             return self.repeat_alerts(state, receiver, now);
         }
 
-        let interval = settings.repeat_ms.saturating_mul(1000);
+        let interval_us = settings.repeat_ms.saturating_mul(1000);
         let is_due =
-            !self.reminder_parts.is_empty() || has_elapsed(receiver.repeated_us, interval, now);
-        if interval == 0 || !is_due {
+            !self.reminder_parts.is_empty() || has_elapsed(receiver.repeated_us, interval_us, now);
+        if interval_us == 0 || !is_due {
             return None;
         }
 
         if settings.kind() == ReceiverKind::Watchdog {
             sign_of_life(state, now)
         } else {
-            self.reminder(state, receiver, interval, now)
+            self.reminder(state, receiver, interval_us, now)
         }
     }
 
@@ -226,13 +244,13 @@ impl Dispatcher {
         receiver: &ReceiverRecord,
         now: LogTime,
     ) -> Option<Delivery> {
-        if !has_elapsed(self.repeated.0, ALERT_INTERVAL, now) {
+        if !has_elapsed(self.last_repetition.0, ALERT_INTERVAL, now) {
             return None;
         }
 
         let alerts = all_alerts(state, receiver, now);
         if alerts.is_empty() {
-            self.repeated = now;
+            self.last_repetition = now;
             return None;
         }
         Some(packing::repeated_alerts(&alerts))
@@ -246,46 +264,49 @@ impl Dispatcher {
         interval_us: u64,
         now: LogTime,
     ) -> Option<Delivery> {
-        let to = Recipient::new(receiver, self.recipient);
-        let ignored = state.incidents().open().filter(|it| {
+        let recipient = Recipient::new(receiver, self.recipient);
+        let unacknowledged = state.incidents().open().filter(|it| {
             it.severity() == Severity::Critical
-                && it.updates.last().is_some_and(|last| to.has_accepted(last))
+                && it.updates.last().is_some_and(|last| recipient.has_accepted(last))
                 && it.acknowledgement().is_none()
         });
-        let mut ignored: Vec<_> = ignored.collect();
-        ignored.sort_by_key(|it| it.is_about_cluster());
+        let mut unacknowledged: Vec<_> = unacknowledged.collect();
+        // Incidents of clusters come last, so a full reminder omits them first.
+        unacknowledged.sort_by_key(|it| it.is_about_cluster());
 
         // The parts of a rejected reminder are sent before a new reminder starts.
         if let Some(part) = self.reminder_parts.last() {
-            ignored.retain(|incident| part.contains(&incident.id));
-            if ignored.is_empty() {
+            unacknowledged.retain(|incident| part.contains(&incident.id));
+            if unacknowledged.is_empty() {
                 self.reminder_parts.pop();
                 return None;
             }
-            return Some(packing::reminder(&ignored, now));
+            return Some(packing::reminder(&unacknowledged, now));
         }
 
-        let is_due = ignored.iter().any(|it| has_elapsed(it.problem().time_us, interval_us, now));
-        is_due.then(|| packing::reminder(&ignored, now))
+        let is_due =
+            unacknowledged.iter().any(|it| has_elapsed(it.problem().time_us, interval_us, now));
+        is_due.then(|| packing::reminder(&unacknowledged, now))
     }
 
-    /// Notes the result of a delivery, and returns what the state must record. `state` and `receiver`
-    /// are those of its plan.
+    /// Notes the result of a delivery, and returns what the state must record. The caller passes
+    /// the same `state` and `receiver` as to [`Dispatcher::plan`].
     pub fn finish(
         &mut self,
-        (state, receiver): (&State, &ReceiverRecord),
+        state: &State,
+        receiver: &ReceiverRecord,
         delivery: &Delivery,
         result: &Result<(), SendError>,
         now: LogTime,
     ) -> RecordDeliveries {
         let clock = Clock::of(state, now);
-        self.split_reminder(delivery, result.as_ref().err());
+        self.update_reminder_parts(delivery, result.as_ref().err());
 
         let record = match result {
             Ok(()) => {
                 if !delivery.messages.is_empty() {
                     self.retries.note_success(clock);
-                    self.cards.count(now);
+                    self.cards.note_sent(now);
                 }
                 self.settle(state, receiver, delivery, None, now)
             }
@@ -301,22 +322,23 @@ impl Dispatcher {
             return record;
         }
 
-        // A group without incidents knows only these fields.
+        // The other fields need `Feature::Incidents`.
         let RecordDeliveries { name, id, position, settled, disable, .. } = record;
         RecordDeliveries { name, id, position, settled, disable, ..RecordDeliveries::default() }
     }
 
-    /// Halves a rejected reminder. An incident that is rejected alone waits for the next one.
-    fn split_reminder(&mut self, delivery: &Delivery, error: Option<&SendError>) {
+    /// Removes the part of a reminder that was accepted or rejected, and queues the halves of a
+    /// rejected part. An incident that is rejected alone waits for the next reminder.
+    fn update_reminder_parts(&mut self, delivery: &Delivery, error: Option<&SendError>) {
         let [Message::Reminder { notices, .. }] = delivery.messages.as_slice() else { return };
         if error.is_none_or(SendError::is_rejection) {
             self.reminder_parts.pop();
         }
 
-        let is_content = error.is_some_and(|error| {
+        let is_caused_by_content = error.is_some_and(|error| {
             error.is_rejection() && !matches!(error, SendError::Undeliverable(_))
         });
-        if is_content && notices.len() > 1 {
+        if is_caused_by_content && notices.len() > 1 {
             for half in notices.chunks(notices.len().div_ceil(2)).rev() {
                 self.reminder_parts
                     .push(half.iter().filter_map(|notice| Some(notice.incident()?.id)).collect());
@@ -349,44 +371,77 @@ impl Dispatcher {
         refusal: Option<&SendError>,
         now: LogTime,
     ) -> RecordDeliveries {
+        let mut record = self.settle_notices(state, receiver, delivery, refusal);
+
+        let has_plain_event = delivery.covers.iter().any(|cover| cover.notice.incident().is_none());
+        if has_plain_event {
+            // Only the new position is needed, not the events that still wait.
+            self.cursor.advance(state, receiver);
+            record.position = self.cursor.position;
+        }
+
+        self.failures_in_a_row = 0;
+        if delivery.is_repetition() {
+            self.last_repetition = now;
+            self.rejected_repetitions = 0;
+            record.has_repeated = true;
+        }
+
+        let has_retries = !self.retries.is_empty()
+            || events_to_retry(receiver).any(|event| !record.settled.contains(&event));
+        if !has_retries {
+            record.is_failing = Some(false);
+        }
+        record
+    }
+
+    /// Ends the retries of the notices that a delivery overtakes or covers. Returns a record that
+    /// lists which of them were accepted and which were skipped.
+    fn settle_notices(
+        &mut self,
+        state: &State,
+        receiver: &ReceiverRecord,
+        delivery: &Delivery,
+        refusal: Option<&SendError>,
+    ) -> RecordDeliveries {
         let is_undeliverable = state.has(Feature::RepeatedMail)
             && matches!(refusal, Some(SendError::Undeliverable(_)));
-        let overtaken = delivery.overtakes.iter().map(|cover| (cover, Some(OVERTAKEN)));
-        let covered = delivery.covers.iter().map(|cover| (cover, refusal.map(SendError::text)));
+        let overtaken = delivery.overtakes.iter().map(|notice| (notice, Some(OVERTAKEN)));
+        let covered = delivery.covers.iter().map(|notice| (notice, refusal.map(SendError::text)));
 
+        let mut record = self.new_record(receiver);
         let mut updates = BTreeMap::new();
-        let mut settled = Vec::new();
-        let mut failed = Vec::new();
-        for ((subject, notice), error) in overtaken.chain(covered) {
+        for (ChainNotice { subject, notice }, skip_reason) in overtaken.chain(covered) {
             let event = notice.event().sequence;
-            let is_skipped = error.is_some();
-            if let Some(incident) = notice.incident().map(|incident| incident.id) {
-                // What was skipped precedes what was accepted.
-                updates.insert(
-                    (incident, !is_skipped),
-                    DeliveredUpdate { incident, event, is_skipped },
-                );
+            let is_skipped = skip_reason.is_some();
+            if let Some(incident) = notice.incident() {
+                // A `DeliveredUpdate` also applies to the earlier waiting updates of its incident.
+                // So a skipped one must precede an accepted one, and `false` sorts first.
+                let update = DeliveredUpdate { incident: incident.id, event, is_skipped };
+                let is_accepted = !is_skipped;
+                updates.insert((incident.id, is_accepted), update);
             } else {
                 self.cursor.mark_delivered(event);
             }
 
-            let earlier = receiver.failed.iter().find(|failed| failed.event == event);
-            settled.extend(earlier.map(|failed| failed.event));
-            if let Some(error) = error
-                && failed.len() < limits::FAILED_DELIVERIES_MAX
+            let earlier_failure = receiver.failed.iter().find(|failed| failed.event == event);
+            if earlier_failure.is_some() {
+                record.settled.push(event);
+            }
+
+            if let Some(reason) = skip_reason
+                && record.failed.len() < limits::FAILED_DELIVERIES_MAX
             {
                 // An overtaken notice keeps the error with which the receiver refused it.
-                let error = if let Some(earlier) = earlier
-                    && refusal.is_none()
-                {
-                    earlier.error.clone()
-                } else {
-                    error.to_owned()
+                let error = match earlier_failure {
+                    Some(failure) if refusal.is_none() => failure.error.clone(),
+                    Some(_) | None => reason.to_owned(),
                 };
-                failed.push(FailedDelivery {
+                let attempts = self.retries.get(subject).attempts + 1;
+                record.failed.push(FailedDelivery {
                     event,
-                    attempts: self.retries.get(subject).attempts + 1,
-                    next_us: 0,
+                    attempts,
+                    next_us: 0, // There is no further attempt.
                     error,
                     is_undeliverable,
                 });
@@ -394,26 +449,9 @@ impl Dispatcher {
             self.retries.remove(subject);
         }
 
-        if delivery.covers.iter().any(|(_, notice)| notice.incident().is_none()) {
-            self.cursor.waiting(state, receiver);
-        }
-        self.failures = 0;
-        if delivery.covers.is_empty() {
-            self.repeated = now;
-            self.rejected_repetitions = 0;
-        }
-
-        let has_failed = !self.retries.is_empty()
-            || receiver.failed.iter().any(|it| it.next_us > 0 && !settled.contains(&it.event));
-        failed.sort_by_key(|failed| failed.event);
-        RecordDeliveries {
-            delivered: updates.into_values().collect(),
-            settled,
-            failed,
-            is_failing: (!has_failed).then_some(false),
-            has_repeated: delivery.covers.is_empty(),
-            ..self.record(receiver)
-        }
+        record.delivered = updates.into_values().collect();
+        record.failed.sort_by_key(|failed| failed.event);
+        record
     }
 
     /// Delays the next attempt of a failed delivery, and returns the record of the failure.
@@ -424,22 +462,22 @@ impl Dispatcher {
         error: &SendError,
         clock: Clock,
     ) -> RecordDeliveries {
-        let mut record = RecordDeliveries { is_failing: Some(true), ..self.record(receiver) };
+        let mut record = RecordDeliveries { is_failing: Some(true), ..self.new_record(receiver) };
         record.disable = *error == SendError::Gone;
 
         // After the rejection of one message, the others are still tried.
         if !error.is_rejection() {
             self.pause(error, clock);
             record.paused_until_us = Some(self.paused_until.0);
-        } else if delivery.covers.is_empty() {
+        } else if delivery.is_repetition() {
             self.rejected_repetitions = self.rejected_repetitions.saturating_add(1);
-            self.next_repetition = clock.retry_at(self.rejected_repetitions);
+            self.repetition_retry_at = clock.retry_at(self.rejected_repetitions);
         }
 
-        // A receiver that limits its rate does not object to the message.
-        if delivery.covers.is_empty()
-            || matches!(error, SendError::Gone | SendError::Unavailable(_, Some(_)))
-        {
+        // No subject is to blame if the receiver wants no messages, or asks for a pause.
+        let is_requested_stop =
+            matches!(error, SendError::Gone | SendError::Unavailable(_, Some(_)));
+        if delivery.is_repetition() || is_requested_stop {
             return record;
         }
 
@@ -450,21 +488,22 @@ impl Dispatcher {
 
     /// Pauses all deliveries, for the time that the receiver asks for or else with a backoff.
     fn pause(&mut self, error: &SendError, clock: Clock) {
-        self.failures = self.failures.saturating_add(1);
-        self.paused_until = clock.retry_at(self.failures);
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        self.paused_until = clock.retry_at(self.failures_in_a_row);
         if let SendError::Unavailable(_, Some(wait)) = error {
-            let wait = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).min(PAUSE_MAX);
-            self.paused_until = LogTime(clock.now.0.saturating_add(wait.max(SECOND)));
+            let wait_us = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).min(PAUSE_MAX);
+            self.paused_until = LogTime(clock.now.0.saturating_add(wait_us.max(SECOND)));
         }
     }
 
     /// Lists the first notice of each subject that may have caused the failure.
     fn failed_suspects(&self, delivery: &Delivery, error: &SendError) -> Vec<FailedDelivery> {
-        let firsts = delivery.covers.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
-        let failed = firsts.filter_map(|(subject, first)| {
-            let retry = self.retries.get(subject);
+        let by_subject = delivery.covers.chunk_by(|one, next| one.subject == next.subject);
+        let failed = by_subject.filter_map(|notices| {
+            let first = notices.first()?;
+            let retry = self.retries.get(&first.subject);
             retry.is_suspect.then(|| FailedDelivery {
-                event: first.event().sequence,
+                event: first.notice.event().sequence,
                 attempts: retry.attempts,
                 next_us: retry.next.0,
                 error: error.text().to_owned(),
@@ -477,7 +516,7 @@ impl Dispatcher {
         failed
     }
 
-    fn record(&self, receiver: &ReceiverRecord) -> RecordDeliveries {
+    fn new_record(&self, receiver: &ReceiverRecord) -> RecordDeliveries {
         RecordDeliveries {
             name: name_of(receiver).to_owned(),
             id: receiver.id,
@@ -488,14 +527,20 @@ impl Dispatcher {
     }
 }
 
+/// The sequence numbers of the failed events for which the state has recorded a next attempt.
+fn events_to_retry(receiver: &ReceiverRecord) -> impl Iterator<Item = u64> {
+    receiver.failed.iter().filter(|failed| failed.next_us > 0).map(|failed| failed.event)
+}
+
 fn has_elapsed(start_us: u64, duration_us: u64, now: LogTime) -> bool {
     now.0 >= start_us.saturating_add(duration_us)
 }
 
-/// A watchdog gets no sign of life while the leader's reports are stale or an alarm is unheard.
+/// A watchdog gets no sign of life while the leader's reports are stale or a critical incident
+/// has reached nobody. The watchdog then raises its own alarm.
 fn sign_of_life(state: &State, now: LogTime) -> Option<Delivery> {
     let reported = state.fleet().monitoring().outages().available_until();
-    if has_elapsed(reported.0, REPORT_AGE_MAX, now) || has_unheard_alarm(state) {
+    if has_elapsed(reported.0, REPORT_AGE_MAX, now) || has_unreported_critical_incident(state) {
         return None;
     }
     Some(Delivery::repetition(vec![Message::SignOfLife]))
@@ -503,13 +548,13 @@ fn sign_of_life(state: &State, now: LogTime) -> Option<Delivery> {
 
 /// Whether a critical incident has reached none of its receivers. An acknowledgement shows that
 /// somebody knows it anyway.
-fn has_unheard_alarm(state: &State) -> bool {
+fn has_unreported_critical_incident(state: &State) -> bool {
     state.incidents().open().any(|incident| {
         if incident.severity() != Severity::Critical || incident.acknowledgement().is_some() {
             return false;
         }
-        let alarm = incident.updates.iter().rfind(|update| update.is_start());
-        alarm.is_some_and(|alarm| alarm.addressed != 0 && !alarm.has_reached_anybody())
+        let last_start = incident.updates.iter().rfind(|update| update.is_start());
+        last_start.is_some_and(|start| start.addressed != 0 && !start.has_reached_anybody())
     })
 }
 
@@ -527,17 +572,17 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
     }
 
     let incidents = state.incidents();
-    let to = Recipient::new(receiver, None);
+    let recipient = Recipient::new(receiver, None);
     let current = incidents.iter().filter(|incident| {
-        let is_last = || {
+        let is_newest_of_subject = || {
             let mut all = incidents.of_subject(incident.kind(), &incident.subject);
             all.next_back().is_some_and(|last| last.id == incident.id)
         };
-        // An alert that was rejected would make the whole request fail.
-        incident.updates.last().is_some_and(|last| to.has_accepted(last))
-            && incident
-                .resolution()
-                .is_none_or(|end| end.time_us + RESOLVED_ALERT_TIME > now.0 && is_last())
+        // Only accepted alerts are repeated, because a rejected one would fail the whole request.
+        incident.updates.last().is_some_and(|last| recipient.has_accepted(last))
+            && incident.resolution().is_none_or(|end| {
+                end.time_us + RESOLVED_ALERT_TIME > now.0 && is_newest_of_subject()
+            })
     });
     current.cloned().collect()
 }

@@ -14,26 +14,32 @@ pub(super) fn compose(
     settings: &ReceiverSettings,
 ) -> Result<lettre::Message, SendError> {
     let invalid = |what: &str| SendError::Rejected(format!("{what} is invalid: set it again"));
-    // Without it, absent recipients would reply (RFC 3834).
+
+    // This header prevents automatic replies, such as from absent recipients (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     let automatic = HeaderValue::new(automatic, "auto-generated".to_owned());
     let mut email = lettre::Message::builder().raw_header(automatic);
-    for to in &settings.email_to {
-        email = email.to(to.parse().map_err(|_| invalid("the address of a recipient"))?);
+    for address in &settings.email_to {
+        email = email.to(address.parse().map_err(|_| invalid("the address of a recipient"))?);
     }
     let from: Mailbox =
         settings.email_from.parse().map_err(|_| invalid("the address of the sender"))?;
-    let details = text.details.iter().map(|lines| lines.join("\n"));
-    let link = text.link.iter().map(|url| format!("{}: {url}", links::LABEL));
-    let paragraphs: Vec<String> = details.chain(text.lists.iter().cloned()).chain(link).collect();
+
     email
         .message_id(Some(format!("<{}@{}>", entropy::uuid(), from.email.domain())))
         .from(from)
-        // Mail programs would decode `=?…?=`.
+        // The space prevents mail programs from decoding `=?…?=` as an encoded word (RFC 2047).
         .subject(text.title.replace("=?", "= ?"))
         .header(ContentType::TEXT_PLAIN)
-        .body(paragraphs.join("\n\n"))
+        .body(body(text))
         .map_err(|error| SendError::Rejected(error.to_string()))
+}
+
+fn body(text: &Text) -> String {
+    let details = text.details.iter().map(|lines| lines.join("\n"));
+    let link = text.link.iter().map(|url| format!("{}: {url}", links::LABEL));
+    let paragraphs: Vec<String> = details.chain(text.lists.iter().cloned()).chain(link).collect();
+    paragraphs.join("\n\n")
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use super::message::{Message, Notice};
 
 /// The text of a link.
 pub(super) const LABEL: &str = "Open in the console";
-/// Fits the longest DNS name. A longer origin could take the room of the names in a message.
+/// The longest DNS name fits this limit. A longer origin gets no links, because they could leave
+/// too little space for the names of clusters in a message.
 const ORIGIN_BYTES_MAX: usize = 300;
 
 /// The settings of the console.
@@ -22,18 +23,23 @@ pub struct ConsoleSettings {
     pub url: Option<String>,
 }
 
-/// The origin of the console, if it is known.
+/// Builds links from the console's origin (scheme, host and port). Without one, there are no links.
 #[derive(Debug, Default)]
 pub(crate) struct Links(pub(super) Option<String>);
 
 impl Links {
     pub(super) fn new(console: &ConsoleSettings, state: &State) -> Links {
+        if !console.is_enabled {
+            return Links(None);
+        }
+
         let derived = || public_origin(&state.auth().configuration()?.redirect_uri);
         let origin = console.url.clone().or_else(derived);
-        Links(origin.filter(|it| console.is_enabled && it.len() <= ORIGIN_BYTES_MAX))
+        Links(origin.filter(|origin| origin.len() <= ORIGIN_BYTES_MAX))
     }
 
-    /// Incidents that are not stored, at feature level 2, have no page.
+    /// The link to an incident. At feature level 2, incidents have the ID 0 and are not stored, so
+    /// the console cannot show them.
     pub(super) fn incident(&self, incident: &Incident) -> Option<String> {
         if incident.id == 0 {
             return None;
@@ -41,7 +47,7 @@ impl Links {
         Some(format!("{}/{}", self.list()?, incident.id))
     }
 
-    /// The incident of the notices, or the list if there are several.
+    /// The link to the incident of the notices, or to the list if they have several incidents.
     pub(super) fn notices(&self, notices: &[Notice]) -> Option<String> {
         let mut incidents = notices.iter().filter_map(Notice::incident);
         let ids: BTreeSet<u64> = incidents.clone().map(|it| it.id).collect();
@@ -60,6 +66,7 @@ impl Links {
         }
     }
 
+    /// The link to the list of all incidents.
     pub(super) fn list(&self) -> Option<String> {
         self.0.as_ref().map(|origin| format!("{origin}/console/incidents"))
     }
@@ -67,16 +74,22 @@ impl Links {
 
 /// Adds a field to a JSON object if there is a link.
 pub(super) fn add(mut object: Value, key: &str, link: Option<String>) -> Value {
-    if let Some((object, link)) = object.as_object_mut().zip(link) {
-        object.insert(key.to_owned(), link.into());
+    if let Some(link) = link
+        && let Some(fields) = object.as_object_mut()
+    {
+        fields.insert(key.to_owned(), link.into());
     }
     object
 }
 
-/// The login callback is served on the port of the console. Its default is on localhost.
+/// Derives the console's origin from the login callback, which is served on the same port. A local
+/// address, such as the default, is useless in a link.
 fn public_origin(redirect_uri: &str) -> Option<String> {
-    let url =
-        Url::parse(redirect_uri).ok().filter(|it| ["https", "http"].contains(&it.scheme()))?;
+    let url = Url::parse(redirect_uri).ok()?;
+    if !["https", "http"].contains(&url.scheme()) {
+        return None;
+    }
+
     let host = url.host_str()?.trim_matches(['[', ']', '.']);
     let is_local = match host.parse::<std::net::IpAddr>() {
         Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),

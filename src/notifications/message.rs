@@ -1,4 +1,6 @@
 //! The content of one request to a receiver, before it has a format, and how a request can fail.
+//!
+//! A *subject* is the name of what an event or incident is about, such as the ID of a cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,15 +9,15 @@ use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity}
 use muster_state::incidents::{IncidentExt as _, UpdateExt, describe_cluster};
 use muster_state::{LogTime, State};
 
-/// Notices in one message.
+/// The most notices in one message.
 pub const NOTICES_MAX: usize = 1000;
-/// Characters of a subject that a list in a message for people shows.
+/// A message for people shortens subjects that have more characters than this.
 pub const SUBJECT_CHARS_MAX: usize = 128;
-/// Bytes of all subjects in a message for people, after any escaping. They must leave room for the
-/// rest of a message in Slack and Teams.
+/// The most bytes that all subjects of a message take after escaping. The limit leaves space for
+/// the remaining text in Slack and Teams.
 pub const SUBJECTS_BYTES_MAX: usize = 10_000;
 
-/// Something that a receiver has to be told.
+/// One fact that must be delivered to a receiver. A [`Message`] carries one or many notices.
 #[derive(Clone, Debug)]
 pub enum Notice {
     /// An incident, and the position of one of its updates.
@@ -27,8 +29,8 @@ pub enum Notice {
 impl Notice {
     pub fn event(&self) -> &FleetEvent {
         match self {
-            Notice::Update(incident, at) => {
-                incident.updates.get(*at).map_or_else(|| incident.problem(), |it| it.event())
+            Notice::Update(incident, position) => {
+                incident.updates.get(*position).map_or_else(|| incident.problem(), |it| it.event())
             }
             Notice::Event(event) => event,
         }
@@ -41,52 +43,54 @@ impl Notice {
         }
     }
 
-    /// Unspecified without an incident.
+    /// How the notice changes its incident, or `Unspecified` if it has no incident.
     pub fn change(&self) -> IncidentChange {
         match self {
-            Notice::Update(incident, at) => {
-                incident.updates.get(*at).map(IncidentUpdate::change).unwrap_or_default()
+            Notice::Update(incident, position) => {
+                incident.updates.get(*position).map(IncidentUpdate::change).unwrap_or_default()
             }
             Notice::Event(_) => IncidentChange::Unspecified,
         }
     }
 
-    /// Whether it opens or escalates an incident.
+    /// Whether the notice opens or escalates an incident.
     pub fn is_start(&self) -> bool {
         matches!(self.change(), IncidentChange::Opened | IncidentChange::Escalated)
     }
 
-    /// Whether it is about a region or Muster itself, which may explain the problems of many clusters.
+    /// Whether the notice is about a region or Muster itself. Such an incident may explain the
+    /// problems of many clusters.
     pub fn is_general(&self) -> bool {
         self.incident().is_some_and(|it| !it.is_about_cluster())
     }
 
-    /// That of the incident, so that its end is as urgent as its start.
+    /// All updates have the severity of their incident, so that an end is as urgent as its start.
     pub fn severity(&self) -> Severity {
         self.incident().map_or_else(|| self.event().severity(), |it| it.severity())
     }
 
-    /// The current problem of an incident.
+    /// The notice of an incident's last escalation, or else of its opening.
     pub fn problem_of(incident: &Arc<Incident>) -> Notice {
-        let at = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
-        Notice::Update(Arc::clone(incident), at)
+        let position = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
+        Notice::Update(Arc::clone(incident), position)
     }
 }
 
+/// The content of one request. Each kind of receiver has a format for only some variants.
 #[derive(Clone, Debug)]
 pub enum Message {
     /// For a webhook: one event, or several of the same type and severity.
     Events(Vec<Notice>),
-    /// For people: the last update of each incident, the most severe first.
+    /// For Slack, Teams and e-mail: the last update of each incident, the most severe first.
     Digest(Vec<Notice>),
-    /// The problems of critical incidents that nobody has acknowledged, those of clusters last, and
-    /// the number of those that do not fit.
+    /// The critical incidents that nobody has acknowledged, with the incidents of clusters last.
+    /// `omitted` counts the incidents that do not fit.
     Reminder { notices: Vec<Notice>, omitted: usize, now: LogTime },
-    /// For a pager: changes the alert with this key. Several incidents may share it.
+    /// For a pager: changes the alert with this key. Several incidents may share an alert.
     Page { action: PageAction, key: String, notices: Vec<Notice> },
     /// For Alertmanager: the current state of these incidents.
     Alerts(Vec<Arc<Incident>>),
-    /// For a watchdog.
+    /// For a watchdog, which raises an alarm when these messages stop.
     SignOfLife,
     /// The sample of `muster notification test`, with a unique ID.
     Test(String),
@@ -103,7 +107,8 @@ impl Message {
         }
     }
 
-    /// With the labels and addresses that its clusters have now. Those of an alert identify it, and stay.
+    /// Replaces the labels and addresses of clusters with their current values. Alerts stay
+    /// unchanged, because Alertmanager identifies an alert by its labels.
     pub(super) fn with_current_clusters(mut self, state: &State) -> Message {
         let (Message::Events(notices)
         | Message::Digest(notices)
@@ -112,6 +117,7 @@ impl Message {
         else {
             return self;
         };
+
         for notice in notices.iter_mut().take(NOTICES_MAX) {
             if let Notice::Update(incident, _) = notice
                 && incident.is_about_cluster()
@@ -124,6 +130,7 @@ impl Message {
     }
 }
 
+/// What a message does to an alert of a pager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PageAction {
     Trigger,
@@ -138,9 +145,9 @@ pub enum SendError {
     Gone,
     /// The receiver cannot be reached, or cannot process any request. It may say for how long.
     Unavailable(String, Option<Duration>),
-    /// The receiver does not accept this request.
+    /// This request has failed, but others may succeed. An example is HTTP status 500.
     Rejected(String),
-    /// The same, and it blames the request: 4xx in HTTP, 5xx in SMTP.
+    /// The receiver states that this request is at fault: 4xx in HTTP, 5xx in SMTP.
     Refused(String),
     /// The mail server accepts no message for this recipient.
     Undeliverable(String),
@@ -151,6 +158,8 @@ impl SendError {
         SendError::Unavailable(reason.to_string(), None)
     }
 
+    /// Whether only this request has failed, as opposed to the whole receiver. `Refused` and
+    /// `Undeliverable` are rejections too.
     pub fn is_rejection(&self) -> bool {
         !matches!(self, SendError::Gone | SendError::Unavailable(..))
     }
@@ -168,6 +177,12 @@ impl SendError {
 
 /// An upper bound for the bytes of a subject in a list, in any format.
 pub(super) fn subject_bytes(subject: &str) -> usize {
-    let bytes = |it: char| if it.is_ascii_alphanumeric() || "-._".contains(it) { 1 } else { 6 };
-    subject.chars().take(SUBJECT_CHARS_MAX).map(bytes).sum::<usize>() + ", ".len()
+    const ESCAPED_CHAR_BYTES_MAX: usize = 6;
+
+    let mut bytes = ", ".len();
+    for character in subject.chars().take(SUBJECT_CHARS_MAX) {
+        let is_plain = character.is_ascii_alphanumeric() || "-._".contains(character);
+        bytes += if is_plain { 1 } else { ESCAPED_CHAR_BYTES_MAX };
+    }
+    bytes
 }

@@ -1,93 +1,116 @@
 //! How long messages wait, so that a receiver is not flooded.
+//!
+//! A *combined* message can carry several notices, and only such a message delays the next one.
+//! Every message *for people*, which means Slack, Teams or e-mail, counts as combined. A webhook
+//! gets *single events*, one in each request, until there are too many in a minute.
 
 use muster_log::{ReceiverKind, ReceiverRecord, Severity};
 use muster_state::{LogTime, State};
 
 use super::backlog::Chain;
-use super::packing::Delivery;
+use super::packing::{Delivery, EventPacking};
 
-// Times in seconds. A grace period below a minute shortens them in proportion.
+// The next four times are in seconds, which `Clock` scales.
 
-/// Delays after failures; the last one repeats.
-const RETRY_DELAYS: [u64; 3] = [5, 30, 60];
-/// Between two messages that combine incidents, and until the first one for people that is not critical.
+/// The usual time between two messages that combine incidents. A notice for people also waits this
+/// long for further notices, unless it is critical.
 pub(super) const GATHER_TIME: u64 = 5;
-/// Between two messages for people, unless the second one is critical.
+/// The usual time between two messages for people, unless the second one is critical.
 const DIGEST_INTERVAL: u64 = 30;
-/// Between two messages if the first one was full. Slack allows one per second.
-pub(super) const FULL_INTERVAL: u64 = 1;
+/// The shortest delay after a combined message. Slack allows one message per second.
+pub(super) const INTERVAL_MIN: u64 = 1;
 /// The time in which a webhook gets at most [`SINGLE_EVENTS_MAX`] single events.
 const EVENT_WINDOW: u64 = 60;
 
 pub(super) const SINGLE_EVENTS_MAX: usize = 100;
+/// One second in microseconds. Times that are multiples of this constant are not scaled.
 pub(super) const SECOND: u64 = 1_000_000;
-/// A workflow of Teams may post 25 cards in 300 s, whatever the grace period is: a few at once, and
-/// one more after each interval.
+/// A workflow of Teams may post 25 cards (messages) in 300 s. To stay below that, Muster sends this
+/// many at once, and then one in each [`CARD_INTERVAL`].
 const CARDS_AT_ONCE: u64 = 4;
 const CARD_INTERVAL: u64 = 15 * SECOND;
 
+/// What this leader has recently sent to a receiver.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// The last message that may combine incidents, and the last critical one.
-    combined: LogTime,
-    critical: LogTime,
-    /// Notices were left for the next messages.
+    /// The time of the last message that may combine incidents.
+    last_combined: LogTime,
+    /// The time of the last such message with a critical notice.
+    last_critical: LogTime,
+    /// Some notices did not fit into the last messages.
     has_more: bool,
-    /// The start of the window, and the single events in it.
-    single_events: (LogTime, usize),
+    /// The start of the current [`EVENT_WINDOW`].
+    window_start: LogTime,
+    /// The number of events that were sent singly since `window_start`.
+    single_events: usize,
 }
 
-/// The time of the group, and the scale of delays.
+/// A webhook gets single events, unless their `count` exceeds the limit.
+pub(super) fn packing_for(count: usize) -> EventPacking {
+    if count > SINGLE_EVENTS_MAX { EventPacking::Combined } else { EventPacking::Single }
+}
+
+/// The current log time, and the scale of delays. If the fleet's grace period for heartbeats is
+/// below a minute, all delays are shorter in proportion.
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
     pub(super) now: LogTime,
-    minute: u64,
+    /// How many microseconds a delay of one minute takes.
+    minute_us: u64,
 }
 
 impl Clock {
     pub(super) fn of(state: &State, now: LogTime) -> Clock {
-        Clock { now, minute: state.fleet().monitoring().grace().min(60 * SECOND) }
+        Clock { now, minute_us: state.fleet().monitoring().grace().min(60 * SECOND) }
     }
 
     pub(super) fn after(self, start: LogTime, seconds: u64) -> LogTime {
-        LogTime(start.0.saturating_add(self.minute * seconds / 60))
+        LogTime(start.0.saturating_add(self.minute_us * seconds / 60))
     }
 
     pub(super) fn has_passed(self, start: LogTime, seconds: u64) -> bool {
         self.now >= self.after(start, seconds)
     }
 
+    /// The time of the next attempt after this many failures in a row.
     pub(super) fn retry_at(self, failures: u32) -> LogTime {
-        let delays =
-            RETRY_DELAYS.into_iter().zip(1..).take_while(|(_, number)| *number <= failures);
-        self.after(self.now, delays.last().map_or(0, |(delay, _)| delay))
+        let delay_seconds = match failures {
+            0 => 0,
+            1 => 5,
+            2 => 30,
+            _ => 60,
+        };
+        self.after(self.now, delay_seconds)
     }
 }
 
 impl Pace {
-    /// The deliveries for new `chains`, the most severe first, unless they must wait for more.
-    pub(super) fn admit(
+    /// Packs the `chains` and counts the messages as sent, or returns nothing while they must wait.
+    /// The most severe chain must be the first.
+    pub(super) fn pack_if_due(
         &mut self,
         kind: ReceiverKind,
         chains: &[Chain],
         clock: Clock,
-        pack: impl Fn(&[Chain], bool) -> Vec<Delivery>,
+        pack: impl Fn(&[Chain], EventPacking) -> Vec<Delivery>,
     ) -> Vec<Delivery> {
         let Some(first) = chains.first() else { return Vec::new() };
-        if clock.has_passed(self.single_events.0, EVENT_WINDOW) {
-            self.single_events = (clock.now, 0);
+        if clock.has_passed(self.window_start, EVENT_WINDOW) {
+            self.window_start = clock.now;
+            self.single_events = 0;
         }
-        let combines = self.single_events.1 + chains.len() > SINGLE_EVENTS_MAX;
         if !self.is_due(kind, chains, first.severity, clock) {
             return Vec::new();
         }
 
-        let deliveries = pack(chains, combines);
-        let covered: usize = deliveries.iter().map(|it| it.covers.len()).sum();
-        self.has_more = covered < chains.iter().map(|it| it.notices.len()).sum::<usize>();
+        let packing = packing_for(self.single_events + chains.len());
+        let deliveries = pack(chains, packing);
+        let covered: usize = deliveries.iter().map(|delivery| delivery.covers.len()).sum();
+        let waiting: usize = chains.iter().map(|chain| chain.notices.len()).sum();
+        self.has_more = covered < waiting;
 
         let is_combined = match kind {
-            ReceiverKind::Webhook => combines,
+            ReceiverKind::Webhook => packing == EventPacking::Combined,
             ReceiverKind::Pagerduty => deliveries.iter().any(has_several_notices),
             ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => true,
             ReceiverKind::Alertmanager | ReceiverKind::Watchdog | ReceiverKind::Unspecified => {
@@ -95,12 +118,12 @@ impl Pace {
             }
         };
         if is_combined {
-            self.combined = clock.now;
+            self.last_combined = clock.now;
             if first.severity == Severity::Critical {
-                self.critical = clock.now;
+                self.last_critical = clock.now;
             }
         } else {
-            self.single_events.1 += covered;
+            self.single_events += covered;
         }
         deliveries
     }
@@ -113,7 +136,7 @@ impl Pace {
         severity: Severity,
         clock: Clock,
     ) -> bool {
-        if !clock.has_passed(self.combined, FULL_INTERVAL) {
+        if !clock.has_passed(self.last_combined, INTERVAL_MIN) {
             return false;
         }
         if self.has_more {
@@ -123,17 +146,17 @@ impl Pace {
         let is_for_people =
             [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
         if !is_for_people {
-            return clock.has_passed(self.combined, GATHER_TIME);
+            return clock.has_passed(self.last_combined, GATHER_TIME);
         }
         if severity == Severity::Critical {
-            return clock.has_passed(self.critical, GATHER_TIME);
+            return clock.has_passed(self.last_critical, GATHER_TIME);
         }
 
         let has_gathered = |chain: &Chain| {
-            let first = chain.notices.first().map_or(0, |it| it.event().time_us);
-            clock.has_passed(LogTime(first), GATHER_TIME)
+            let oldest_us = chain.notices.first().map_or(0, |notice| notice.event().time_us);
+            clock.has_passed(LogTime(oldest_us), GATHER_TIME)
         };
-        clock.has_passed(self.combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)
+        clock.has_passed(self.last_combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)
     }
 }
 
@@ -141,25 +164,30 @@ fn has_several_notices(delivery: &Delivery) -> bool {
     delivery.covers.len() > 1 || delivery.messages.iter().any(|message| message.notices().len() > 1)
 }
 
-/// The rate limit of Teams, which accepts further cards but does not post them.
+/// Keeps to the rate limit of Teams. Above that limit, Teams accepts cards but does not post them.
+///
+/// This is a leaky bucket, which holds [`CARDS_AT_ONCE`] cards and loses one in each
+/// [`CARD_INTERVAL`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CardLimit {
-    /// When the cards so far no longer count.
-    free_at_us: Option<u64>,
+    /// When the bucket will be empty. `None` until this leader first uses the limit.
+    empty_at_us: Option<u64>,
 }
 
 impl CardLimit {
     pub(super) fn allows(&mut self, receiver: &ReceiverRecord, now: LogTime) -> bool {
-        // The previous leader may have used up the limit.
-        let last = receiver
+        // A new leader assumes that the last recorded attempt has filled the bucket.
+        let inherited_us = receiver
             .results
             .last()
             .map_or(0, |result| result.time_us + CARDS_AT_ONCE * CARD_INTERVAL);
-        *self.free_at_us.get_or_insert(last) <= now.0 + (CARDS_AT_ONCE - 1) * CARD_INTERVAL
+        let empty_at_us = *self.empty_at_us.get_or_insert(inherited_us);
+
+        empty_at_us <= now.0 + (CARDS_AT_ONCE - 1) * CARD_INTERVAL
     }
 
-    pub(super) fn count(&mut self, now: LogTime) {
-        self.free_at_us = Some(self.free_at_us.unwrap_or(0).max(now.0) + CARD_INTERVAL);
+    pub(super) fn note_sent(&mut self, now: LogTime) {
+        self.empty_at_us = Some(self.empty_at_us.unwrap_or(0).max(now.0) + CARD_INTERVAL);
     }
 }
 
@@ -178,7 +206,7 @@ mod tests {
                 limit = CardLimit::default();
             }
             if limit.allows(&receiver, LogTime(second * SECOND)) {
-                limit.count(LogTime(second * SECOND));
+                limit.note_sent(LogTime(second * SECOND));
                 receiver.results =
                     vec![DeliveryResult { time_us: second * SECOND, ..<_>::default() }];
                 sent.push(second);

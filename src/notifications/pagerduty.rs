@@ -12,7 +12,7 @@ use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
 
 const SUMMARY_BYTES_MAX: usize = 1024;
 const SOURCE_BYTES_MAX: usize = 255;
-/// Lines with names, which must fit into an event of 512 KB.
+/// The most lines that list the subjects of a page, so that the event stays below 512 KB.
 const LISTS_MAX: usize = 100;
 
 /// The requests for a message, in order. `group` is the ID of the group of replicas.
@@ -33,17 +33,19 @@ pub(super) fn events(
         });
         links::add(event, "client_url", links.message(message))
     };
-    let muster = format!("muster/{group}");
+
+    let group_name = format!("muster/{group}");
     match message {
         Message::Page { action: PageAction::Trigger, key, notices } => {
-            Vec::from_iter(payload(notices, &muster).map(|payload| trigger(key, payload)))
+            Vec::from_iter(payload(notices, &group_name).map(|payload| trigger(key, payload)))
         }
         Message::Page { action: PageAction::Acknowledge, key, .. } => {
             vec![change("acknowledge", key)]
         }
         Message::Page { action: PageAction::Resolve, key, .. } => vec![change("resolve", key)],
         Message::Test(id) => {
-            let payload = json!({"summary": TEST_SENTENCE, "source": muster, "severity": "info"});
+            let payload =
+                json!({"summary": TEST_SENTENCE, "source": group_name, "severity": "info"});
             vec![trigger(id, payload), change("resolve", id)]
         }
         Message::Events(_)
@@ -54,30 +56,35 @@ pub(super) fn events(
     }
 }
 
-/// The reason of a failure in the body of its response, which could repeat the key.
+/// Recognizes the reason of a failure. The response is never quoted, because it could repeat the
+/// routing key.
 pub(super) fn reason(response: &str) -> Option<&'static str> {
     let is_about_key = ["routing key", "routing_key"].iter().any(|it| response.contains(it));
     is_about_key.then_some("the routing key is invalid")
 }
 
-fn payload(notices: &[Notice], muster: &str) -> Option<Value> {
+/// Describes the incidents of a page, which is one alert at the pager. The source is the subject
+/// of a single incident, such as a cluster, or else the group of replicas.
+fn payload(notices: &[Notice], group_name: &str) -> Option<Value> {
     let (first, others) = notices.split_first()?;
     let event = first.event();
     let summary =
         if others.is_empty() { text::sentence(first, None) } else { text::overview(notices) };
-    let has_source = others.is_empty() && !event.subject.trim().is_empty();
-    let source = if has_source { event.subject.as_str() } else { muster };
+    let has_single_subject = others.is_empty() && !event.subject.trim().is_empty();
+    let source = if has_single_subject { event.subject.as_str() } else { group_name };
     let severity = notices.iter().map(|it| it.event().severity()).fold(Severity::Info, Ord::max);
+
     let details: Vec<_> =
         notices.iter().take(DETAILS_MAX).map(|it| text::lines(it, None)).collect();
     let mut lists = text::lists(notices);
     lists.truncate(LISTS_MAX);
+
     Some(json!({
         "summary": text::clip(&summary, SUMMARY_BYTES_MAX),
         "source": text::clip(source, SOURCE_BYTES_MAX),
         "severity": severity_name(severity),
         "timestamp": clock::rfc3339(event.time_us),
-        "group": muster,
+        "group": group_name,
         "class": Problem::of(event.kind()).alert,
         "custom_details": {"count": notices.len(), "details": details, "all": lists},
     }))

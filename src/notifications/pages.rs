@@ -1,5 +1,14 @@
-//! Keeps the alerts of a pager equal to their open incidents. A page names these incidents, is
-//! acknowledged when all of them are, and is resolved when none is left.
+//! Keeps the alerts of a pager equal to the open incidents.
+//!
+//! A *page* is one alert at the pager, and a key identifies it. The replicated state assigns a page
+//! to each *start*, which is the opening or an escalation of an incident. Several incidents may
+//! share a page, and an incident gets another page when its severity rises.
+//!
+//! A page names its open incidents. It is acknowledged when all of them are acknowledged, and it is
+//! resolved when none is left.
+//!
+//! A [`Notice`] is here one update of an incident, and a [`Chain`] has the waiting notices about one
+//! subject, such as a cluster. A [`Delivery`] *covers* the notices that wait no longer after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,82 +23,114 @@ use super::packing::{Delivery, group_first_notices};
 
 /// The open incidents of a page.
 #[derive(Default)]
-struct Members {
-    /// The problems that the pager has accepted, by incident.
+struct PageMembers {
+    /// The starts that the pager has accepted for this page, by the ID of their incident.
     shown: BTreeMap<u64, Notice>,
     has_unacknowledged: bool,
 }
 
-/// Whether the next notice must wait until its page is complete.
+/// What a notice does to which pages. Notices with the same effect share their messages.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct PageEffect {
+    action: PageAction,
+    keys: Vec<String>,
+}
+
+/// Whether the first notice of a chain must wait, because further incidents can still join its page.
 pub(super) fn is_gathering(
     chain: &Chain,
     incidents: &Incidents,
-    to: Recipient,
+    pager: Recipient,
     now: LogTime,
 ) -> bool {
-    let first = chain.notices.first();
-    first.is_some_and(|first| keys(first, to).iter().any(|key| incidents.is_gathering(key, now)))
+    let Some(notice) = chain.notices.first() else { return false };
+    page_keys(notice, pager).iter().any(|key| incidents.is_gathering(key, now))
 }
 
-/// Delivers the first notice of each chain.
-pub(super) fn pack(chains: &[Chain], incidents: &Incidents, to: Recipient) -> Vec<Delivery> {
-    let groups = group_first_notices(chains, |notice| (action(notice), keys(notice, to)));
-    let pages = members(
-        incidents,
-        to,
-        &groups.iter().flat_map(|((_, keys), _)| keys).map(String::as_str).collect(),
-    );
+/// Packs the first notice of each chain. A delivery has no message if no page has to change.
+pub(super) fn pack(chains: &[Chain], incidents: &Incidents, pager: Recipient) -> Vec<Delivery> {
+    let groups = group_first_notices(chains, |notice| PageEffect {
+        action: action(notice),
+        keys: page_keys(notice, pager),
+    });
+    let all_keys: BTreeSet<&str> =
+        groups.iter().flat_map(|group| &group.key.keys).map(String::as_str).collect();
+    let members = members_by_page(incidents, pager, &all_keys);
+
     let mut deliveries = Vec::new();
-    let mut updated = BTreeSet::new();
-    for ((action, keys), covers) in &groups {
-        let notices: Vec<Notice> = covers.iter().map(|(_, notice)| notice.clone()).collect();
-        let due = keys
-            .iter()
-            .filter(|key| *action == PageAction::Trigger || updated.insert((*action, *key)));
-        let messages =
-            due.flat_map(|key| messages(*action, key, &notices, pages.get(key.as_str())));
-        deliveries.push(Delivery::new(messages.collect(), covers.clone()));
+    let mut updated_pages = BTreeSet::new();
+    for group in &groups {
+        let PageEffect { action, keys } = &group.key;
+        let notices = group.notices();
+
+        let mut messages = Vec::new();
+        for key in keys {
+            // Each trigger adds its own incidents. An acknowledgement or a resolution depends only
+            // on the members of the page, so each page needs it only once.
+            if *action != PageAction::Trigger {
+                let is_first = updated_pages.insert((*action, key));
+                if !is_first {
+                    continue;
+                }
+            }
+            messages.extend(page_messages(*action, key, &notices, members.get(key.as_str())));
+        }
+        deliveries.push(Delivery::new(messages, group.covers.clone()));
     }
     deliveries
 }
 
-fn messages(
+/// The messages that apply `notices` to one page, without hiding any of its open incidents.
+///
+/// 1. A page without open incidents gets the action as it is.
+/// 2. A trigger names the new incidents, and then the incidents that the page shows already.
+/// 3. After a resolution, the page is triggered again with the incidents that remain.
+/// 4. After a resolution or an acknowledgement, the page is acknowledged if all its incidents are.
+fn page_messages(
     action: PageAction,
     key: &str,
     notices: &[Notice],
-    members: Option<&Members>,
+    members: Option<&PageMembers>,
 ) -> Vec<Message> {
     let page = |action, notices| Message::Page { action, key: key.to_owned(), notices };
     let Some(members) = members else { return vec![page(action, notices.to_vec())] };
+
     let mut shown = members.shown.clone();
     if action == PageAction::Trigger {
         shown.retain(|id, _| notices.iter().all(|notice| notice.event().incident != *id));
-        return vec![page(action, notices.iter().cloned().chain(shown.into_values()).collect())];
+        let all_notices = notices.iter().cloned().chain(shown.into_values()).collect();
+        return vec![page(action, all_notices)];
     }
-    let has_shrunk = action == PageAction::Resolve && !shown.is_empty();
-    let update = has_shrunk.then(|| page(PageAction::Trigger, shown.into_values().collect()));
-    let acknowledgement =
-        (!members.has_unacknowledged).then(|| page(PageAction::Acknowledge, notices.to_vec()));
-    update.into_iter().chain(acknowledgement).collect()
+
+    let mut messages = Vec::new();
+    if action == PageAction::Resolve && !shown.is_empty() {
+        messages.push(page(PageAction::Trigger, shown.into_values().collect()));
+    }
+    if !members.has_unacknowledged {
+        messages.push(page(PageAction::Acknowledge, notices.to_vec()));
+    }
+    messages
 }
 
-fn members<'a>(
+/// Finds the open incidents of the pages with these `keys`. A page without any gets no entry.
+fn members_by_page<'a>(
     incidents: &'a Incidents,
-    to: Recipient,
+    pager: Recipient,
     keys: &BTreeSet<&str>,
-) -> BTreeMap<&'a str, Members> {
-    let mut pages = BTreeMap::<&str, Members>::new();
+) -> BTreeMap<&'a str, PageMembers> {
+    let mut pages = BTreeMap::<&str, PageMembers>::new();
     for incident in incidents.open() {
-        for (at, update) in incident.updates.iter().enumerate() {
-            let Some(key) =
-                to.page(update).filter(|key| keys.contains(key) && !to.has_skipped(update))
-            else {
+        for (position, update) in incident.updates.iter().enumerate() {
+            // Only a start that is addressed to this pager has the key of a page.
+            let Some(key) = pager.page(update) else { continue };
+            if !keys.contains(key) || pager.has_skipped(update) {
                 continue;
-            };
+            }
+
             let members = pages.entry(key).or_default();
             members.has_unacknowledged |= incident.acknowledgement().is_none();
-            if to.has_accepted(update) {
-                members.shown.insert(incident.id, Notice::Update(Arc::clone(incident), at));
+            if pager.has_accepted(update) {
+                members.shown.insert(incident.id, Notice::Update(Arc::clone(incident), position));
             }
         }
     }
@@ -100,17 +141,20 @@ fn action(notice: &Notice) -> PageAction {
     match notice.change() {
         IncidentChange::Opened | IncidentChange::Escalated => PageAction::Trigger,
         IncidentChange::Acknowledged => PageAction::Acknowledge,
+        // `Unspecified` is a notice without an incident. It has no page, so nothing is resolved.
         IncidentChange::Resolved | IncidentChange::Unspecified => PageAction::Resolve,
     }
 }
 
-/// The page of a start, or else all pages of the incident so far.
-fn keys(notice: &Notice, to: Recipient) -> Vec<String> {
-    let Notice::Update(incident, at) = notice else { return Vec::new() };
-    let updates =
-        incident.updates.iter().take(at + 1).skip(if notice.is_start() { *at } else { 0 });
+/// The keys of the pages that a notice changes. A start changes only its own page. An
+/// acknowledgement or a resolution changes all pages that the incident has had until then.
+fn page_keys(notice: &Notice, pager: Recipient) -> Vec<String> {
+    let Notice::Update(incident, position) = notice else { return Vec::new() };
+    let first = if notice.is_start() { *position } else { 0 };
+    let updates = incident.updates.iter().take(position + 1).skip(first);
+
     let mut keys: Vec<String> =
-        updates.filter_map(|update| to.page(update)).map(str::to_owned).collect();
+        updates.filter_map(|update| pager.page(update)).map(str::to_owned).collect();
     keys.dedup();
     keys
 }

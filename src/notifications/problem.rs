@@ -10,9 +10,9 @@ use muster_state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_sec
 pub struct Problem {
     /// The name of its alert, and of its section in the runbooks.
     pub alert: &'static str,
-    /// For lists, such as `lost`.
+    /// The short name in headings, such as `lost`.
     pub title: &'static str,
-    /// A sentence without text of users.
+    /// What to do. The text is fixed, so it contains no input of users.
     pub advice: &'static str,
 }
 
@@ -26,6 +26,7 @@ const RENEW_LICENSE: &str = "Activate a new license with muster license activate
 const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
 
+/// The columns are the kind of the event, and the alert, title and advice of its [`Problem`].
 #[rustfmt::skip]
 const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
@@ -56,25 +57,28 @@ const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
 impl Problem {
     /// The problem of an opening or escalation of this kind.
     pub fn of(kind: Kind) -> Problem {
-        let known = PROBLEMS.into_iter().find(|it| it.0 == kind);
+        let known = PROBLEMS.into_iter().find(|(known_kind, ..)| *known_kind == kind);
         let (_, alert, title, advice) = known.unwrap_or((kind, "MusterIncident", "problem", ""));
         Problem { alert, title, advice }
     }
 
     pub fn all() -> impl Iterator<Item = Problem> {
-        PROBLEMS.into_iter().map(|it| Problem::of(it.0))
+        PROBLEMS.into_iter().map(|(kind, ..)| Problem::of(kind))
     }
 
     /// The current problem of an incident, with the advice for its cause if that is known.
     pub fn of_incident(incident: &Incident) -> Problem {
         let event = incident.problem();
         let problem = Problem::of(event.kind());
-        // Only the certificate of a connector belongs to no replica.
+        let is_missing_or_lost = [Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind());
+        let has_reported_cause = is_missing_or_lost && !event.reason.is_empty();
+
+        // The subject of a certificate's event is a replica, or empty for a connector.
         let advice = if event.kind() == Kind::CertificateExpiring && event.subject.is_empty() {
             REPLACE_CONNECTOR_CERTIFICATE
         } else if event.kind() == Kind::ClusterUnprotected {
             conditions::remedy(&event.current).unwrap_or(problem.advice)
-        } else if problem.advice != CHECK_CLUSTER || event.reason.is_empty() {
+        } else if !has_reported_cause {
             problem.advice
         } else if event.reason == LOCKED_OUT {
             REGISTER_AGAIN
@@ -84,12 +88,15 @@ impl Problem {
         Problem { advice, ..problem }
     }
 
-    /// The sentence of a `problem` of this incident, in which a silence lasts until `now`.
+    /// Describes a `problem` of this incident. If a cluster is still silent, the sentence counts
+    /// the silence until `now`, not until the event.
     pub fn sentence(incident: &Incident, problem: &FleetEvent, now: LogTime) -> String {
         let duration_us = now.0.saturating_sub(incident.last_seen_us);
         let is_silent = incident.is_open() && incident.last_seen_us != 0;
-        let is_counted = [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
-        if is_silent && is_counted && problem.reason.is_empty() {
+        let is_missing_or_lost =
+            [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
+
+        if is_silent && is_missing_or_lost && problem.reason.is_empty() {
             let FleetEvent { subject, current, .. } = problem;
             let seconds = duration_us / 1_000_000;
             format!("cluster {subject} is {current}: no heartbeat for {}", format_seconds(seconds))
@@ -104,6 +111,7 @@ impl Problem {
     pub fn next_step(incident: &Incident) -> String {
         let advice = Problem::of_incident(incident).advice;
         match incident.id {
+            // An incident without an ID is not stored, so the command could not show it.
             0 => advice.to_owned(),
             id => format!("{advice} Details: muster incident describe {id}"),
         }

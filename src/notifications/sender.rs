@@ -38,7 +38,7 @@ const UNAVAILABLE: [StatusCode; 5] = [
     StatusCode::SERVICE_UNAVAILABLE,
     StatusCode::GATEWAY_TIMEOUT,
 ];
-/// Bytes of a response that is read for the reason of a failure.
+/// The most bytes of a response that are read to find the reason of a failure.
 const REASON_BYTES_MAX: usize = 4096;
 /// For an HTTP request with its response. Standard Webhooks recommends 15 to 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -57,9 +57,9 @@ pub struct NotificationSender {
 /// The result of a request to one URL of a receiver.
 #[derive(Clone, Debug)]
 pub struct TestResult {
-    /// Masked.
+    /// The URL, with its secret part masked.
     pub url: String,
-    /// Empty = success.
+    /// Empty if the request has succeeded.
     pub error: String,
 }
 
@@ -94,18 +94,20 @@ impl NotificationSender {
         self.data_key.as_ref()
     }
 
-    /// Sends a message to one URL of a receiver, which is in its stored form. Mail waits for
-    /// `is_current` just before it is handed over, which can be minutes after the start of its session.
+    /// Sends a message to one `url` of a receiver. The URL is given as it is stored, so it may be
+    /// encrypted. Only e-mail awaits `is_still_leader`, because an SMTP session can take minutes
+    /// before the content is sent.
     pub async fn send(
         &self,
-        (state, receiver): (&State, &ReceiverRecord),
+        state: &State,
+        receiver: &ReceiverRecord,
         url: &str,
         message: &Message,
-        is_current: impl Future<Output = bool>,
+        is_still_leader: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
-        let target = self.target(state, receiver, url).map_err(storable)?;
+        let target = self.target(state, receiver, url).map_err(clip_error)?;
         let message = message.clone().with_current_clusters(state);
-        Box::pin(self.send_to(&target, &message, state, is_current)).await.map_err(storable)
+        Box::pin(self.send_to(&target, &message, state, is_still_leader)).await.map_err(clip_error)
     }
 
     /// Sends a sample to all URLs of a receiver.
@@ -115,7 +117,7 @@ impl NotificationSender {
         let masked = receiver_url::masked(receiver, self.data_key());
         let results = settings.urls.iter().map(async |url| {
             let sent =
-                self.send((state, receiver), url, &Message::Test(id.clone()), async { true }).await;
+                self.send(state, receiver, url, &Message::Test(id.clone()), async { true }).await;
             sent.err().map(|error| error.text().to_owned()).unwrap_or_default()
         });
         let errors = futures::future::join_all(results).await;
@@ -127,19 +129,20 @@ impl NotificationSender {
         let probes = urls_of(receiver).iter().map(async |stored| {
             let Ok(url) = receiver_url::decrypt(name_of(receiver), stored, self.data_key()) else {
                 // A wrong data key is a problem of its own, and says nothing about the network.
-                return Some(true);
+                return true;
             };
-            let url = Url::parse(&url).ok()?;
-            tokio::time::timeout(PROBE_TIMEOUT, self.reaches_server(&url)).await.ok()
+            let Ok(url) = Url::parse(&url) else { return false };
+            tokio::time::timeout(PROBE_TIMEOUT, self.reaches_server(&url)).await.unwrap_or(false)
         });
-        futures::future::join_all(probes).await.contains(&Some(true))
+        futures::future::join_all(probes).await.contains(&true)
     }
 
     async fn reaches_server(&self, url: &Url) -> bool {
         if smtp::is_server_url(url) {
             return self.smtp.reaches(url).await;
         }
-        // A request, because the way may lead through a proxy. Any response will do.
+
+        // The probe is a whole request, because a connection may reach only a proxy. Any status counts.
         let Ok(origin) = Url::parse(&url.origin().ascii_serialization()) else { return false };
         self.http.send(Method::OPTIONS, origin, HeaderMap::new(), Vec::new()).await.is_ok()
     }
@@ -167,14 +170,14 @@ impl NotificationSender {
         target: &Target<'_>,
         message: &Message,
         state: &State,
-        is_current: impl Future<Output = bool>,
+        is_still_leader: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
         let group = state.server().cluster_id.as_str();
         let links = &target.links;
         let bodies = match target.kind {
             ReceiverKind::Webhook => return self.send_event(target, message, state).await,
             ReceiverKind::Alertmanager => return self.send_alerts(target, message, state).await,
-            ReceiverKind::Email => return self.send_email(target, message, is_current).await,
+            ReceiverKind::Email => return self.send_email(target, message, is_still_leader).await,
             ReceiverKind::Slack => Vec::from_iter(slack::body(message, links)),
             ReceiverKind::Teams => Vec::from_iter(teams::body(message, links)),
             ReceiverKind::Pagerduty => {
@@ -208,7 +211,7 @@ impl NotificationSender {
             Message::Events(notices) => CloudEvent::of(notices, state, links),
             Message::Reminder { notices, omitted, .. } => {
                 let previous = LogTime(target.receiver.repeated_us);
-                Some(CloudEvent::reminder(notices, *omitted, (previous, now), state, links))
+                Some(CloudEvent::reminder(notices, *omitted, previous, now, state, links))
             }
             Message::Digest(_)
             | Message::Page { .. }
@@ -277,13 +280,13 @@ impl NotificationSender {
         &self,
         target: &Target<'_>,
         message: &Message,
-        is_current: impl Future<Output = bool>,
+        is_still_leader: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
         let text = Text::of(message, DETAILS_MAX, &target.links).ok_or_else(no_format)?;
         let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
         let email = email::compose(&text, settings)?;
         let send = |required| {
-            self.smtp.send(&target.url, &target.credentials, &email, required, is_current)
+            self.smtp.send(&target.url, &target.credentials, &email, required, is_still_leader)
         };
         if !matches!(message, Message::Test(_)) {
             return send(Recipients::Any).await;
@@ -304,7 +307,7 @@ impl NotificationSender {
     }
 }
 
-/// The time that receivers compare with their own.
+/// This machine's time. Receivers compare timestamps with their clocks, so log time would not do.
 pub(crate) fn wall_clock() -> LogTime {
     LogTime(SystemClock.now().0)
 }
@@ -314,15 +317,17 @@ fn no_format() -> SendError {
 }
 
 fn sign_of_life(message: &Message, group: &str) -> Option<Value> {
+    if !matches!(message, Message::SignOfLife | Message::Test(_)) {
+        return None;
+    }
+
     let kind =
         if matches!(message, Message::Test(_)) { "muster.Test" } else { "muster.SignOfLife" };
-    matches!(message, Message::SignOfLife | Message::Test(_)).then(|| {
-        json!({
-            "type": kind,
-            "source": format!("/muster/{group}"),
-            "time": clock::rfc3339(wall_clock().0),
-        })
-    })
+    Some(json!({
+        "type": kind,
+        "source": format!("/muster/{group}"),
+        "time": clock::rfc3339(wall_clock().0),
+    }))
 }
 
 /// The headers of a request with JSON. Those from `credentials` are marked as sensitive.
@@ -334,6 +339,7 @@ fn headers(credentials: &Credentials) -> Result<HeaderMap, SendError> {
         value.set_sensitive(true);
         Ok::<_, SendError>(value)
     };
+
     let mut headers = HeaderMap::new();
     for (name, value) in &credentials.headers {
         headers.append(name.parse::<HeaderName>().map_err(|_| invalid())?, secret(value)?);
@@ -362,7 +368,7 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
 
     let body = match read_body(&mut response, REASON_BYTES_MAX).await {
         Ok(body) => body,
-        // The missing part may report a failure.
+        // The unread body may report a failure of Teams, so the message counts as not delivered.
         Err(error) if status.is_success() && !matches!(error, HttpError::TooLarge) => {
             return Err(SendError::unavailable(describe(&error)));
         }
@@ -370,7 +376,8 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
     };
     let body = String::from_utf8_lossy(&body);
 
-    let status = if status.is_success() { teams::failure(&body).unwrap_or(status) } else { status };
+    let status =
+        if status.is_success() { teams::failure_status(&body).unwrap_or(status) } else { status };
     let reason = if kind == ReceiverKind::Pagerduty {
         pagerduty::reason(&body)
     } else if kind == ReceiverKind::Slack {
@@ -402,10 +409,10 @@ fn check_status(
     let text = format!("HTTP status {}", status.as_u16());
     // Without requests, Alertmanager resolves its alerts and a watchdog raises an alarm. So
     // neither is disabled by HTTP 410.
-    let can_end = ![ReceiverKind::Alertmanager, ReceiverKind::Watchdog].contains(&kind);
+    let may_be_disabled = ![ReceiverKind::Alertmanager, ReceiverKind::Watchdog].contains(&kind);
     if status.is_success() {
         Ok(())
-    } else if status == StatusCode::GONE && can_end {
+    } else if status == StatusCode::GONE && may_be_disabled {
         Err(SendError::Gone)
     } else if UNAVAILABLE.contains(&status) {
         Err(SendError::Unavailable(text, wait))
@@ -427,7 +434,7 @@ fn retry_after(value: &str, now: LogTime) -> Option<Duration> {
     Some(end.saturating_sub(Duration::from_micros(now.0)))
 }
 
-/// The error with its first cause.
+/// The text of an error, followed by its innermost cause.
 fn describe(error: &HttpError) -> String {
     let mut cause: &dyn Error = error;
     while let Some(next) = cause.source() {
@@ -438,8 +445,8 @@ fn describe(error: &HttpError) -> String {
     if text.contains(&cause) { text } else { format!("{text}: {cause}") }
 }
 
-/// The error with a text that the state accepts.
-fn storable(error: SendError) -> SendError {
+/// Makes the text of an error one line that is short enough for the replicated state.
+fn clip_error(error: SendError) -> SendError {
     let clip = |text: &str| text::clip(text, limits::DELIVERY_ERROR_BYTES_MAX);
     match error {
         SendError::Gone => SendError::Gone,
@@ -455,6 +462,7 @@ pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static 
     if url.contains(&format!("/{}", receiver_url::MASK)) {
         return Err("it is masked: give the complete URL");
     }
+
     let url = if kind == ReceiverKind::Email {
         let url = Url::parse(url).ok().filter(smtp::is_server_url);
         url.ok_or("it must be like smtp://host.example:587 or smtps://host.example:465")?
@@ -465,6 +473,7 @@ pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static 
         }
         url
     };
+
     if !url.username().is_empty() || url.password().is_some() {
         return Err("it must not have a user name or password");
     }
@@ -566,7 +575,7 @@ mod tests {
 
     #[test]
     fn errors_can_be_stored() {
-        let error = storable(SendError::Rejected("ä\r\n".repeat(200)));
+        let error = clip_error(SendError::Rejected("ä\r\n".repeat(200)));
         limits::check_text("error", error.text(), limits::DELIVERY_ERROR_BYTES_MAX).unwrap();
     }
 }

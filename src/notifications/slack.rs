@@ -7,7 +7,7 @@ use super::links::{self, Links};
 use super::message::Message;
 use super::text::{self, PARAGRAPH_BYTES_MAX, Text};
 
-/// The bodies of responses that explain a failure. Any other text could repeat the secret URL.
+/// Slack's error codes. Only these responses are quoted, because others could repeat the secret URL.
 const ERRORS: [&str; 13] = [
     "action_prohibited",
     "channel_not_found",

@@ -1,5 +1,7 @@
-//! Hands e-mail to an SMTP server. The connection and its TLS are made here, as `lettre` can use
-//! neither the blocked addresses nor the verification of certificates that HTTP has.
+//! Hands e-mail to an SMTP server.
+//!
+//! `lettre` speaks the protocol, but this module opens the connection and starts TLS. So e-mail
+//! blocks the same addresses and verifies certificates in the same way as the HTTP client.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use lettre::Address;
 use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::{Credentials as Login, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
@@ -29,9 +32,10 @@ use super::credentials::Credentials;
 use super::message::SendError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The limits of RFC 5321 for the greeting and commands, and for the reply to a message. A server that is
-/// still checking the message would deliver each further attempt, too.
+/// The limit of RFC 5321 for the greeting and the commands.
 const COMMANDS_TIMEOUT: Duration = Duration::from_mins(5);
+/// The limit of RFC 5321 for the reply to a message. An earlier retry would cause duplicates,
+/// because a server that is still checking the message delivers it anyway.
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(10);
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,7 +43,8 @@ const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipients {
     All,
-    /// Those that it refuses are skipped. From feature level 4, each has its own message instead.
+    /// One recipient suffices, and refused recipients are skipped. From feature level 4, each
+    /// recipient has its own message.
     Any,
 }
 
@@ -50,7 +55,7 @@ pub(super) struct SmtpClient {
     dns: DnsCache,
 }
 
-/// Whether it is `smtp://HOST[:PORT]` or `smtps://HOST[:PORT]`.
+/// Whether the URL is `smtp://HOST[:PORT]` or `smtps://HOST[:PORT]`.
 pub(super) fn is_server_url(url: &Url) -> bool {
     ["smtp", "smtps"].contains(&url.scheme())
         && ServerName::try_from(host(url)).is_ok()
@@ -72,26 +77,30 @@ impl SmtpClient {
         Ok(SmtpClient { tls: Arc::new(tls.client_config()?), dns: DnsCache::default() })
     }
 
+    /// Sends one e-mail in a session of its own. The commands can take minutes, so `is_still_leader`
+    /// confirms just before the content is sent that this replica still leads.
     pub(super) async fn send(
         &self,
         url: &Url,
         credentials: &Credentials,
         email: &lettre::Message,
         required: Recipients,
-        is_current: impl Future<Output = bool>,
+        is_still_leader: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
         let session = Box::pin(async {
-            let mut connection = self.connect(url, credentials.username.is_empty()).await?;
+            let mut connection = self.connect(url, credentials).await?;
             log_in(&mut connection, credentials).await?;
-            announce(&mut connection, email, required).await?;
+            send_envelope(&mut connection, email, required).await?;
             Ok::<_, SendError>(connection)
         });
         let mut connection = within(COMMANDS_TIMEOUT, session).await??;
-        if !is_current.await {
+
+        if !is_still_leader.await {
             return Err(SendError::unavailable("the replica could not confirm its leadership"));
         }
         let sent = within(MESSAGE_TIMEOUT, connection.message(&email.formatted())).await?;
         sent.map_err(|error| classify("message", &error, SendError::Refused))?;
+
         // The server has accepted the message, whatever happens now.
         drop(tokio::time::timeout(QUIT_TIMEOUT, connection.quit()).await);
         Ok(())
@@ -103,11 +112,16 @@ impl SmtpClient {
         outbound::connect(&addresses, port(url)).await.is_ok()
     }
 
-    /// Only a server on loopback may lack TLS. Without a login, its certificate need not be valid either.
+    /// Opens a session, which has TLS with a valid certificate unless the server is on loopback.
+    ///
+    /// 1. With `smtps`, the connection starts with TLS. There is no exception for loopback.
+    /// 2. With `smtp`, STARTTLS upgrades the connection. A server on loopback need not offer it.
+    /// 3. If the handshake after STARTTLS fails on loopback, a second connection is made without
+    ///    TLS, but only if there is no password to protect.
     async fn connect(
         &self,
         url: &Url,
-        is_anonymous: bool,
+        credentials: &Credentials,
     ) -> Result<AsyncSmtpConnection, SendError> {
         let starts_with_tls = url.scheme() == "smtps";
         let addresses = self.dns.resolve(host(url)).await.map_err(|it| not_connected(&it))?;
@@ -117,29 +131,29 @@ impl SmtpClient {
                 .map_err(|error| not_connected(&error))
         };
         let tcp = open().await?;
-        let own = tcp.local_addr().map_err(|it| not_connected(&it))?;
-        let name = match own {
-            SocketAddr::V4(own) => ClientId::Ipv4(*own.ip()),
-            SocketAddr::V6(own) => ClientId::Ipv6(*own.ip()),
-        };
+        let name = client_name(&tcp)?;
         let is_loopback = has_loopback_peer(&tcp);
-        let (tcp, greeting) = if starts_with_tls {
+
+        let (tcp, substitute_greeting) = if starts_with_tls {
             (tcp, "")
         } else {
-            // `lettre` does not return its stream.
+            // `lettre` does not return its stream, so it gets a second handle of the socket.
             let (tcp, copy) = duplicate(tcp).map_err(|it| not_connected(&it))?;
             let mut plain = greet(Box::new(copy), &name).await?;
             if !plain.can_starttls() {
                 let error = "the server does not offer STARTTLS: use a port with TLS";
                 return if is_loopback { Ok(plain) } else { Err(SendError::unavailable(error)) };
             }
-            plain.command(Starttls).await.map_err(|it| failed("STARTTLS", &it))?;
+            plain.command(Starttls).await.map_err(|it| unavailable_at("STARTTLS", &it))?;
+            // `lettre` waits for a greeting again, but a server sends none after STARTTLS.
             (tcp, "220 ready\r\n")
         };
 
         let server = ServerName::try_from(host(url).to_owned()).map_err(SendError::unavailable)?;
         let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(server, tcp).await;
-        if stream.is_err() && is_loopback && is_anonymous && !starts_with_tls {
+        let may_omit_tls = is_loopback && credentials.username.is_empty() && !starts_with_tls;
+        if stream.is_err() && may_omit_tls {
+            // The host may have several addresses, so the new connection is checked too.
             let tcp = open().await?;
             if has_loopback_peer(&tcp) {
                 return greet(Box::new(tcp), &name).await;
@@ -147,12 +161,21 @@ impl SmtpClient {
         }
 
         let stream = stream.map_err(|it| not_connected(&it))?;
-        greet(Box::new(Encrypted { greeting: greeting.as_bytes(), stream }), &name).await
+        greet(Box::new(Encrypted { greeting: substitute_greeting.as_bytes(), stream }), &name).await
     }
 }
 
 async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Result<T, SendError> {
     tokio::time::timeout(limit, step).await.map_err(|_| SendError::unavailable(HttpError::Timeout))
+}
+
+/// The client introduces itself with its IP address.
+fn client_name(tcp: &TcpStream) -> Result<ClientId, SendError> {
+    let address = tcp.local_addr().map_err(|error| not_connected(&error))?;
+    Ok(match address {
+        SocketAddr::V4(address) => ClientId::Ipv4(*address.ip()),
+        SocketAddr::V6(address) => ClientId::Ipv6(*address.ip()),
+    })
 }
 
 fn has_loopback_peer(tcp: &TcpStream) -> bool {
@@ -164,12 +187,13 @@ fn duplicate(tcp: TcpStream) -> io::Result<(TcpStream, TcpStream)> {
     Ok((TcpStream::from_std(tcp.try_clone()?)?, TcpStream::from_std(tcp)?))
 }
 
+/// Reads the server's greeting, and sends EHLO.
 async fn greet(
     stream: Box<dyn AsyncTokioStream>,
     name: &ClientId,
 ) -> Result<AsyncSmtpConnection, SendError> {
     let connection = AsyncSmtpConnection::connect_with_transport(stream, name).await;
-    connection.map_err(|it| failed("greeting", &it))
+    connection.map_err(|it| unavailable_at("greeting", &it))
 }
 
 async fn log_in(
@@ -180,6 +204,7 @@ async fn log_in(
     if username.is_empty() {
         return Ok(());
     }
+
     let login = Login::new(username.clone(), password.clone());
     let result = connection.auth(&[Mechanism::Plain, Mechanism::Login], &login).await;
     result.map(drop).map_err(|error| match error.status() {
@@ -192,35 +217,54 @@ async fn log_in(
     })
 }
 
-/// Sends the envelope.
-async fn announce(
+/// Names the sender and the recipients. After that, the server waits for the content.
+async fn send_envelope(
     connection: &mut AsyncSmtpConnection,
     email: &lettre::Message,
     required: Recipients,
 ) -> Result<(), SendError> {
     let envelope = email.envelope();
     let mail = Mail::new(envelope.from().cloned(), Vec::new());
-    connection.command(mail).await.map_err(|it| failed("sender", &it))?;
-    let mut refused = Vec::new();
-    for to in envelope.to() {
-        let Err(error) = connection.command(Rcpt::new(to.clone(), Vec::new())).await else {
+    connection.command(mail).await.map_err(|it| unavailable_at("sender", &it))?;
+    send_recipients(connection, envelope.to(), required).await?;
+    connection.command(Data).await.map(drop).map_err(|it| unavailable_at("message", &it))
+}
+
+/// Names each recipient, and fails unless the server accepts the `required` ones.
+async fn send_recipients(
+    connection: &mut AsyncSmtpConnection,
+    recipients: &[Address],
+    required: Recipients,
+) -> Result<(), SendError> {
+    let mut refusals = Vec::new();
+    for address in recipients {
+        let Err(error) = connection.command(Rcpt::new(address.clone(), Vec::new())).await else {
             continue;
         };
-        if required == Recipients::All || error.status().is_none() {
-            return Err(classify(&format!("recipient {to}"), &error, SendError::Undeliverable));
+        let is_session_broken = error.status().is_none();
+        if required == Recipients::All || is_session_broken {
+            return Err(recipient_error(address, &error));
         }
-        refused.push((to, error));
+        refusals.push((address, error));
     }
-    if refused.len() == envelope.to().len()
-        && let Some((to, error)) = refused.iter().min_by_key(|(_, error)| error.is_permanent())
+
+    // If all are refused, a temporary refusal takes precedence, so that the message is retried.
+    if refusals.len() == recipients.len()
+        && let Some((address, error)) =
+            refusals.iter().find(|(_, error)| !error.is_permanent()).or(refusals.first())
     {
-        return Err(classify(&format!("recipient {to}"), error, SendError::Undeliverable));
+        return Err(recipient_error(address, error));
     }
-    for (to, error) in refused {
+
+    for (address, error) in refusals {
         let status = error.status().map(u16::from);
-        tracing::warn!(recipient = %to, status, "e-mail refused: check the mailbox or the receiver");
+        tracing::warn!(recipient = %address, status, "e-mail refused: check the mailbox or the receiver");
     }
-    connection.command(Data).await.map(drop).map_err(|it| failed("message", &it))
+    Ok(())
+}
+
+fn recipient_error(address: &Address, error: &SmtpError) -> SendError {
+    classify(&format!("recipient {address}"), error, SendError::Undeliverable)
 }
 
 fn not_connected(error: &io::Error) -> SendError {
@@ -236,23 +280,24 @@ fn not_connected(error: &io::Error) -> SendError {
     }
 }
 
-/// For a step that does not depend on the message, so that all messages must wait.
-fn failed(step: &str, error: &SmtpError) -> SendError {
+/// The error for a step that does not depend on the message. It makes all messages wait.
+fn unavailable_at(step: &str, error: &SmtpError) -> SendError {
     SendError::unavailable(format!("SMTP {step}: {error}"))
 }
 
+/// A 5xx reply becomes the `permanent` error. Any other failure makes all messages wait.
 fn classify(step: &str, error: &SmtpError, permanent: fn(String) -> SendError) -> SendError {
     if error.is_permanent() {
         permanent(format!("SMTP {step}: {error}"))
     } else {
-        failed(step, error)
+        unavailable_at(step, error)
     }
 }
 
 /// A TLS stream for `lettre`, which always waits for a greeting. After STARTTLS, the server sends none.
 #[derive(Debug)]
 struct Encrypted {
-    /// Read before the stream.
+    /// A substitute greeting, which `lettre` reads before the first byte of the stream.
     greeting: &'static [u8],
     stream: TlsStream<TcpStream>,
 }

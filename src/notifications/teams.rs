@@ -13,13 +13,13 @@ pub(super) fn body(message: &Message, links: &Links) -> Option<Value> {
 }
 
 /// The status of a failure that Teams reports only in the body of a response with the status 200.
-pub(super) fn failure(response: &str) -> Option<StatusCode> {
-    let Some((_, rest)) = response.split_once("Microsoft Teams endpoint returned HTTP error ")
+pub(super) fn failure_status(response: &str) -> Option<StatusCode> {
+    let Some((_, detail)) = response.split_once("Microsoft Teams endpoint returned HTTP error ")
     else {
         let has_failed = response.contains("Webhook message delivery failed");
         return has_failed.then_some(StatusCode::INTERNAL_SERVER_ERROR);
     };
-    let status = rest.get(..3).and_then(|it| it.parse::<StatusCode>().ok());
+    let status = detail.get(..3).and_then(|it| it.parse::<StatusCode>().ok());
     Some(status.filter(|it| !it.is_success()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
 }
 
@@ -36,6 +36,7 @@ fn card(text: &Text) -> Value {
         let open = json!({"type": "Action.OpenUrl", "title": links::LABEL, "url": url});
         json!({"type": "ActionSet", "actions": [open]})
     }));
+
     json!({
         "type": "message",
         "summary": escape(&text.title),
@@ -57,7 +58,7 @@ fn line(text: &str) -> Value {
     json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": escape(text)}]})
 }
 
-/// Even a `TextRun` evaluates `{{DATE(…)}}`, and Teams looks for `<at>`.
+/// Disables the markup that works even in a `TextRun`: `{{DATE(…)}}`, and mentions with `<at>`.
 fn escape(text: &str) -> String {
     text.replace('{', "{ ").replace('<', "‹").replace('>', "›")
 }
@@ -95,7 +96,7 @@ mod tests {
             ("Microsoft Teams endpoint returned HTTP error 😀", Some(500)),
             ("Webhook message delivery failed with error: unknown", Some(500)),
         ] {
-            assert_eq!(failure(response).map(|it| it.as_u16()), status, "{response}");
+            assert_eq!(failure_status(response).map(|it| it.as_u16()), status, "{response}");
         }
     }
 }

@@ -1,4 +1,8 @@
 //! What a message says to people: plain text, with limits that hold in every format.
+//!
+//! A *notice* is an event or an update of an incident, and its *subject* is what it is about, such
+//! as a cluster. The first notices of a message are shown in full, as *details*. The others appear
+//! in *lists*, which only name their subjects after a *heading* such as `[critical] lost`.
 
 use std::cmp::Reverse;
 
@@ -14,25 +18,25 @@ use super::links::Links;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::problem::Problem;
 
-/// Notices that a message shows in full.
+/// The most notices that a message shows in full.
 pub(super) const DETAILS_MAX: usize = 5;
 pub(super) const TEST_SENTENCE: &str = "this is a test of the notifications of Muster";
 
 // Sizes are in bytes after escaping.
 
-/// Of the JSON for Slack or Teams. Both document higher limits, but Slack is known to reject blocks of
-/// about 13,000 characters in all, and Teams may count its 28 KB in UTF-16.
+/// The limit of the JSON for Slack or Teams. Both document higher limits, but Slack is known to
+/// reject blocks of about 13,000 characters in all, and Teams may count its 28 KB in UTF-16.
 pub(super) const BODY_BYTES_MAX: usize = 12_500;
-/// That of a header in Slack.
+/// A title must fit into a header block of Slack.
 const TITLE_BYTES_MAX: usize = 150;
-/// Of each line: that of a section in Slack.
+/// Each line must fit into a section block of Slack.
 pub(super) const PARAGRAPH_BYTES_MAX: usize = 3000;
 const LABELS_BYTES_MAX: usize = 800;
 const ADDRESS_BYTES_MAX: usize = 300;
-/// What remains of a longer subject, with room for the ID of its incident.
+/// The characters that remain of a subject that is too long. The other 40 are for the incident ID.
 const SHORTENED_CHARS: usize = SUBJECT_CHARS_MAX - 40;
 
-/// No line has control characters.
+/// A message for people, before it has a format. No line has control characters.
 #[derive(Debug)]
 pub(super) struct Text {
     pub(super) title: String,
@@ -40,19 +44,19 @@ pub(super) struct Text {
     pub(super) details: Vec<Vec<String>>,
     /// Lines that name all other notices.
     pub(super) lists: Vec<String>,
-    /// To the console.
+    /// The link to the console.
     pub(super) link: Option<String>,
 }
 
 impl Text {
-    /// Shows the first `details` notices in full. None if the message is not for people.
-    pub(super) fn of(message: &Message, details: usize, links: &Links) -> Option<Text> {
+    /// Shows the first `details_max` notices in full. None if the message is not for people.
+    pub(super) fn of(message: &Message, details_max: usize, links: &Links) -> Option<Text> {
         let text = match message {
-            Message::Digest(notices) => Text::about("Muster", notices, details, None),
+            Message::Digest(notices) => Text::about("Muster", notices, details_max, None),
             Message::Reminder { notices, omitted, now } => {
                 let count = notices.len() + omitted;
                 let prefix = format!("Muster reminder, {count} not acknowledged");
-                let mut text = Text::about(&prefix, notices, details, Some(*now));
+                let mut text = Text::about(&prefix, notices, details_max, Some(*now));
                 if *omitted > 0 {
                     text.lists.push(format!("And {omitted} more: muster incident list"));
                 }
@@ -73,8 +77,8 @@ impl Text {
         Some(Text { link: links.message(message), ..text })
     }
 
-    fn about(prefix: &str, notices: &[Notice], details: usize, now: Option<LogTime>) -> Text {
-        let (first, others) = notices.split_at(details.min(notices.len()));
+    fn about(prefix: &str, notices: &[Notice], details_max: usize, now: Option<LogTime>) -> Text {
+        let (first, others) = notices.split_at(details_max.min(notices.len()));
         Text {
             title: clip(&format!("{prefix}: {}", overview(notices)), TITLE_BYTES_MAX),
             details: first.iter().map(|it| lines(it, now)).collect(),
@@ -84,19 +88,29 @@ impl Text {
     }
 }
 
-/// A message in this `format`. It shows fewer notices in full if that is needed to name all of them.
+/// Formats a message with as many details as fit into [`BODY_BYTES_MAX`]. Lists name the others.
 pub(super) fn fit(message: &Message, links: &Links, format: fn(&Text) -> Value) -> Option<Value> {
-    let with = |details| Text::of(message, details, links).map(|text| format(&text));
-    let mut bodies = (1..=DETAILS_MAX).rev().filter_map(with);
-    bodies.find(|it| it.to_string().len() <= BODY_BYTES_MAX).or_else(|| with(0))
+    for details_max in (1..=DETAILS_MAX).rev() {
+        let body = format(&Text::of(message, details_max, links)?);
+        if body.to_string().len() <= BODY_BYTES_MAX {
+            return Some(body);
+        }
+    }
+    Some(format(&Text::of(message, 0, links)?))
 }
 
-/// One line of any length, whose start says the most: problems come before ends, as in
-/// `[critical] lost: c; [resolved] lost (2): a, b`. Only the last problem has all its names.
+/// Summarizes the notices in one line, such as `[critical] lost: c; [resolved] lost (2): a, b`.
+///
+/// Callers clip the line, so openings and escalations come first, the most severe at the front.
+/// Within a severity, *general* notices lead. They are about a region or Muster itself, and so may
+/// explain the problems of many clusters.
+///
+/// Each heading but the last has at most two names, which leaves space for the later headings.
 pub(super) fn overview(notices: &[Notice]) -> String {
     let mut sorted: Vec<&Notice> = notices.iter().collect();
     sorted.sort_by_key(|it| (!it.is_start(), Reverse(it.severity()), !it.is_general()));
-    let groups = groups(sorted);
+    let groups = names_by_heading(sorted);
+
     let parts = groups.iter().zip(1..).map(|((heading, names), number)| match names.as_slice() {
         [] => heading.clone(),
         [name] => format!("{heading}: {name}"),
@@ -108,23 +122,24 @@ pub(super) fn overview(notices: &[Notice]) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-/// Everything about one notice. With `now`, a silence is counted until then.
+/// The details of one notice. With `now`, a cluster's silence is counted until then.
 pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
     let first = format!("[{}] {}", tag(notice), sentence(notice, now));
     let mut lines = vec![clip(&first, PARAGRAPH_BYTES_MAX)];
     let Some(incident) = notice.incident() else {
-        lines.push(format!("Time: {}", time(notice.event().time_us)));
+        lines.push(format!("Time: {}", format_time(notice.event().time_us)));
         return lines;
     };
 
     let severity = severity_name(incident.severity());
-    let heard = if incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0 {
-        format!(", last heartbeat {}", time(incident.last_seen_us))
-    } else {
-        String::new()
-    };
-    let since = time(incident.opened().0);
-    lines.push(format!("Incident {} ({severity}) since {since}{heard}", incident.id));
+    let last_heartbeat =
+        if incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0 {
+            format!(", last heartbeat {}", format_time(incident.last_seen_us))
+        } else {
+            String::new()
+        };
+    let since = format_time(incident.opened().0);
+    lines.push(format!("Incident {} ({severity}) since {since}{last_heartbeat}", incident.id));
     if incident.merged > 0 {
         lines.push(format!("Earlier incidents like it that were not sent: {}", incident.merged));
     }
@@ -152,27 +167,29 @@ fn acknowledgement_line(event: &FleetEvent) -> String {
     clip(&format!("Acknowledged{by}{principal}{colon}{reason}"), PARAGRAPH_BYTES_MAX)
 }
 
-/// The labels of operators, and those of the agent. They share their limit.
+/// One line for the labels that operators have set, and one for the labels that the agent reports.
+/// The two lines share their limit.
 fn label_lines(incident: &Incident) -> Vec<String> {
     let keys = ["region", "tier"]
         .into_iter()
         .chain(incident.labels.iter().map(|label| label.key.as_str()));
-    let (reported, own): (Vec<_>, Vec<_>) =
+    let (reported, configured): (Vec<_>, Vec<_>) =
         keys.partition(|key| incident.reported_labels.iter().any(|reported| reported == key));
     let bytes_max = if reported.is_empty() { LABELS_BYTES_MAX } else { LABELS_BYTES_MAX / 2 };
+
     let line = |title: &str, keys: Vec<&str>| {
         let pairs =
             keys.into_iter().filter_map(|key| Some(format!("{key}={}", incident.label(key)?)));
         let text = pairs.collect::<Vec<_>>().join(", ");
         (!text.is_empty()).then(|| format!("{title}: {}", clip(&text, bytes_max)))
     };
-    line("Labels", own)
+    line("Labels", configured)
         .into_iter()
         .chain(line("Labels from the agent, ignored by policies", reported))
         .collect()
 }
 
-/// The sentence that describes a notice, which is not clipped.
+/// Describes a notice in a sentence. Only the subject is shortened, so callers must clip the result.
 pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
     let event = FleetEvent { subject: shorten(&notice.event().subject), ..notice.event().clone() };
     match notice.incident().zip(now) {
@@ -182,13 +199,15 @@ pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
 }
 
 /// Headings such as `[critical] lost` with their names, in the order of their first notices.
-fn groups<'a>(notices: impl IntoIterator<Item = &'a Notice>) -> Vec<(String, Vec<String>)> {
+fn names_by_heading<'a>(
+    notices: impl IntoIterator<Item = &'a Notice>,
+) -> Vec<(String, Vec<String>)> {
     let mut groups: Vec<(String, Vec<String>)> = Vec::new();
     for notice in notices {
-        let heading = format!("[{}] {}", tag(notice), problem(notice));
+        let heading = format!("[{}] {}", tag(notice), problem_title(notice));
         match groups.iter_mut().find(|(known, _)| *known == heading) {
-            Some((_, names)) => names.extend(name(notice)),
-            None => groups.push((heading, Vec::from_iter(name(notice)))),
+            Some((_, names)) => names.extend(listed_name(notice)),
+            None => groups.push((heading, Vec::from_iter(listed_name(notice)))),
         }
     }
     groups
@@ -197,7 +216,7 @@ fn groups<'a>(notices: impl IntoIterator<Item = &'a Notice>) -> Vec<(String, Vec
 /// Lines such as `[critical] lost (2): a, b`.
 pub(super) fn lists(notices: &[Notice]) -> Vec<String> {
     let mut lines = Vec::new();
-    for (heading, names) in groups(notices) {
+    for (heading, names) in names_by_heading(notices) {
         if names.is_empty() {
             lines.push(heading);
             continue;
@@ -212,7 +231,7 @@ pub(super) fn lists(notices: &[Notice]) -> Vec<String> {
     lines
 }
 
-/// Joins `items` to as few texts as the limit allows.
+/// Joins `items`, and starts a new text whenever the next item would exceed `bytes_max`.
 pub(super) fn join(items: &[String], separator: &str, bytes_max: usize) -> Vec<String> {
     let mut texts = Vec::<String>::new();
     let mut used = 0;
@@ -232,12 +251,14 @@ pub(super) fn join(items: &[String], separator: &str, bytes_max: usize) -> Vec<S
     texts
 }
 
-/// The severity of a start, or else the change. An end without a recovery has a word of its own.
+/// The word in brackets: the severity of an opening or escalation, or else the change. An incident
+/// that ends without a recovery is not called `resolved`, but `deleted` or `muted`, for example.
 fn tag(notice: &Notice) -> &str {
     let event = notice.event();
     match (notice.change(), event.kind()) {
         (IncidentChange::Acknowledged, _) => "acknowledged",
         (IncidentChange::Resolved, FleetEventKind::ClusterDeleted) => "deleted",
+        // In this kind of event, `current` is a word such as `muted`, or empty after a recovery.
         (IncidentChange::Resolved, FleetEventKind::IncidentResolved)
             if !event.current.is_empty() =>
         {
@@ -248,17 +269,18 @@ fn tag(notice: &Notice) -> &str {
     }
 }
 
-fn problem(notice: &Notice) -> String {
+fn problem_title(notice: &Notice) -> String {
     let Some(incident) = notice.incident() else { return kind_name(notice.event().kind()) };
     if !notice.is_start() {
         return Problem::of(incident.problem().kind()).title.to_owned();
     }
-    let known = if incident.acknowledgement().is_some() { ", acknowledged" } else { "" };
-    format!("{}{known}", Problem::of(notice.event().kind()).title)
+    let suffix = if incident.acknowledgement().is_some() { ", acknowledged" } else { "" };
+    format!("{}{suffix}", Problem::of(notice.event().kind()).title)
 }
 
-/// The subject, with the ID of the incident if it is not complete. The license or the fleet has none.
-fn name(notice: &Notice) -> Option<String> {
+/// The subject as a list shows it. A shortened subject is followed by the ID of its incident.
+/// Returns `None` without a subject, as for the license or the whole fleet.
+fn listed_name(notice: &Notice) -> Option<String> {
     let subject = notice.incident().map_or(&notice.event().subject, |it| &it.subject);
     let short = shorten(subject);
     if short.is_empty() {
@@ -274,7 +296,7 @@ fn name(notice: &Notice) -> Option<String> {
 }
 
 fn shorten(subject: &str) -> String {
-    let shown = subject.chars().map(visible);
+    let shown = subject.chars().map(space_if_control);
     if subject.chars().count() > SUBJECT_CHARS_MAX {
         shown.take(SHORTENED_CHARS).chain(['…']).collect()
     } else {
@@ -284,7 +306,7 @@ fn shorten(subject: &str) -> String {
 
 /// One line of at most `bytes_max` after escaping.
 pub(super) fn clip(text: &str, bytes_max: usize) -> String {
-    let text: String = text.chars().map(visible).collect();
+    let text: String = text.chars().map(space_if_control).collect();
     if escaped_bytes(&text) <= bytes_max {
         return text;
     }
@@ -296,8 +318,8 @@ pub(super) fn clip(text: &str, bytes_max: usize) -> String {
     fitting.chain(['…']).collect()
 }
 
-/// A space for what breaks a line or changes its direction.
-fn visible(char: char) -> char {
+/// Replaces a character that breaks a line or changes its direction with a space.
+fn space_if_control(char: char) -> char {
     let is_layout = matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     if char.is_control() || is_layout { ' ' } else { char }
 }
@@ -306,7 +328,8 @@ fn escaped_bytes(text: &str) -> usize {
     text.chars().map(char_bytes).sum()
 }
 
-/// The most that any format needs.
+/// The most bytes that a character takes in any format. Slack needs entities such as `&amp;`, and
+/// JSON escapes quotes and backslashes. For Teams, a space follows `{`, to disable `{{DATE(…)}}`.
 fn char_bytes(char: char) -> usize {
     match char {
         '&' | '<' | '>' => "&amp;".len(),
@@ -315,8 +338,9 @@ fn char_bytes(char: char) -> usize {
     }
 }
 
-fn time(micros: u64) -> String {
-    clock::rfc3339(micros - micros % 1_000_000)
+fn format_time(micros: u64) -> String {
+    let whole_seconds_us = micros - micros % 1_000_000;
+    clock::rfc3339(whole_seconds_us)
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! The secrets of webhooks, and signatures as in Standard Webhooks.
+//!
+//! A secret is stored *sealed*, which means encrypted with the data key.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -10,10 +12,10 @@ use muster_state::LogTime;
 use muster_state::notifications::name_of;
 
 const PREFIX: &str = "whsec_";
-/// Bytes of a secret, as the specification requires.
+/// The sizes that Standard Webhooks allows for a decoded secret.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
 
-/// The key in a secret. None if the format is invalid.
+/// Decodes the signing key from a secret. Returns `None` if the format is invalid.
 fn parse(secret: &str) -> Option<hmac::Key> {
     let key = STANDARD.decode(secret.strip_prefix(PREFIX)?).ok()?;
     SECRET_BYTES.contains(&key.len()).then(|| hmac::Key::new(hmac::HMAC_SHA256, &key))
@@ -62,7 +64,7 @@ pub fn reencrypt_webhook_secrets(
     Some(ReencryptReceiver {
         name: name.to_owned(),
         secret_sealed: reencrypt(&receiver.secret_sealed)?,
-        // It is only valid for a few days. Without its key, it cannot sign.
+        // The previous secret expires soon, so it is removed if it cannot be decrypted.
         previous_secret_sealed: reencrypt(&receiver.previous_secret_sealed).unwrap_or_default(),
         ..ReencryptReceiver::default()
     })
@@ -75,17 +77,22 @@ pub(crate) fn decrypt(
     now: LogTime,
 ) -> Result<Vec<String>, SecretEncryptionError> {
     let key = key.ok_or(SecretEncryptionError::NoKeyToDecrypt)?;
-    let open = |sealed: &[u8]| -> Result<String, EncryptionError> {
+    let unseal = |sealed: &[u8]| -> Result<String, EncryptionError> {
         key.decrypt(&purpose(name_of(receiver)), sealed)
     };
-    let current = open(&receiver.secret_sealed).map_err(SecretEncryptionError::NotDecrypted)?;
+    let current = unseal(&receiver.secret_sealed).map_err(SecretEncryptionError::NotDecrypted)?;
+    let mut secrets = vec![current];
+
     let has_previous =
         !receiver.previous_secret_sealed.is_empty() && now.0 < receiver.previous_until_us;
-    let previous = has_previous.then(|| open(&receiver.previous_secret_sealed).ok()).flatten();
-    Ok(std::iter::once(current).chain(previous).collect())
+    if has_previous && let Ok(previous) = unseal(&receiver.previous_secret_sealed) {
+        secrets.push(previous);
+    }
+    Ok(secrets)
 }
 
-/// Associated data of the encrypted secret. Part of the stored format.
+/// The associated data, which binds an encrypted secret to its receiver. The text is part of the
+/// stored format.
 fn purpose(receiver: &str) -> String {
     format!("secret of the notification receiver {receiver}")
 }

@@ -37,7 +37,8 @@ impl ResponseIndex {
 
     /// `None` if the response did not come from the log.
     pub fn get(&self) -> Option<u64> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|index| *index > 0)
+        let index = self.0.load(Ordering::Relaxed);
+        if index == 0 { None } else { Some(index) }
     }
 }
 

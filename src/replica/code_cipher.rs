@@ -75,12 +75,14 @@ impl ActivationCodeCipher {
         if !is_encrypted(license) {
             return Ok(license.activation_code.clone());
         }
+
         let sealed = &license.activation_code_sealed;
         if let Some(last) = self.cache.load().as_ref()
             && last.ciphertext == *sealed
         {
             return Ok(last.code.clone());
         }
+
         let key = self.key.as_ref().ok_or(CallError::CodeUndecryptable(
             "this replica has no --data-key-file, but the group has one",
         ))?;
@@ -92,6 +94,7 @@ impl ActivationCodeCipher {
                 }
             })
         })?;
+
         self.cache.store(Some(Arc::new(DecryptedCode {
             ciphertext: sealed.clone(),
             code: code.clone(),
@@ -125,8 +128,8 @@ impl ActivationCodeCipher {
         SecretCounts::of(state, self.key.as_ref())
     }
 
-    /// Whether this replica cannot decrypt the license, or that of the server's own enterprise
-    /// state.
+    /// Whether this replica cannot decrypt the license that it serves, or the license in the
+    /// server's own enterprise state.
     pub fn is_undecryptable(&self, state: &State) -> bool {
         let stored = state.licensing().record().map(Arc::as_ref);
         stored.into_iter().chain(state.enterprise().license()).any(|it| self.decrypt(it).is_err())

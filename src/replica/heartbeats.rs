@@ -35,21 +35,22 @@ pub fn heartbeat_results(
     outcome: Result<reply::Kind, CallError>,
     count: usize,
 ) -> Vec<Result<HeartbeatAck, CallError>> {
-    let all = |error: CallError| vec![Err(error); count];
+    let fail_all = |error: CallError| vec![Err(error); count];
     let recorded = match outcome {
         Ok(reply::Kind::HeartbeatsRecorded(recorded)) => recorded,
-        Ok(_) => return all(CallError::UnexpectedReply),
+        Ok(_) => return fail_all(CallError::UnexpectedReply),
         Err(CallError::MayBeDone) if mutant!(BeatAckedEarly) => {
             return vec![Ok(HeartbeatAck { license: Arc::default() }); count];
         }
         Err(CallError::NotDone(_)) if mutant!(FatalWhenUnsure) => {
-            return all(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
+            return fail_all(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
         }
-        Err(error) => return all(error),
+        Err(error) => return fail_all(error),
     };
     if recorded.outcomes.len() != count {
-        return all(CallError::UnexpectedReply);
+        return fail_all(CallError::UnexpectedReply);
     }
+
     let license = recorded.license.map(Arc::new);
     let outcomes = recorded.outcomes.iter();
     let outcomes =

@@ -188,6 +188,7 @@ impl Replica {
         let license = Expiry::of_license(&local.view, clock::to_message(self.time()).seconds);
         let (notices, problems) =
             self.problems().into_iter().partition(|found| self.is_notice(found));
+
         ReplicaInfo {
             id,
             name: self.identity.name.clone(),
@@ -278,8 +279,8 @@ impl Replica {
         &self.group
     }
 
-    /// The group's time, by which licenses and tokens expire. That of this machine until a leader
-    /// is known.
+    /// The group's time, by which licenses and tokens expire. Until a leader is known, this
+    /// machine's clock is used.
     pub fn time(&self) -> Timestamp {
         self.group.time().unwrap_or_else(|| SystemClock.now())
     }

@@ -88,6 +88,7 @@ impl Proposer<'_> {
         if call.deadline <= Instant::now() {
             return Err(NotDone::DeadlineExceeded.into());
         }
+
         let context = call.origin.context().cloned();
         let command = Command {
             caller: Some(call.caller),
@@ -100,6 +101,7 @@ impl Proposer<'_> {
         if !matches!(applied, Err(ProposeError::NotDone(_))) {
             call.origin.set_logged();
         }
+
         let applied = applied.map_err(propose_error)?;
         call.response_index.set(applied.index);
         let reply = Reply::decode(applied.reply).map_err(|_| CallError::UnexpectedReply)?;

@@ -1,6 +1,6 @@
 //! Maps errors to gRPC codes and messages, with one exhaustive match.
 //!
-//! Clients search messages for the texts marked `[M]`, which must be exactly those of Pachyderm. No
+//! Clients search messages for the texts marked `[M]`, which must match Pachyderm's exactly. No
 //! other message may contain them: it could make a client assume that auth is off, or make a
 //! cluster deactivate its enterprise features. Therefore, messages contain text from callers only
 //! where Pachyderm's own text has it, and IDs without spaces.
@@ -45,8 +45,9 @@ const IDENTITY_ID_TAKEN: &str = "ID already exists";
 /// The status of a request that failed after it had changed something. It is never `UNAVAILABLE`,
 /// which means that nothing was done.
 pub fn partly_done(failure: &Status, text: String) -> Status {
-    let code = Some(failure.code()).filter(|code| *code != Code::Unavailable);
-    Status::new(code.unwrap_or(Code::DeadlineExceeded), text)
+    let code =
+        if failure.code() == Code::Unavailable { Code::DeadlineExceeded } else { failure.code() };
+    Status::new(code, text)
 }
 
 impl From<CallError> for Status {

@@ -31,7 +31,8 @@ use super::{ServeError, join};
 /// Also delays the first start of a single replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// They last while the peer loads its backup, and admits other replicas.
+/// The attempts to join a restored group must last while the peer loads its backup and admits other
+/// replicas.
 const RESTORED_ATTEMPTS: u32 = 60;
 
 pub(super) async fn create_or_join(
@@ -43,19 +44,23 @@ pub(super) async fn create_or_join(
     if folder.bootstrap_record().is_some() {
         return start.complete_bootstrap(folder).await;
     }
+
     let request = signed_request(config, &options.token);
-    let mut joiner = Joiner { config, options, ops: start.ops, request, logged: String::new() };
-    if !config.initial_cluster.iter().any(|member| member.name == config.name) {
+    let mut joiner =
+        Joiner { config, options, ops: start.ops, request, last_failure: String::new() };
+    let is_initial_member = config.initial_cluster.iter().any(|member| member.name == config.name);
+    if !is_initial_member {
         if config.initial_cluster.is_empty() && config.restore.is_some() {
             tracing::warn!("ignoring --restore: only replicas in --initial-cluster create a group");
         }
         loop {
-            if let Some(response) = joiner.attempt(&options.address, false).await? {
+            if let Some(response) = joiner.attempt(&options.address, Group::Expected).await? {
                 return join::initialize_folder(folder, &response);
             }
             tokio::time::sleep(join::RETRY_DELAY).await;
         }
     }
+
     loop {
         let vacancy = start.vacancy()?;
         let listener = start.listener;
@@ -64,6 +69,7 @@ pub(super) async fn create_or_join(
             ControlFlow::Break(response) => return join::initialize_folder(folder, &response),
             ControlFlow::Continue(origin) => origin,
         };
+
         match start.create(folder, origin).await {
             Err(ServeError::Bootstrap(BootstrapError::Rejected(
                 BootstrapRejection::DiskLost { .. },
@@ -84,11 +90,14 @@ async fn wait(
     let configured = &joiner.options.address;
     let mut has_found_group = false;
     let mut has_explained = false;
+
     loop {
-        if is_alone && let Some(response) = joiner.attempt(configured, true).await? {
+        if is_alone && let Some(response) = joiner.attempt(configured, Group::MayBeAbsent).await? {
             return Ok(ControlFlow::Break(response));
         }
-        if !is_alone || joiner.logged.is_empty() {
+
+        let may_create = !is_alone || !joiner.has_seen_group();
+        if may_create {
             let member = match start.decide(vacancy).await {
                 Ok(origin) => return Ok(ControlFlow::Continue(origin)),
                 Err(Some(Obstacle::Running(name))) => {
@@ -97,18 +106,21 @@ async fn wait(
                 // Without TLS, the only member of a group does not listen for peers.
                 Err(Some(Obstacle::Unconfirmed(_))) => {
                     let is_serving = joiner.is_serving().await?;
-                    if !is_serving && !std::mem::replace(&mut has_explained, true) {
+                    if !is_serving && !has_explained {
+                        has_explained = true;
                         tracing::info!(address = %configured, "no group answers at --auto-join: to join one, it must lead to a member");
                     }
                     is_serving.then(|| configured.clone())
                 }
                 Err(Some(Obstacle::Claimed(_)) | None) => None,
             };
+
             if let Some(address) = member {
-                if !std::mem::replace(&mut has_found_group, true) {
+                if !has_found_group {
+                    has_found_group = true;
                     tracing::info!("the group exists already, joining with a new id");
                 }
-                if let Some(response) = joiner.attempt(&address, false).await? {
+                if let Some(response) = joiner.attempt(&address, Group::Expected).await? {
                     return Ok(ControlFlow::Break(response));
                 }
             }
@@ -125,7 +137,9 @@ pub(super) async fn join_restored(
     name: &str,
 ) -> Option<JoinResponse> {
     let token = config.bootstrap_token.clone()?;
-    config.initial_cluster.iter().find(|member| member.name == name)?;
+    if !config.initial_cluster.iter().any(|member| member.name == name) {
+        return None;
+    }
     let ca = config.api_tls.as_ref().and_then(ApiTlsFiles::ca);
     let request = signed_request(config, &token);
 
@@ -154,16 +168,28 @@ async fn api_of_member(config: &Config, vacancy: &Vacancy, name: &str) -> Option
     Some(Address::Tcp { host, port, secured: config.api_tls.is_some() })
 }
 
+/// Whether a join request must find a group at its address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Group {
+    Expected,
+    /// A connection timeout is no failure, unless an earlier attempt has shown that a group exists.
+    MayBeAbsent,
+}
+
 struct Joiner<'a> {
     config: &'a Config,
     options: &'a JoinOptions,
     ops: &'a Ops,
     request: JoinRequest,
     /// The reason of the last failure; empty as long as nothing has shown that a group exists.
-    logged: String,
+    last_failure: String,
 }
 
 impl Joiner<'_> {
+    fn has_seen_group(&self) -> bool {
+        !self.last_failure.is_empty()
+    }
+
     /// Whether a replica answers at the address of the group.
     async fn is_serving(&self) -> Result<bool, ServeError> {
         let Ok(channel) = connect(self.config, self.options, &self.options.address).await? else {
@@ -174,7 +200,7 @@ impl Joiner<'_> {
     }
 
     /// Where to join the group of the initial member `name`. The address of the group can lead to a
-    /// replica that waits, or to a proxy that is lost, too.
+    /// replica that waits, or to a proxy that is down, too.
     async fn address_for(&self, vacancy: &Vacancy, name: &str) -> Result<Address, ServeError> {
         if !self.is_serving().await?
             && let Some(member) = api_of_member(self.config, vacancy, name).await
@@ -184,19 +210,22 @@ impl Joiner<'_> {
         Ok(self.options.address.clone())
     }
 
-    /// Sends one request. With `may_be_absent`, it is no failure if there has never been a response.
+    /// Sends one join request. Returns `None` if it was not accepted, but a retry may succeed.
     async fn attempt(
         &mut self,
         address: &Address,
-        may_be_absent: bool,
+        group: Group,
     ) -> Result<Option<JoinResponse>, ServeError> {
         let response = match connect(self.config, self.options, address).await? {
             Ok(channel) => join::send_join_request(channel, &self.request).await,
-            Err(DialError::TimedOut { .. }) if may_be_absent && self.logged.is_empty() => {
+            Err(DialError::TimedOut { .. })
+                if group == Group::MayBeAbsent && !self.has_seen_group() =>
+            {
                 return Ok(None);
             }
             Err(error) => Err(Status::unavailable(error.to_string())),
         };
+
         match response {
             Ok(response) => Ok(Some(response)),
             Err(error) if error.code() == Code::InvalidArgument => {
@@ -206,9 +235,9 @@ impl Joiner<'_> {
             Err(error) => {
                 let reason = describe(&error);
                 self.ops.set_start_status(format!("join request not accepted yet: {reason}"));
-                if reason != self.logged {
+                if reason != self.last_failure {
                     tracing::warn!(%address, reason, "join request not accepted yet, retrying");
-                    self.logged = reason;
+                    self.last_failure = reason;
                 }
                 Ok(None)
             }
@@ -231,9 +260,12 @@ async fn connect(
     address: &Address,
 ) -> Result<Result<Channel, DialError>, ServeError> {
     let dial = async |roots| dial::connect(address, &roots, CONNECT_TIMEOUT, |_| ()).await;
-    let own = config.api_tls.as_ref().map(|files| TrustedCertificates::read_pinned(&files.cert));
-    let Some(Ok(own)) = own else { return Ok(dial(join::trusted_certificates(options)?).await) };
-    Ok(match dial(own).await {
+    let pinned = config.api_tls.as_ref().map(|files| TrustedCertificates::read_pinned(&files.cert));
+    let Some(Ok(pinned)) = pinned else {
+        return Ok(dial(join::trusted_certificates(options)?).await);
+    };
+
+    Ok(match dial(pinned).await {
         // The first error is kept, as it shows that something listens at the address.
         Err(untrusted @ DialError::Untrusted { .. }) => {
             dial(join::trusted_certificates(options)?).await.map_err(|_| untrusted)

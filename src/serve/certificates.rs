@@ -53,26 +53,33 @@ impl CertificateReloader {
         shared: Option<&ApiTls>,
         peers: Option<&PeerTls>,
     ) -> CertificateReloader {
+        let mut certificates = Vec::new();
+
         let for_clients = [("api", &config.api_tls, api), ("shared", &config.shared_tls, shared)];
-        let for_clients = for_clients.into_iter().filter_map(|(listener, files, tls)| {
-            let files = files.as_ref()?;
-            Some(ReloadableCertificate::new(
-                listener,
-                &[&files.cert, &files.key],
-                files.ca(),
-                TlsTarget::Api(tls?.clone()),
-            ))
-        });
-        let peers = config.peer_tls.as_ref().zip(peers).map(|(files, tls)| {
-            let muster_config::PeerTlsFiles { ca, cert, key } = files;
-            ReloadableCertificate::new(
+        for (listener, files, tls) in for_clients {
+            if let Some(files) = files
+                && let Some(tls) = tls
+            {
+                certificates.push(ReloadableCertificate::new(
+                    listener,
+                    &[&files.cert, &files.key],
+                    files.ca(),
+                    TlsTarget::Api(tls.clone()),
+                ));
+            }
+        }
+
+        if let Some(muster_config::PeerTlsFiles { ca, cert, key }) = &config.peer_tls
+            && let Some(tls) = peers
+        {
+            certificates.push(ReloadableCertificate::new(
                 "peer",
                 &[cert, key, ca],
                 Some(ca.clone()),
                 TlsTarget::Peers(tls.clone()),
-            )
-        });
-        CertificateReloader { certificates: for_clients.chain(peers).collect() }
+            ));
+        }
+        CertificateReloader { certificates }
     }
 
     /// `None` for a listener without TLS.

@@ -10,13 +10,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Checks regularly; never returns.
 pub(super) async fn watch(replica: Replica) -> ! {
     let mut every = tokio::time::interval(CHECK_INTERVAL);
-    let mut is_off = false;
-    let mut is_held = false;
+    let mut was_off = false;
+    let mut had_unaccepted_clock = false;
     loop {
         every.tick().await;
         let ahead = replica.clock_ahead();
         metrics::gauge!("muster_clock_skew_seconds").set(seconds_behind(ahead));
-        let was_off = std::mem::replace(&mut is_off, ahead.abs() > CLOCK_SKEW_MAX_MS);
+
+        let is_off = ahead.abs() > CLOCK_SKEW_MAX_MS;
         if is_off && !was_off {
             tracing::error!(
                 seconds_ahead = ahead / 1000,
@@ -26,8 +27,10 @@ pub(super) async fn watch(replica: Replica) -> ! {
         } else if was_off && !is_off {
             tracing::info!("clock offset is back within bounds");
         }
-        let held = replica.unaccepted_clock();
-        if !is_held && let Some(clock) = held.as_ref() {
+        was_off = is_off;
+
+        let unaccepted_clock = replica.unaccepted_clock();
+        if !had_unaccepted_clock && let Some(clock) = unaccepted_clock.as_ref() {
             tracing::error!(
                 %clock,
                 "the clocks of the voters are more than a week ahead of the group's time, which \
@@ -35,7 +38,7 @@ pub(super) async fn watch(replica: Replica) -> ! {
                  --accept-clock TIME with a time shortly after theirs"
             );
         }
-        is_held = held.is_some();
+        had_unaccepted_clock = unaccepted_clock.is_some();
     }
 }
 

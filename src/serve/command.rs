@@ -17,34 +17,53 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
     if flags.print_config {
         output::data(&settings.print())?;
     }
-    let invalid = || Failure::new("invalid configuration").exit(Exit::InvalidConfig);
+
     let config = Config::check(&settings)
-        .map_err(|error| error.0.into_iter().fold(invalid(), Failure::cause))?;
+        .map_err(|error| error.0.into_iter().fold(invalid_config(), Failure::cause))?;
     if flags.print_config && !flags.check_config {
         return Ok(());
     }
-    let mut files = serve::check_files(&config);
+
+    let mut file_errors = serve::check_files(&config);
     if flags.check_config {
-        files.extend(serve::check_peer_certificate(&config));
-        files.extend(serve::check_api_certificate(&config));
+        file_errors.extend(serve::check_peer_certificate(&config));
+        file_errors.extend(serve::check_api_certificate(&config));
     }
-    if !files.is_empty() {
-        return Err(files.iter().fold(invalid(), |failure, error| failure.caused_by(error)));
+    if !file_errors.is_empty() {
+        return Err(file_errors
+            .iter()
+            .fold(invalid_config(), |failure, error| failure.caused_by(error)));
     }
+
     if flags.check_config {
-        if !config.environment.errors.is_empty() {
-            return Err(config.environment.errors.into_iter().fold(invalid(), Failure::cause));
-        }
-        for notice in &config.warnings {
-            output::write_stderr_line(&format!("warning: {notice}"));
-        }
-        return output::data("the configuration is valid\n");
+        return finish_check(config);
     }
+    run_replica(flags, settings, config)
+}
+
+fn invalid_config() -> Failure {
+    Failure::new("invalid configuration").exit(Exit::InvalidConfig)
+}
+
+/// Ends `--check-config`, which also fails for errors in the environment.
+fn finish_check(config: Config) -> Result<(), Failure> {
+    if !config.environment.errors.is_empty() {
+        return Err(config.environment.errors.into_iter().fold(invalid_config(), Failure::cause));
+    }
+
+    for notice in &config.warnings {
+        output::write_stderr_line(&format!("warning: {notice}"));
+    }
+    output::data("the configuration is valid\n")
+}
+
+fn run_replica(flags: Flags, settings: Settings, config: Config) -> Result<(), Failure> {
     let internal = |error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(internal)?;
     let reread = Arc::new(move || read_settings(&flags));
     let volume = PodVolume::of(&config);
+
     let result = runtime.block_on(serve::run(config, settings, reread));
     // Does not wait for running tasks: all acknowledged writes are on disk.
     runtime.shutdown_background();

@@ -1,4 +1,4 @@
-//! Keeps the data of a drill and that of production apart, with a mark in the data folder.
+//! Keeps the data of a drill apart from production data, with a mark in the data folder.
 
 use std::fs::File;
 

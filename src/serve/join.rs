@@ -29,21 +29,23 @@ pub(super) async fn join(
 ) -> Result<BootstrappedReplica, ServeError> {
     let roots = trusted_certificates(join)?;
     let request = join_request(config, join.token.expose());
-    let mut last = String::new();
+    let mut logged_reason = String::new();
+
     loop {
         let waiting = |_: &str| {};
         let response = match dial::connect(&join.address, &roots, ATTEMPT_TIMEOUT, waiting).await {
             Ok(channel) => send_join_request(channel, &request).await,
             Err(error) => Err(Status::unavailable(error.to_string())),
         };
+
         match response {
             Ok(response) => return initialize_folder(folder, &response),
             Err(error) if is_retryable(&error) => {
-                if last != error.message() {
-                    error.message().clone_into(&mut last);
+                if logged_reason != error.message() {
+                    error.message().clone_into(&mut logged_reason);
                     tracing::warn!(
                         address = %join.address,
-                        reason = last,
+                        reason = logged_reason,
                         "join request not accepted yet, retrying"
                     );
                 }

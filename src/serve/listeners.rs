@@ -4,7 +4,7 @@ use futures::future::{OptionFuture, join};
 use muster_actors::context::ServerContext;
 use muster_api::{ApiTls, DiagnosticsSource, Listener, Versions};
 use muster_base::net::connection_limits::{Connections, Listeners};
-use muster_web::{Pages, SharedPort};
+use muster_web::{LimitedPages, Pages, SharedPort};
 use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -83,8 +83,8 @@ pub(super) fn serve(
         let routes = SharedPort {
             server,
             api: local_api,
-            login: (login_pages.clone(), limits.login.clone()),
-            provider: (provider_pages, limits.identity.clone()),
+            login: LimitedPages { pages: login_pages.clone(), connections: limits.login.clone() },
+            provider: LimitedPages { pages: provider_pages, connections: limits.identity.clone() },
         };
         let shared = listener("shared", tcp, &limits.api, ports.shared_tls, Versions::Both);
         let without_tls = Some(SharedPort::redirect_to_https(server));

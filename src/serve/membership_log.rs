@@ -55,13 +55,16 @@ impl MembershipView {
             };
             changes.push((change, id.as_str(), name.as_str()));
         }
-        let gone = before.members.iter().filter(|(id, _)| !self.members.contains_key(*id));
-        changes.extend(
-            gone.map(|(id, (name, _))| (MembershipEvent::Removed, id.as_str(), name.as_str())),
-        );
+
+        for (id, (name, _)) in &before.members {
+            if !self.members.contains_key(id) {
+                changes.push((MembershipEvent::Removed, id.as_str(), name.as_str()));
+            }
+        }
+
         if self.leader != before.leader
-            && let Some((id, (name, _))) =
-                self.leader.as_ref().and_then(|id| self.members.get_key_value(id))
+            && let Some(id) = &self.leader
+            && let Some((name, _)) = self.members.get(id)
         {
             changes.push((MembershipEvent::NewLeader, id, name));
         }

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use actix_web::dev::{Server, ServerHandle};
 use futures::future::LocalBoxFuture;
 use muster_actors::audit::{AuditActor, Auditor};
-use muster_actors::audit_sink::SinkThread;
+use muster_actors::audit_sink::{Sink, SinkThread};
 use muster_actors::backup::BackupActor;
 use muster_actors::context::ServerContext;
 use muster_actors::context::connector_states::ConnectorStates;
@@ -99,16 +99,18 @@ async fn run_until_shutdown(
     for notice in &config.warnings {
         tracing::warn!("{notice}");
     }
+
     let mut signals = Signals::listen()?;
     let live = Arc::new(LiveSettings::new(&config, settings, log_control));
     let systemd = SystemdNotifier::new();
     if SystemdNotifier::is_expected() {
         supervisor.essential("systemd", systemd.clone().report_regularly());
     }
-    // From the start on, as SIGHUP would otherwise terminate the process.
+    // The handler is installed this early, because SIGHUP would otherwise terminate the process.
     let hangup = signal(SignalKind::hangup())?;
     let reloading = reload::reload_on_signal(hangup, Arc::clone(&live), reread, systemd.clone());
     supervisor.essential("config-reload", reloading);
+
     let limits = live.limits.clone();
     let group: AddressGroup =
         Arc::new(move |address| limits.address_rules().connection_group(address));
@@ -116,6 +118,7 @@ async fn run_until_shutdown(
     let watchdog = RuntimeWatchdog::default();
     supervisor.essential("watchdog", watchdog.clone().run());
     let ops = Ops::new(Arc::new(move || recorder.render() + &gauges::render()), watchdog);
+
     let mut running = tokio::select! {
         () = signals.next() => {
             tracing::info!("shutdown requested before the group started");
@@ -134,6 +137,7 @@ async fn run_until_shutdown(
         }
         failure = supervisor.failure() => Err(task_failed(failure)),
     };
+
     systemd.enter(Phase::Stopping);
     running.server.stopping.cancel();
     running.tasks.iter().for_each(JoinHandle::abort);
@@ -185,6 +189,7 @@ async fn start(
     let joined = Box::pin(startup::start_or_join_group(&mut first, &mut folder)).await?;
     systemd.enter(Phase::Loading);
     let (group, group_end) = startup::start_group(&config, folder, &joined, peer, peer_tls).await?;
+
     let clients = clients.open(&config)?;
     let reader = Reader::new(group.clone(), config.max_staleness);
     let cipher = ActivationCodeCipher::new(config.data_key.clone());
@@ -196,6 +201,7 @@ async fn start(
     resources.expiry.report(&replica);
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
+
     let login_address = clients.login.as_ref().map(TcpListener::local_addr).transpose()?;
     let server: &'static ServerContext = Box::leak(Box::new(ServerContext {
         license: Mailbox::default(),
@@ -226,11 +232,8 @@ async fn start(
     }));
     start_actors(server, resources.trust_roots.clone()).await?;
 
-    if audit_sink.is_none() {
-        server.replica.report(Check::AuditFile, None);
-    }
-    let audit_sink =
-        audit_sink.map(|it| it.start(server, supervisor.guard("audit-file"))).transpose()?;
+    let audit_sink = start_audit_sink(server, audit_sink)?;
+
     let Config { grpc_listen, ops_listen, shared_listen, .. } = server.config;
     let shared = shared_listen.map(tracing::field::display);
     tracing::info!(grpc = %grpc_listen, ops = %ops_listen, shared, "serving");
@@ -244,6 +247,17 @@ async fn start(
     tasks.push(supervisor.once("startup-config", startup_config.run()));
     tasks.push(supervisor.essential("certificate-reload", certificates));
     Ok(Running { server, live, group_end, tasks, servers, audit_sink, ops_server })
+}
+
+fn start_audit_sink(
+    server: &'static ServerContext,
+    sink: Option<Sink>,
+) -> std::io::Result<Option<SinkThread>> {
+    let Some(sink) = sink else {
+        server.replica.report(Check::AuditFile, None);
+        return Ok(None);
+    };
+    sink.start(server, server.supervisor.guard("audit-file")).map(Some)
 }
 
 fn start_tasks(
@@ -273,6 +287,7 @@ async fn start_actors(
 ) -> std::io::Result<()> {
     let supervisor = &server.supervisor;
     let roots = Arc::new(trust_roots);
+
     server
         .license
         .start(supervisor, Restartable, move || LicenseActor::new(server, Arc::clone(&roots)))
@@ -285,6 +300,7 @@ async fn start_actors(
     server.monitor.start(supervisor, Restartable, || MonitorActor::new(server)).await?;
     server.management.start(supervisor, Restartable, || ManagementActor::new(server)).await?;
     server.notifier.start(supervisor, Restartable, || NotifierActor::new(server)).await?;
+
     if let Some(options) = &server.config.backups {
         server.backup.start(supervisor, Restartable, || BackupActor::new(server, options)).await?;
     } else {

@@ -23,6 +23,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
 
 use super::restore::{self, RestoreError, SelectedBackup};
+use super::startup::InitialMembers;
 use super::{ServeError, auto_join, join, startup};
 
 /// Between attempts that read the backup location.
@@ -71,7 +72,7 @@ impl<'a> FirstStart<'a> {
     }
 
     pub(super) fn vacancy(&self) -> Result<Vacancy, ServeError> {
-        let plan = startup::bootstrap_settings(self.config, false)?;
+        let plan = startup::bootstrap_settings(self.config, InitialMembers::Configured)?;
         Ok(Vacancy::new(plan, self.tls.clone()))
     }
 
@@ -123,6 +124,7 @@ impl<'a> FirstStart<'a> {
                 }
                 Err(_) => (),
             }
+
             if let Some((error, _)) = self.failure.take_if(|(error, _)| !error.is_temporary()) {
                 return Err(Box::new(error).into());
             }
@@ -152,6 +154,7 @@ impl<'a> FirstStart<'a> {
         let mut obstacle = vacancy.survey().await.err();
         let is_due = self.failure.as_ref().is_none_or(|(_, next)| *next <= Instant::now());
         let outcome = match (self.config.restore, &obstacle) {
+            // A running peer rules out a new group. With `--restore`, any obstacle does.
             (_, Some(Obstacle::Running(_))) | (Some(_), Some(_)) => None,
             _ if !is_due => None,
             (None, _) => {
@@ -165,6 +168,7 @@ impl<'a> FirstStart<'a> {
                 }
             },
         };
+
         match outcome {
             Some(Ok(origin)) => return Ok(origin),
             Some(Err(error)) => {
@@ -172,15 +176,21 @@ impl<'a> FirstStart<'a> {
             }
             None => (),
         }
+
+        self.report_if_waiting(obstacle.as_ref());
+        Err(obstacle)
+    }
+
+    /// Reports why the group is not created yet, unless this replica will give up or join a peer.
+    fn report_if_waiting(&mut self, obstacle: Option<&Obstacle>) {
         let will_retry = self.config.auto_join.is_some()
             || self.failure.as_ref().is_none_or(|(error, _)| error.is_temporary());
         if will_retry && !matches!(obstacle, Some(Obstacle::Running(_))) {
             let failure = self.failure.iter().map(|(error, _)| error.to_string());
-            let peers = obstacle.iter().map(ToString::to_string);
+            let peers = obstacle.map(ToString::to_string);
             let reasons: Vec<String> = failure.chain(peers).collect();
             self.report(&reasons);
         }
-        Err(obstacle)
     }
 
     async fn origin_of(&self, choice: RestoreChoice) -> Result<Origin, RestoreError> {
@@ -203,8 +213,10 @@ impl<'a> FirstStart<'a> {
         if self.logged.len() >= LOGGED_REASONS_MAX {
             self.logged.clear();
         }
-        for reason in reasons.iter().filter(|it| self.logged.insert((*it).clone())) {
-            tracing::warn!(reason, "cannot create the group yet, retrying");
+        for reason in reasons {
+            if self.logged.insert(reason.clone()) {
+                tracing::warn!(reason, "cannot create the group yet, retrying");
+            }
         }
     }
 
@@ -231,6 +243,7 @@ impl<'a> FirstStart<'a> {
     ) -> Result<BootstrappedReplica, ServeError> {
         let config = self.config;
         startup::warn_if_peer_address_is_wildcard(config);
+
         let Origin::Backup(backup) = origin else {
             if config.restore == Some(RestoreChoice::Nothing) {
                 tracing::warn!(
@@ -239,9 +252,14 @@ impl<'a> FirstStart<'a> {
                 );
             }
             self.ops.set_start_status(String::new());
-            let plan = startup::bootstrap_settings(config, matches!(origin, Origin::Alone))?;
+            let members = match origin {
+                Origin::Alone => InitialMembers::OnlyThisReplica,
+                Origin::Bootstrap | Origin::Backup(_) => InitialMembers::Configured,
+            };
+            let plan = startup::bootstrap_settings(config, members)?;
             return startup::bootstrap(plan, folder, self.listener, self.tls.clone()).await;
         };
+
         let SelectedBackup { name, snapshot, predecessor } = *backup;
         self.ops.set_start_status(format!("restoring {name}"));
         let clusters = snapshot.state.fleet().len();
@@ -257,7 +275,7 @@ fn created(folder: &DataFolder, config: &Config) -> Result<BootstrappedReplica, 
     Ok(startup::with_current_address(bootstrap::joined(folder).ok_or_else(missing)?, config))
 }
 
-/// Of random length, so that the claims of replicas do not collide again.
+/// Waits for a random time, so that the claims of replicas do not collide again.
 pub(super) async fn pause() {
     tokio::time::sleep(Duration::from_millis(250 + entropy::seed() % 500)).await;
 }

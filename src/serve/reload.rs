@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_base::net::rate_limits::RateLimits;
+use muster_base::net::rate_limits::{HashSeed, RateLimits};
 use muster_base::runtime::telemetry::{LogControl, RELOAD_TARGET};
 use muster_base::secrets::entropy;
 use muster_config::{ActiveSettings, ChangeEffect, Config, RELOADABLE, SettingChange, Settings};
@@ -34,7 +34,7 @@ pub(super) struct LiveSettings {
 impl LiveSettings {
     /// `config` is the validated form of `settings`.
     pub(super) fn new(config: &Config, settings: Settings, log: LogControl) -> LiveSettings {
-        let seed = (entropy::seed(), entropy::seed());
+        let seed = HashSeed(entropy::seed(), entropy::seed());
         LiveSettings {
             log,
             limits: RateLimits::new(&config.rate_rules, config.address_rules.clone(), seed),

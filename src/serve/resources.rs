@@ -83,6 +83,7 @@ impl Resources {
         let trust_roots = startup::trust_roots(config)?;
         let api_tls = startup::load_api_tls(config)?;
         let shared_tls = startup::load_shared_tls(config)?;
+
         let loopback = startup::listen("identity-listen", LOOPBACK_ADDRESS)?;
         let roots = startup::issuer_roots(config)?;
         let relying_party = startup::relying_party(config, &roots, loopback.local_addr()?)?;
@@ -90,6 +91,7 @@ impl Resources {
             ConsoleSettings { is_enabled: config.console, url: config.console_url.clone() };
         let notifications = NotificationSender::new(&roots, config.data_key.clone());
         let notifications = notifications.map(|sender| sender.with_console(console));
+
         let peer_tls = startup::load_peer_tls(config)?;
         let certificates = CertificateReloader::new(
             config,
@@ -104,6 +106,7 @@ impl Resources {
         {
             tracing::error!("{}", ServeError::PeerCertificate(problem));
         }
+
         let resources = Resources {
             trust_roots,
             relying_party,
@@ -112,6 +115,7 @@ impl Resources {
             certificates,
             expiry,
         };
+
         let peer = startup::listen("peer-listen", config.peer_listen)?;
         let ops = startup::listen("ops-listen", config.ops_listen)?;
         ClosedPorts::check_are_free(config)?;

@@ -139,9 +139,10 @@ pub(super) async fn load(
         origins.extend(found.iter().map(|it| (it.name, location)));
         backups.extend(found);
     }
+
     let origins = &origins;
     let source = &source;
-    let location = |name| {
+    let location_of = |name| {
         let origin = origins.iter().find(|(stored, _)| *stored == name);
         origin
             .map(|(_, location)| *location)
@@ -149,25 +150,30 @@ pub(super) async fn load(
     };
     let read = |name| async move {
         let failed = |error| RestoreError::Load { name, error };
-        let store = open(location(name)?).await.map_err(failed)?;
+        let store = open(location_of(name)?).await.map_err(failed)?;
         store.with_keys(config.backup_keys.clone()).load(name).await.map_err(failed)
     };
+
     let mut name = select(&backups, wanted, source)?;
     if wanted.is_none() {
         let read_index = |name| async move { Some(read(name).await.ok()?.meta.index) };
         name = lineage::most_advanced(name, &backups, read_index).await;
     }
-    location(name)?;
+    // A backup that no location has must fail before it is announced.
+    location_of(name)?;
+
     on_selected(name);
     let snapshot = read(name).await?;
     if wanted.is_none() {
         check_latest(name, &snapshot)?;
     }
-    let lost = disaster_recovery::check_data_key(&snapshot.state, config.data_key.as_ref())
-        .map_err(|error| RestoreError::Unsuitable { name, reason: error.to_string() })?;
-    if lost > 0 {
+
+    let undecryptable =
+        disaster_recovery::check_data_key(&snapshot.state, config.data_key.as_ref())
+            .map_err(|error| RestoreError::Unsuitable { name, reason: error.to_string() })?;
+    if undecryptable > 0 {
         tracing::warn!(
-            secrets = lost,
+            secrets = undecryptable,
             "some secrets of the backup have another data key: add it as --previous-data-key-file"
         );
     }

@@ -35,23 +35,29 @@ async fn drain_in_order(running: &mut Running) {
     let settings = &running.live;
     let delay = *settings.drain_delay.borrow();
     let drain_timeout = *settings.drain_timeout.borrow();
+
     server.replica.set_draining();
-    // Before the delay, so that new requests are forwarded to a leader that keeps running.
+    // The leader steps down before the delay, so that new requests are forwarded to a leader that
+    // keeps running.
     server.replica.step_down().await;
     // Gives load balancers time to notice that this replica is not ready. A single replica has no
     // alternative.
     if server.replica.info().members.len() > 1 {
         tokio::time::sleep(delay).await;
     }
-    // Requests of pages need the group, too. Requests of both may still need the identity provider.
+
+    // The API and the pages stop before the group and the identity provider, which their requests
+    // may still need.
     let Servers { api, login, .. } = &mut running.servers;
     let login =
         timeout(muster_web::SHUTDOWN_TIMEOUT, OptionFuture::from(login.as_mut().map(Server::stop)));
-    match tokio::join!(timeout(drain_timeout, api.stop()), login).0 {
+    let (api_stopped, _) = tokio::join!(timeout(drain_timeout, api.stop()), login);
+    match api_stopped {
         Ok(Ok(())) => (),
         Ok(Err(error)) => tracing::warn!(%error, "the API server failed during shutdown"),
         Err(_) => tracing::warn!("drain timeout exceeded, aborting requests in progress"),
     }
+
     if timeout(AUDIT_FLUSH_TIMEOUT, audit::flush(server)).await.is_err() {
         tracing::warn!("cannot write the last audit records before the exit");
     }
@@ -68,7 +74,7 @@ pub(super) async fn stop_servers(running: Running) {
         drop(timeout(muster_web::SHUTDOWN_TIMEOUT, server.stop()).await);
     }
     if let Some(audit_sink) = running.audit_sink {
-        // Its disk may hang. Missing records are written at the next start.
+        // The disk of the audit file may hang. Missing records are written at the next start.
         let stopped = tokio::task::spawn_blocking(move || audit_sink.stop());
         drop(timeout(AUDIT_STOP_TIMEOUT, stopped).await);
     }

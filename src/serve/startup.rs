@@ -234,8 +234,8 @@ pub(super) async fn start_or_join_group(
     folder: &mut DataFolder,
 ) -> Result<BootstrappedReplica, ServeError> {
     let config = start.config;
-    if folder.identity().is_some() && config.restore.is_some_and(|it| it != RestoreChoice::Nothing)
-    {
+    let wants_restore = config.restore.is_some_and(|it| it != RestoreChoice::Nothing);
+    if folder.identity().is_some() && wants_restore {
         tracing::info!("ignoring --restore, the data folder already belongs to a group");
     }
     if let Some(started) = bootstrap::joined(folder) {
@@ -243,6 +243,7 @@ pub(super) async fn start_or_join_group(
         folder.check_identity(identity.group, identity.replica, &config.name)?;
         return Ok(with_current_address(started, config));
     }
+
     let token = config.bootstrap_token.as_ref().map(|token| TokenDigest::of(token.expose()));
     let mut seeds = configured_peer_addresses(config);
     seeds.entry(config.name.clone()).or_insert_with(|| peer_address(config));
@@ -255,6 +256,7 @@ pub(super) async fn start_or_join_group(
     if let Some(started) = bootstrap::resume(folder, &config.name, &seeds, token)? {
         return Ok(started);
     }
+
     if let Some(join_settings) = &config.join {
         return join::join(config, join_settings, folder).await;
     }
@@ -264,13 +266,21 @@ pub(super) async fn start_or_join_group(
     start.create_without_auto_join(folder).await
 }
 
-/// The initial members: those of the settings, or only this replica.
+/// The replicas that create a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InitialMembers {
+    /// The members in `--initial-cluster`, or only this replica if that list is empty.
+    Configured,
+    OnlyThisReplica,
+}
+
 pub(super) fn bootstrap_settings(
     config: &Config,
-    is_alone: bool,
+    members: InitialMembers,
 ) -> Result<BootstrapSettings, ServeError> {
     let token = config.bootstrap_token.as_ref().map_or("", |token| token.expose());
-    let list: Vec<(String, String)> = if is_alone || config.initial_cluster.is_empty() {
+    let is_alone = members == InitialMembers::OnlyThisReplica || config.initial_cluster.is_empty();
+    let list: Vec<(String, String)> = if is_alone {
         let address = peer_address_from_settings(config).unwrap_or_else(|| peer_address(config));
         vec![(config.name.clone(), address)]
     } else {

@@ -3,7 +3,8 @@
 
 use muster_log::record::Kind;
 use muster_log::{
-    ClusterHealth, Downtime, Incident, MaintenanceWindow, ManagementRecords, Protection, Record,
+    ClusterHealth, ClusterRecord, Downtime, Incident, MaintenanceWindow, ManagementRecords,
+    MonitoringRecord, Protection, ReceiverRecord, Record,
 };
 
 use crate::snapshot::StateLoadError;
@@ -27,6 +28,7 @@ impl State {
 
 #[derive(Clone, Copy)]
 struct ClockReset {
+    /// The time of the state, which is too far ahead.
     old: u64,
     now: u64,
 }
@@ -84,6 +86,7 @@ impl ClockReset {
             self.adjust_past(&mut counters.license_changed_us);
             self.adjust_expiry(&mut counters.id_tokens_until_us);
         }
+
         for cluster in &mut records.clusters {
             let requested = cluster.rotation.as_mut().map(|it| &mut it.requested_us);
             let times = [
@@ -94,14 +97,16 @@ impl ClockReset {
             ];
             times.into_iter().chain(requested).for_each(|time| self.adjust_past(time));
         }
+
         for policy in &mut records.policies {
             self.adjust_past(&mut policy.updated_us);
         }
         for token in &mut records.enrollment_tokens {
             self.adjust_past(&mut token.created_us);
-            // One that has expired stays so.
+            // An expired token stays expired.
             token.expires_us = token.expires_us.checked_sub(self.old).map_or(0, |it| self.now + it);
         }
+
         for lock in &mut records.locks {
             self.adjust_past(&mut lock.locked_us);
             self.adjust_past(&mut lock.unlocked_us);
@@ -114,22 +119,49 @@ impl ClockReset {
         }
     }
 
+    fn cluster(self, cluster: &mut ClusterRecord) {
+        self.adjust_past(&mut cluster.created_at_us);
+        self.adjust_past(&mut cluster.last_heartbeat_us);
+        self.adjust_expiry(&mut cluster.previous_until_us);
+        if let Some(attributes) = &mut cluster.attributes {
+            self.adjust_past(&mut attributes.maintenance_since_us);
+            self.adjust_expiry(&mut attributes.maintenance_until_us);
+            self.adjust_expiry(&mut attributes.muted_until_us);
+        }
+        // The health is evaluated again with a full grace period, which also updates the incidents.
+        cluster.health = cluster.health.take().and_then(|old| self.health(&old));
+    }
+
+    fn monitoring(self, record: &mut MonitoringRecord) {
+        record.maintenance.iter_mut().for_each(|window| self.maintenance(window));
+        record.available_until_us = 0;
+        record.term = 0;
+        record.fleet_disrupted_us = 0;
+        record.outages.clear();
+        record.longest_gap = None;
+        record.disruptions.clear();
+        record.event_limits.clear();
+    }
+
+    fn receiver(self, receiver: &mut ReceiverRecord) {
+        self.adjust_expiry(&mut receiver.previous_until_us);
+        self.adjust_past(&mut receiver.failing_since_us);
+        self.adjust_past(&mut receiver.repeated_us);
+        self.adjust_past(&mut receiver.skipped_us);
+        receiver.recipients.clear();
+        receiver.paused_until_us = 0;
+        // Retries in the future become due now.
+        receiver.failed.iter_mut().for_each(|it| self.adjust_past(&mut it.next_us));
+        receiver.results.iter_mut().for_each(|it| self.adjust_past(&mut it.time_us));
+    }
+
     fn record(self, mut record: Record) -> Record {
         match &mut record.kind {
             Some(Kind::Summary(it)) => it.time_us = self.now,
             Some(Kind::Enterprise(it)) => self.adjust_past(&mut it.last_heartbeat_us),
             Some(Kind::Clusters(it)) => {
                 for cluster in &mut it.clusters {
-                    self.adjust_past(&mut cluster.created_at_us);
-                    self.adjust_past(&mut cluster.last_heartbeat_us);
-                    self.adjust_expiry(&mut cluster.previous_until_us);
-                    if let Some(attributes) = &mut cluster.attributes {
-                        self.adjust_past(&mut attributes.maintenance_since_us);
-                        self.adjust_expiry(&mut attributes.maintenance_until_us);
-                        self.adjust_expiry(&mut attributes.muted_until_us);
-                    }
-                    // Evaluated again, with a full grace period, which also updates its incidents.
-                    cluster.health = cluster.health.take().and_then(|old| self.health(&old));
+                    self.cluster(cluster);
                 }
             }
             Some(Kind::Answers(it)) => {
@@ -145,16 +177,7 @@ impl ClockReset {
             Some(Kind::Strays(it)) => {
                 it.strays.iter_mut().for_each(|stray| self.adjust_past(&mut stray.last_us));
             }
-            Some(Kind::Monitoring(it)) => {
-                it.maintenance.iter_mut().for_each(|it| self.maintenance(it));
-                it.available_until_us = 0;
-                it.term = 0;
-                it.fleet_disrupted_us = 0;
-                it.outages.clear();
-                it.longest_gap = None;
-                it.disruptions.clear();
-                it.event_limits.clear();
-            }
+            Some(Kind::Monitoring(it)) => self.monitoring(it),
             Some(Kind::FleetEvents(it)) => {
                 it.events.iter_mut().for_each(|event| self.adjust_past(&mut event.time_us));
             }
@@ -165,15 +188,7 @@ impl ClockReset {
             }
             Some(Kind::Receivers(it)) => {
                 for receiver in &mut it.receivers {
-                    self.adjust_expiry(&mut receiver.previous_until_us);
-                    self.adjust_past(&mut receiver.failing_since_us);
-                    self.adjust_past(&mut receiver.repeated_us);
-                    self.adjust_past(&mut receiver.skipped_us);
-                    receiver.recipients.clear();
-                    receiver.paused_until_us = 0;
-                    // They are due now; 0 stays.
-                    receiver.failed.iter_mut().for_each(|it| self.adjust_past(&mut it.next_us));
-                    receiver.results.iter_mut().for_each(|it| self.adjust_past(&mut it.time_us));
+                    self.receiver(receiver);
                 }
             }
             Some(Kind::Audit(it)) => self.adjust_past(&mut it.window_began_us),
@@ -186,9 +201,11 @@ impl ClockReset {
             Some(Kind::Clients(it)) => {
                 for client in &mut it.clients {
                     self.adjust_expiry(&mut client.previous_secret_until_us);
+                    if let Some(owner) = &mut client.owner {
+                        owner.named_us = 0;
+                        owner.unused_until_us = 0;
+                    }
                 }
-                let owners = it.clients.iter_mut().filter_map(|client| client.owner.as_mut());
-                owners.for_each(|owner| (owner.named_us, owner.unused_until_us) = (0, 0));
             }
             Some(Kind::Management(it)) => self.management(it),
             Some(Kind::UnusedRootToken(it)) => self.adjust_expiry(&mut it.until_us),

@@ -25,7 +25,7 @@ pub struct Enterprise {
     registration: Option<Arc<LicenseRegistration>>,
 }
 
-/// The server's registration with a license server, and the license from there (D-22).
+/// The server's registration with a license server, and the license from there.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LicenseRegistration {
     /// Address of the license server; it may be this server itself.
@@ -192,7 +192,7 @@ fn require_license(licensing: &StoredLicense) -> Result<Arc<License>, Rejection>
 
 /// The server's heartbeat to itself. If a caller requests it and the fleet does not have this ID
 /// and secret, the enterprise state becomes `HEARTBEAT_FAILED`. A heartbeat of the timer leaves the
-/// state as it is, so that deleting the server's own entry by mistake locks no users out (D-15). So
+/// state as it is, so that deleting the server's own entry by mistake locks no users out. So
 /// does a missing license.
 impl ReplicatedCommand for HeartbeatEnterprise {
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterEnterpriseHeartbeat);
@@ -252,7 +252,7 @@ impl ReplicatedCommand for HeartbeatEnterprise {
 }
 
 /// Applies the license and the server's registration from the environment. Idempotent: each replica
-/// does this at every start. An expired license is stored too (D-12).
+/// does this at every start. An expired license is stored too.
 impl ReplicatedCommand for BootstrapEnterprise {
     const ACCESS: AccessRule = AccessRule::Internal;
 

@@ -25,7 +25,7 @@ use crate::{State, limits};
 ///   future.
 /// - `AUTH-1`: while auth is on, root has the role clusterAdmin on the cluster.
 /// - `AUTH-2`: while auth is off, there are no tokens, revoked tokens or groups.
-/// - `AUTH-3`: the indexes of tokens agree, and so do those of groups.
+/// - `AUTH-3`: the indexes of tokens agree, and so do the indexes of groups.
 /// - `AUTH-4`: each subject revocation has tokens that are not deleted yet; their number is within
 ///   its limit.
 /// - `AUTH-5`: no token in the revocation list is stored as a token; the list is within its limit.
@@ -35,14 +35,26 @@ use crate::{State, limits};
 ///   within their limits, and signing keys have unique IDs.
 /// - `NOTIFY-1`: receivers of notifications are complete and within their limits, and none is ahead
 ///   of the events.
-/// - `MANAGEMENT-1`: managed clusters and their linked clients exist, and no client is linked to two
-///   clusters.
+/// - `MANAGEMENT-1`: each managed cluster is registered, its number of linked clients is within the
+///   limit, and no client is linked to two clusters. A linked client need not exist.
 /// - `MANAGEMENT-2`: revisions of locks and of groups are unique, and none is in the future; the
 ///   numbers of locks, policies and enrollment tokens are within their limits.
 /// - `MANAGEMENT-3`: no locked user has a valid token.
 /// - `AUDIT-1`: audit records are numbered without gaps, and the hash chain of the newest is valid.
 /// - `AUDIT-2`: the numbers of audit records and of aggregated calls are within their limits.
 pub fn first_broken(state: &State) -> Option<&'static str> {
+    first_broken_of_fleet(state)
+        .or_else(|| first_broken_of_license(state))
+        .or_else(|| first_broken_of_cache(state))
+        .or_else(|| first_broken_of_quarantine(state))
+        .or_else(|| first_broken_of_notifications(state))
+        .or_else(|| first_broken_of_auth(state))
+        .or_else(|| first_broken_of_identity(state.identity()))
+        .or_else(|| state.management.first_broken(state))
+        .or_else(|| first_broken_of_audit(state.audit()))
+}
+
+fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
     let now = state.time();
     for (id, cluster) in state.fleet().iter() {
         if id.is_empty()
@@ -57,12 +69,17 @@ pub fn first_broken(state: &State) -> Option<&'static str> {
             return Some("FLEET-3");
         }
     }
+
     if state.fleet().len() > limits::CLUSTERS_MAX {
         return Some("FLEET-2");
     }
     if !state.fleet().is_consistent() {
         return Some("FLEET-4");
     }
+    None
+}
+
+fn first_broken_of_license(state: &State) -> Option<&'static str> {
     if let Some(license) = state.licensing().record()
         && (license.activation_code.is_empty() == license.activation_code_sealed.is_empty()
             || license.expires.is_none())
@@ -74,34 +91,44 @@ pub fn first_broken(state: &State) -> Option<&'static str> {
     {
         return Some("ENTERPRISE-1");
     }
+    None
+}
+
+fn first_broken_of_cache(state: &State) -> Option<&'static str> {
     if !state.idempotency_cache.is_consistent()
         || state.idempotency_cache.len() > limits::CACHED_RESPONSES_MAX
     {
         return Some("ANSWERS-1");
     }
+
     let mut last = None;
     for (_, response) in state.idempotency_cache.iter() {
-        if Some(response.at) < last || response.at > now {
+        if Some(response.at) < last || response.at > state.time() {
             return Some("ANSWERS-2");
         }
         last = Some(response.at);
     }
+    None
+}
+
+fn first_broken_of_quarantine(state: &State) -> Option<&'static str> {
     let mut unknown = state.quarantine().unknown_clusters();
     if state.quarantine().len() > limits::UNKNOWN_CLUSTERS_MAX
-        || unknown.any(|(_, it)| it.last_heartbeat > now)
+        || unknown.any(|(_, it)| it.last_heartbeat > state.time())
     {
         return Some("QUARANTINE-1");
     }
+    None
+}
+
+fn first_broken_of_notifications(state: &State) -> Option<&'static str> {
     if !state.receivers.is_consistent(state.fleet().monitoring().events()) {
         return Some("NOTIFY-1");
     }
     if !state.incidents().is_consistent(state.receivers.slots()) {
         return Some("INCIDENT-1");
     }
-    first_broken_of_auth(state)
-        .or_else(|| first_broken_of_identity(state.identity()))
-        .or_else(|| state.management.first_broken(state))
-        .or_else(|| first_broken_of_audit(state.audit()))
+    None
 }
 
 fn first_broken_of_identity(identity: &IdentityState) -> Option<&'static str> {
@@ -141,12 +168,14 @@ fn first_broken_of_auth(state: &State) -> Option<&'static str> {
     if auth.is_on() && !is_root_admin {
         return Some("AUTH-1");
     }
+
     let is_empty = auth.tokens().is_empty()
         && auth.tokens().revocation_list_len() == 0
         && auth.groups().size() == 0;
     if !auth.is_on() && !is_empty {
         return Some("AUTH-2");
     }
+
     if !auth.tokens().is_consistent() || !auth.groups().is_consistent() {
         return Some("AUTH-3");
     }

@@ -116,15 +116,21 @@ impl State {
         self.release_compared_state();
         self.fleet.start_entry(index, self.time);
         let at = self.entry();
-        // Before the command is executed: it may revoke the caller's token.
+
+        // The audit record is prepared first, because the command may revoke the caller's token.
         let event = audit::command_records::record_of(self, command);
-        let counts = event.is_some() && self.has(Feature::AggregatedRepetitions);
-        // While the copy exists, each change copies nodes of the maps, which takes most of the time.
-        let before = (counts && !fleet::is_first_registration(command)).then(|| self.clone());
+        let may_aggregate = event.is_some() && self.has(Feature::AggregatedRepetitions);
+        // A copy of the state shows whether the command has changed anything. It is made only if
+        // needed: while it exists, each change copies nodes of the maps, which takes most of the
+        // time.
+        let before =
+            (may_aggregate && !fleet::is_first_registration(command)).then(|| self.clone());
+
         let settings = self.watched_settings();
         let outcome = self.handle(command);
         self.note_changed_settings(&settings);
         self.route_incidents();
+
         if let Some(event) = event {
             let policy = match (before, &outcome, &command.kind) {
                 (Some(before), Ok(CommandOutcome::Executed(done)), Some(kind)) => {
@@ -135,6 +141,7 @@ impl State {
             self.record_audit_event(at, event, policy, &outcome);
         }
         self.audit.flush_ended_window(at);
+
         let kind = match outcome {
             Ok(CommandOutcome::Executed(kind) | CommandOutcome::Repeated(kind)) => kind,
             Err(rejection) => reply::Kind::Rejected(rejection),
@@ -184,11 +191,22 @@ impl State {
         if self.has(Feature::VisibleNames) {
             command::check_names(kind, self)?;
         }
+
         let Some(request) = IdempotentRequest::of(command)? else {
             let done = command::execute(kind, self, &principal)?;
             self.replace_earlier_token(command, &done);
             return Ok(CommandOutcome::Executed(done));
         };
+        self.execute_once(kind, &principal, request)
+    }
+
+    /// Executes a command that has a request ID, or returns the cached reply of its first execution.
+    fn execute_once(
+        &mut self,
+        kind: &Kind,
+        principal: &Principal,
+        request: IdempotentRequest,
+    ) -> Result<CommandOutcome, Rejection> {
         if let Some(cached) = self.idempotency_cache.find(request)? {
             let reply = cached.reply.kind.clone();
             let at = cached.at;
@@ -201,7 +219,8 @@ impl State {
                 CommandOutcome::Repeated(reply)
             });
         }
-        let done = command::execute(kind, self, &principal)?;
+
+        let done = command::execute(kind, self, principal)?;
         let reply = Reply { kind: Some(done.clone()) };
         if !mutant!(RequestForgotten) {
             self.idempotency_cache.insert(request, &reply, self.time);

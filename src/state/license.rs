@@ -55,7 +55,7 @@ impl StoredLicense {
 }
 
 /// Stores a license. The server's own enterprise state changes with this entry, not at the next
-/// heartbeat (D-14).
+/// heartbeat.
 impl ReplicatedCommand for ActivateLicense {
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterLicenseActivate);
 

@@ -1,4 +1,5 @@
-//! All limits of the state, each with its reason.
+//! The limits of the replicated state. A comment says what is counted, and then why the value fits
+//! or what happens beyond it. An *entry* is an entry of the Raft log.
 
 use muster_log::{Rejection, RejectionKind};
 
@@ -68,7 +69,8 @@ pub const REVOCATION_LIST_MAX: usize = TOKENS_MAX;
 /// Expired or revoked tokens that one entry deletes: applying it takes less than about 10 ms.
 pub const DELETED_PER_ENTRY_MAX: usize = 1 << 10;
 
-/// Resources plus their entries: the design target of 100,000, with a margin.
+/// Resources plus the principals that have roles on each: the design target of 100,000, with a
+/// margin.
 pub const BINDINGS_MAX: usize = 1 << 18;
 
 /// Role names in one command: there are eighteen roles, and duplicates are removed.
@@ -83,7 +85,7 @@ pub const GROUPS_PER_PRINCIPAL_MAX: usize = 1024;
 /// Principals in one command: limits the time to apply one entry.
 pub const MEMBERS_PER_COMMAND_MAX: usize = 4096;
 
-/// Bytes of a principal, role, group or resource: an email address has up to 320 (D-45).
+/// Bytes of a principal, role, group or resource: an email address has up to 320.
 pub const PRINCIPAL_BYTES_MAX: usize = 1024;
 
 /// Pending logins: they can be started without authentication, and last minutes.
@@ -99,8 +101,10 @@ pub const ACTIVATION_RETRY_SECONDS: u64 = 5 * 60;
 /// [`LOGINS_MAX`].
 pub const LOGINS_PER_ADDRESS_MAX: usize = LOGINS_MAX / 20;
 
+/// Scopes in the OIDC configuration of Muster's own login.
 pub const SCOPES_MAX: usize = 100;
 
+/// Bytes of one encrypted secret or key.
 pub const ENCRYPTED_BYTES_MAX: usize = 8192;
 
 /// Connectors: the login page lists all of them.
@@ -131,6 +135,7 @@ pub const KEY_RETIRED_SECONDS: u64 = ID_TOKEN_SECONDS_MAX + 24 * 60 * 60;
 /// Retired keys: usually one or two; more only if the clock jumps.
 pub const KEYS_RETIRED_MAX: usize = 16;
 
+/// Seconds in which an authorization code can be exchanged for tokens.
 pub const CODE_VALID_SECONDS: u64 = 60;
 
 /// Seconds until a code is deleted: longer than a login can take, so that each login has only one
@@ -180,7 +185,8 @@ pub const LOGOUT_NOTICE_SECONDS: u64 = 24 * 60 * 60;
 /// Stored SAML assertions: one for each code.
 pub const ASSERTIONS_MAX: usize = CODES_MAX;
 
-/// So that one user cannot block the logins of others.
+/// Stored SAML assertions of one user, so that one user cannot fill the table and block the logins
+/// of others.
 pub const ASSERTIONS_PER_USER_MAX: usize = 500;
 
 /// Login names with wrong passwords. Beyond the limit, the one with the fewest is forgotten.
@@ -193,11 +199,11 @@ pub const DEVICE_LOGINS_MAX: usize = 10_000;
 
 pub const DEVICE_LOGINS_PER_ADDRESS_MAX: usize = 100;
 
-/// A session of the console lasts for a long shift.
+/// Lifetime of a session of the console: a long working day.
 pub const CONSOLE_SESSION_SECONDS: u64 = 12 * 60 * 60;
 /// Sessions and links of the console. A further one ends the one that expires first.
 pub const CONSOLE_SESSIONS_MAX: usize = 20_000;
-/// The same for one principal, which a team may share.
+/// Sessions and links of the console for one principal. A team may share a principal.
 pub const CONSOLE_SESSIONS_PER_PRINCIPAL_MAX: usize = 50;
 
 /// Bytes of a duration such as `24h`.
@@ -209,7 +215,7 @@ pub const AUDIT_RECORDS_MAX: u64 = 1_000_000;
 /// Default retention of audit records: about 20 MiB of memory and of each snapshot.
 pub const AUDIT_RECORDS_DEFAULT: u64 = 50_000;
 
-/// Records that are kept after those of other principals displaced them, or as many as the
+/// Records that are kept after other principals' records displaced them, or as many as the
 /// retention allows if that is less: about 20 MiB.
 pub const AUDIT_RESERVE_MAX: u64 = AUDIT_RECORDS_DEFAULT;
 
@@ -227,18 +233,21 @@ pub const AUDIT_WINDOW_SECONDS: u64 = 5 * 60;
 /// all kinds fill the default retention in two and a half days.
 pub const AUDIT_ANONYMOUS_KINDS_MAX: usize = 32;
 
-/// The same for one authenticated principal; half of them by resource. Constant rejections of all
-/// kinds fill the default retention in a day and a half; the records name the principal.
+/// Kinds of calls of one authenticated principal that are counted separately in one window. Only
+/// the first half are told apart by their resource. Constant rejections of all kinds fill the
+/// default retention in a day and a half; the records name the principal.
 pub const AUDIT_PRINCIPAL_KINDS_MAX: usize = 64;
 
-/// The same for all authenticated principals together.
+/// Kinds of calls that are counted separately in one window, for all authenticated principals
+/// together.
 pub const AUDIT_AUTHENTICATED_KINDS_MAX: usize = 256;
 
 /// Records of one principal and method per window before further ones are aggregated, for commands
 /// that need no role: logging in and revoking own tokens. The same for reads of one secret.
 pub const AUDIT_UNPRIVILEGED_MAX: usize = 8;
 
-/// Number of newest records that are searched for these.
+/// Newest audit records that are searched for the repetitions that [`AUDIT_UNPRIVILEGED_MAX`]
+/// limits.
 pub const AUDIT_SEARCHED_MAX: usize = 512;
 
 /// Kinds of calls in one command.
@@ -280,7 +289,7 @@ pub const MAINTENANCE_WINDOWS_MAX: usize = 100;
 pub const MAINTENANCE_NAME_BYTES_MAX: usize = 256;
 pub const MAINTENANCE_REASON_BYTES_MAX: usize = 1024;
 
-/// Stored outages of a region: one every five minutes.
+/// Stored outages that concern all regions: one every five minutes for a week.
 pub const OUTAGES_MAX: usize = 2016;
 
 /// Regions with declared outages, and outages of each: they are stored in one record.
@@ -296,10 +305,10 @@ pub const EVENTS_MAX: usize = 100_000;
 /// Retention of events: 30 days.
 pub const EVENT_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
 
-/// Stored events of one cluster, so that it cannot displace those of others.
+/// Stored events of one cluster, so that one cluster cannot displace the events of other clusters.
 pub const CLUSTER_EVENTS_MAX: usize = 100;
 
-/// Resolved incidents of one kind and subject, so that it cannot displace those of others.
+/// Resolved incidents of one kind and subject, so that one subject cannot displace all others.
 pub const SUBJECT_INCIDENTS_MAX: usize = 10;
 
 /// Resolved incidents that all receivers have got: about 20 MB. They expire like events.
@@ -314,8 +323,8 @@ pub const NOTE_BYTES_MAX: usize = 1024;
 /// Stored downtimes of a cluster: two each week for a year.
 pub const DOWNTIMES_MAX: usize = 100;
 
-/// Known changes of clusters, from which clients and the monitor continue: more than change in the
-/// seconds between two reads.
+/// Recent changes of clusters that are remembered, so that clients and the monitor can read only
+/// what is new. Fewer clusters than this change in the seconds between two reads.
 pub const CLUSTER_CHANGES_MAX: usize = 1 << 16;
 
 /// Receivers of notifications: each has one of the 64 bits in the updates of incidents.
@@ -340,7 +349,7 @@ pub const DELIVERY_ERROR_BYTES_MAX: usize = 256;
 
 /// Access policies. All of them fit into one response to an agent.
 pub const POLICIES_MAX: usize = 256;
-/// One policy; room for 200 users. More of them belong in a group.
+/// Bytes of one policy: room for 200 users. More users belong in a group.
 pub const POLICY_BYTES_MAX: usize = 8 << 10;
 
 /// Enrollment tokens that have not expired. Their list fits into one response.
@@ -353,13 +362,13 @@ pub const REUSABLE_TOKENS_MAX: usize = 5000;
 pub const REUSABLE_TOKEN_BYTES_MAX: usize = 2 << 10;
 pub const REUSABLE_TOKEN_SECONDS_MAX: u64 = 3650 * 24 * 60 * 60;
 
-/// OIDC clients of one cluster, such as those of pachd and of Console.
+/// OIDC clients of one cluster, such as one for pachd and one for Console.
 pub const LINKED_CLIENTS_MAX: usize = 8;
 
 /// How long an unfinished rotation keeps the previous secrets valid, as pachd may still use them.
 pub const ROTATION_SECONDS_MAX: u64 = 365 * 24 * 60 * 60;
 
-/// Locks of users. Those that have ended make room for further ones.
+/// Active and ended locks of users. At the limit, a new lock displaces an ended one.
 pub const LOCKS_MAX: usize = 100_000;
 /// Spellings of a locked user that agents get. They find further ones in their cluster.
 pub const LOCK_SPELLINGS_MAX: usize = 16;
@@ -369,7 +378,7 @@ pub const LOCK_ACCOUNTS_MAX: usize = 16;
 
 /// Accounts of all connectors. A further one displaces the one with the oldest login.
 pub const ACCOUNTS_MAX: usize = SESSIONS_MAX;
-/// The same for their size, as an account can have a thousand groups.
+/// Bytes of all accounts together, as one account can have a thousand groups.
 pub const ACCOUNTS_BYTES_MAX: usize = 64 << 20;
 /// Login names and aliases of one account.
 pub const ACCOUNT_NAMES_MAX: usize = 8;
@@ -380,7 +389,8 @@ pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
 
 /// Findings about accounts in one command.
 pub const FINDINGS_PER_COMMAND_MAX: usize = 1000;
-/// Removals in one command. Each lock searches all sessions, and heartbeats wait meanwhile.
+/// Accounts that one command marks as removed from their directory. Locking each one searches all
+/// sessions, and heartbeats wait meanwhile.
 pub const REMOVALS_PER_COMMAND_MAX: usize = 25;
 
 /// SCIM users and groups of one connector, their size, and their memberships.
@@ -389,6 +399,7 @@ pub const SCIM_BYTES_MAX: usize = 64 << 20;
 pub const SCIM_MEMBERSHIPS_MAX: usize = 1_000_000;
 /// The stored attributes of one SCIM user or group.
 pub const SCIM_RESOURCE_BYTES_MAX: usize = 16 << 10;
+/// Earlier names that are kept for a renamed SCIM group.
 pub const SCIM_EARLIER_NAMES_MAX: usize = 8;
 
 /// An account is kept this long after its last login, so that a lock finds it after a long leave.
@@ -396,10 +407,12 @@ pub const ACCOUNT_SECONDS: u64 = 400 * 24 * 60 * 60;
 
 /// Addresses of one account. The first one and the newest ones are kept.
 pub const ACCOUNT_ADDRESSES_MAX: usize = 8;
-/// Clients whose ID tokens an account tells apart. With more, all count as those of clusters.
+/// Clients for which an account records its last ID token. The newest are kept. At feature level 4,
+/// exceeding the limit counts as an ID token for a cluster instead.
 pub const ACCOUNT_CLIENTS_MAX: usize = 8;
 
-/// Longer than a request to an identity provider and the log entry of its result.
+/// How long one attempt to refresh a grant keeps other attempts out: longer than a request to an
+/// identity provider and the log entry of its result.
 pub const REFRESH_LEASE_SECONDS: u64 = 15;
 
 /// A cluster whose clock is behind accepts an ID token this long after its expiry.
@@ -407,19 +420,21 @@ pub const CLUSTER_CLOCK_MARGIN_SECONDS: u64 = 5 * 60;
 
 /// Users whose groups are remembered. A further one displaces the user with the oldest login.
 pub const KNOWN_USERS_MAX: usize = 100_000;
-/// The same for their size, as a user can have a thousand groups.
+/// Bytes of all remembered users together, as one user can have a thousand groups.
 pub const KNOWN_USERS_BYTES_MAX: usize = 32 << 20;
 
-/// Differences in the report of an agent, and the size of each of their texts.
+/// Differences between policies and actual roles in an agent's report, and the bytes of each text
+/// in such a difference.
 pub const DRIFT_MAX: usize = 20;
 pub const DRIFT_TEXT_BYTES_MAX: usize = 256;
 /// Bytes of an ID, a URL or a principal in the report of an agent.
 pub const OBSERVED_NAME_BYTES_MAX: usize = 1 << 10;
-/// Fits a report with the maximum of drift, lost locks and roles.
+/// Bytes of an agent's report: enough for the maximum of drift, orphaned locks and roles.
 pub const SYNC_REPORT_BYTES_MAX: usize = 64 << 10;
 
-/// Restores without a change of the policies in between that are told apart.
-pub const LOST_TIMES_MAX: usize = 16;
+/// Spans of log time that restores have discarded since the policies were last confirmed. A further
+/// span is merged with the last one.
+pub const DISCARDED_SPANS_MAX: usize = 16;
 
 /// Checks the length of a caller's text in bytes, and that it has no control characters, which
 /// could forge lines in logs and terminals. An empty text is valid.

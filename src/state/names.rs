@@ -19,17 +19,19 @@ pub(super) fn check_visible(field: &'static str, text: &str) -> Result<(), Rejec
 /// Which invisible characters a description or a reason may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoteRule {
+    /// No invisible character is allowed. This is the rule below `Feature::ComposedEmoji`.
     None,
-    ThoseOfEmoji,
+    /// Only characters that compose an emoji are allowed: joiners, style selectors and flag tags.
+    WithinEmoji,
 }
 
 impl NoteRule {
     pub(crate) fn of(state: &State) -> NoteRule {
-        if state.has(Feature::ComposedEmoji) { NoteRule::ThoseOfEmoji } else { NoteRule::None }
+        if state.has(Feature::ComposedEmoji) { NoteRule::WithinEmoji } else { NoteRule::None }
     }
 
     pub(crate) fn check(self, field: &'static str, text: &str) -> Result<(), Rejection> {
-        if self == NoteRule::ThoseOfEmoji && !escape::has_hidden_characters(text) {
+        if self == NoteRule::WithinEmoji && !escape::has_hidden_characters(text) {
             return Ok(());
         }
         check_visible(field, text)

@@ -44,7 +44,7 @@ impl State {
         } else if self.has(Feature::Accounts) {
             self.identity.keys.note_unrecorded_tokens(self.time);
         }
-        self.record_lost_time(backup);
+        self.record_discarded_time(backup);
         self.quarantine.start(options.cause, self.time);
     }
 }

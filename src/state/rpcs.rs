@@ -70,7 +70,7 @@ const OPERATOR_CHANGE: AccessRule = PermissionIfAuthOn(P::ClusterEnterprisePause
 const SMALL: usize = limits::REQUEST_BYTES_MAX;
 /// Fits a connector or a client with fields of maximum length.
 const USUAL: usize = 256 << 10;
-/// Fits two changes of each policy, and those of some clusters.
+/// Fits two changes of each policy, and the changes of some clusters.
 const POLICIES: usize = USUAL + 2 * limits::POLICIES_MAX * limits::POLICY_BYTES_MAX;
 /// Fits the maximum number of member names, each with its length prefix.
 const NAMES: usize = SMALL + limits::MEMBERS_PER_COMMAND_MAX * (limits::PRINCIPAL_BYTES_MAX + 4);

@@ -52,7 +52,39 @@ pub enum StateLoadError {
 impl State {
     /// All records, each below 1 MiB. Order and chunks depend only on the content.
     pub fn records(&self) -> impl Iterator<Item = Record> + Send + '_ {
-        let summary = Summary {
+        let summary = self.summary();
+        let license = self.licensing.record().map(|license| license.as_ref().clone());
+        let server = ServerRecord {
+            cluster_id: self.server.cluster_id.clone(),
+            deployment_id: self.server.deployment_id.clone(),
+        };
+        let enterprise = self.enterprise.registration().map(enterprise_record);
+        let clusters = RecordChunks::of(self.fleet.iter().map(|(id, it)| cluster_record(id, it)))
+            .map(|clusters| Kind::Clusters(ClusterRecords { clusters }));
+        let responses = RecordChunks::of(
+            self.idempotency_cache.iter().map(|(key, it)| cached_response_record(key, it)),
+        )
+        .map(|answers| Kind::Answers(AnswerRecords { answers }));
+
+        std::iter::once(Kind::Summary(summary))
+            .chain(license.map(Kind::License))
+            .chain(enterprise.map(Kind::Enterprise))
+            .chain(std::iter::once(Kind::Server(server)))
+            .chain(clusters)
+            .chain(self.fleet.monitoring_records())
+            .chain(self.receivers.records())
+            .chain(responses)
+            .chain(self.auth.records())
+            .chain(self.identity.records())
+            .chain(self.management.records())
+            .chain(self.quarantine.records())
+            .chain(self.audit.records())
+            .map(|kind| Record { kind: Some(kind) })
+    }
+
+    /// The first record. Its counts let a reader notice missing records.
+    fn summary(&self) -> Summary {
+        Summary {
             format: self.level,
             time_us: self.time.0,
             clusters: count(self.fleet.len()),
@@ -77,33 +109,7 @@ impl State {
             incidents: count(self.incidents().len()),
             receivers: count(self.receivers.len()),
             management: count(self.management.items()),
-        };
-        let license = self.licensing.record().map(|license| license.as_ref().clone());
-        let server = ServerRecord {
-            cluster_id: self.server.cluster_id.clone(),
-            deployment_id: self.server.deployment_id.clone(),
-        };
-        let enterprise = self.enterprise.registration().map(enterprise_record);
-        let clusters = RecordChunks::of(self.fleet.iter().map(|(id, it)| cluster_record(id, it)))
-            .map(|clusters| Kind::Clusters(ClusterRecords { clusters }));
-        let responses = RecordChunks::of(
-            self.idempotency_cache.iter().map(|(key, it)| cached_response_record(key, it)),
-        )
-        .map(|answers| Kind::Answers(AnswerRecords { answers }));
-        std::iter::once(Kind::Summary(summary))
-            .chain(license.map(Kind::License))
-            .chain(enterprise.map(Kind::Enterprise))
-            .chain(std::iter::once(Kind::Server(server)))
-            .chain(clusters)
-            .chain(self.fleet.monitoring_records())
-            .chain(self.receivers.records())
-            .chain(responses)
-            .chain(self.auth.records())
-            .chain(self.identity.records())
-            .chain(self.management.records())
-            .chain(self.quarantine.records())
-            .chain(self.audit.records())
-            .map(|kind| Record { kind: Some(kind) })
+        }
     }
 
     /// Loads a state from its records. Fails if records are missing, out of order or of an
@@ -118,6 +124,7 @@ impl State {
         if !(level::OLDEST..=level::NEWEST).contains(&summary.format) {
             return Err(StateLoadError::FormatUnknown(summary.format));
         }
+
         let mut state =
             State { index: summary.index, time: LogTime(summary.time_us), ..State::default() };
         state.raise_level(summary.format);
@@ -125,9 +132,17 @@ impl State {
         for record in records {
             state.load(record.kind.ok_or(StateLoadError::KindUnknown)?)?;
         }
-        check_count("clusters", summary.clusters, state.fleet.len())?;
-        check_count("answers", summary.answers, state.idempotency_cache.len())?;
-        let auth = &state.auth;
+
+        state.check_against(&summary)?;
+        Ok(state)
+    }
+
+    /// Checks that the loaded state is complete, and that its revocations fit the log index.
+    fn check_against(&self, summary: &Summary) -> Result<(), StateLoadError> {
+        check_count("clusters", summary.clusters, self.fleet.len())?;
+        check_count("answers", summary.answers, self.idempotency_cache.len())?;
+
+        let auth = &self.auth;
         check_count("binding entries", summary.binding_entries, auth.bindings().size())?;
         check_count("tokens", summary.tokens, auth.tokens().len())?;
         check_count("revocations", summary.revocations, auth.tokens().subject_revocations_len())?;
@@ -140,25 +155,26 @@ impl State {
         }
         check_count("memberships", summary.memberships, auth.groups().size())?;
         check_count("logins", summary.logins, auth.logins().len())?;
-        check_count("connectors", summary.connectors, state.identity.connectors().len())?;
-        check_count("clients", summary.clients, state.identity.clients().len())?;
-        check_count("codes", summary.codes, state.identity.codes().len())?;
-        check_count("refreshes", summary.refreshes, state.identity.refresh_tokens().len())?;
-        check_count("ended grants", summary.ended_grants, state.identity.revoked_grants().len())?;
-        check_count("records of logins", summary.sign_ins, state.identity.sign_ins().len())?;
-        let fleet = &state.fleet;
+
+        check_count("connectors", summary.connectors, self.identity.connectors().len())?;
+        check_count("clients", summary.clients, self.identity.clients().len())?;
+        check_count("codes", summary.codes, self.identity.codes().len())?;
+        check_count("refreshes", summary.refreshes, self.identity.refresh_tokens().len())?;
+        check_count("ended grants", summary.ended_grants, self.identity.revoked_grants().len())?;
+        check_count("records of logins", summary.sign_ins, self.identity.sign_ins().len())?;
+
+        let fleet = &self.fleet;
         check_count(
             "deleted attributes",
             summary.deleted_attributes,
             fleet.deleted_attributes.len(),
         )?;
         check_count("fleet events", summary.fleet_events, fleet.monitoring().events().len())?;
-        check_count("incidents", summary.incidents, state.incidents().len())?;
-        check_count("receivers", summary.receivers, state.receivers.len())?;
-        check_count("records of the management", summary.management, state.management.items())?;
-        check_count("strays", summary.strays, state.quarantine.len())?;
-        check_count("audit records", summary.audit_records, state.audit.len())?;
-        Ok(state)
+        check_count("incidents", summary.incidents, self.incidents().len())?;
+        check_count("receivers", summary.receivers, self.receivers.len())?;
+        check_count("records of the management", summary.management, self.management.items())?;
+        check_count("strays", summary.strays, self.quarantine.len())?;
+        check_count("audit records", summary.audit_records, self.audit.len())
     }
 
     fn load(&mut self, kind: Kind) -> Result<(), StateLoadError> {
@@ -215,32 +231,8 @@ impl State {
     /// SHA-256 over the state without log index, time, quarantine, the health of clusters,
     /// incidents and the deliveries of notifications: equal before and after a restore.
     pub fn content_digest(&self) -> Digest {
-        let content = |mut record: Record| {
-            if let Some(Kind::Clusters(records)) = &mut record.kind {
-                records.clusters.iter_mut().for_each(|cluster| cluster.health = None);
-            }
-            if let Some(Kind::Receivers(records)) = &mut record.kind {
-                records.receivers.iter_mut().for_each(notifications::clear_deliveries);
-            }
-            if matches!(&record.kind, Some(Kind::Management(it)) if !it.lost.is_empty()) {
-                return None;
-            }
-            let is_content = !matches!(
-                record.kind,
-                Some(
-                    Kind::Summary(_)
-                        | Kind::Quarantine(_)
-                        | Kind::Strays(_)
-                        | Kind::Monitoring(_)
-                        | Kind::FleetEvents(_)
-                        | Kind::IncidentCounters(_)
-                        | Kind::Incidents(_)
-                ) | None
-            );
-            is_content.then_some(record)
-        };
         let mut hash = Sha256::new();
-        for record in self.records().filter_map(content) {
+        for record in self.records().filter_map(restorable_content) {
             hash.update(record.encode_length_delimited_to_vec());
         }
         hash.finalize().into()
@@ -256,6 +248,34 @@ impl State {
     }
 }
 
+/// The part of a record that a restore leaves unchanged, if there is one.
+fn restorable_content(mut record: Record) -> Option<Record> {
+    if let Some(Kind::Clusters(records)) = &mut record.kind {
+        records.clusters.iter_mut().for_each(|cluster| cluster.health = None);
+    }
+    if let Some(Kind::Receivers(records)) = &mut record.kind {
+        records.receivers.iter_mut().for_each(notifications::clear_deliveries);
+    }
+    if matches!(&record.kind, Some(Kind::Management(it)) if !it.lost.is_empty()) {
+        return None;
+    }
+
+    let is_content = !matches!(
+        record.kind,
+        Some(
+            Kind::Summary(_)
+                | Kind::Quarantine(_)
+                | Kind::Strays(_)
+                | Kind::Monitoring(_)
+                | Kind::FleetEvents(_)
+                | Kind::IncidentCounters(_)
+                | Kind::Incidents(_)
+        ) | None
+    );
+    is_content.then_some(record)
+}
+
+/// Splits items into chunks of about `limits::RECORD_BYTES_TARGET`, one for each record.
 pub(super) struct RecordChunks<I> {
     items: I,
 }
@@ -355,12 +375,15 @@ fn load_clusters(fleet: &mut Fleet, records: Vec<ClusterRecord>) -> Result<(), S
         if last.is_some_and(|last| last >= record.id.as_str()) {
             return Err(StateLoadError::OrderWrong("clusters"));
         }
+
         let id = Arc::from(record.id.as_str());
         let mut cluster = load_cluster(record)?;
+        // Consecutive clusters with equal attributes share one allocation.
         if cluster.attributes.is_some() && cluster.attributes == last_attributes {
             cluster.attributes.clone_from(&last_attributes);
         }
         last_attributes.clone_from(&cluster.attributes);
+
         if position % 2 == 0 {
             fleet.insert(id, cluster);
         } else {
@@ -383,6 +406,7 @@ fn load_cluster(record: ClusterRecord) -> Result<Cluster, StateLoadError> {
         agent: optional("agent_secret_digest", &record.agent_secret_digest)?,
         retired: optional("retired_secret_digest", &record.retired_secret_digest)?,
     };
+
     let texts = Texts {
         version: &record.version,
         client_id: &record.client_id,

@@ -12,17 +12,19 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest.is_empty() {
+    let mut unparsed = text.strip_prefix('+').unwrap_or(text);
+    if unparsed.is_empty() {
         return Err(invalid());
     }
+
     let mut nanos: u128 = 0;
-    while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !(c.is_ascii_digit() || c == '.'));
-        let (number, tail) = rest.split_at(number_end.unwrap_or(rest.len()));
+    while !unparsed.is_empty() {
+        let number_end = unparsed.find(|c: char| !(c.is_ascii_digit() || c == '.'));
+        let (number, tail) = unparsed.split_at(number_end.unwrap_or(unparsed.len()));
         let unit_end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(unit_end);
-        let unit = match unit {
+
+        let unit_nanos = match unit {
             "ns" => 1,
             "us" | "µs" | "μs" => 1_000,
             "ms" => 1_000_000,
@@ -36,10 +38,11 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             _ if number.is_empty() => return Err(invalid()),
             _ => return Err(format!("time: unknown unit {unit:?} in duration {text:?}")),
         };
-        let part = scale(number, unit).ok_or_else(invalid)?;
+        let part = scale(number, unit_nanos).ok_or_else(invalid)?;
         nanos = nanos.checked_add(part).ok_or_else(invalid)?;
-        rest = tail;
+        unparsed = tail;
     }
+
     if nanos > Duration::MAX.as_nanos() {
         return Err(invalid());
     }
@@ -48,7 +51,11 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 
 /// The same duration without days, for texts that Pachyderm and older replicas read.
 pub fn without_days(text: String) -> String {
-    let Some(span) = parse(&text).ok().filter(|_| text.contains('d')) else { return text };
+    if !text.contains('d') {
+        return text;
+    }
+    let Ok(span) = parse(&text) else { return text };
+
     let hours = span.as_secs() / 3600;
     if span == Duration::from_hours(hours) { format!("{hours}h") } else { format!("{span:?}") }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::decode::{TextError, decode};
 
-/// Maximum input size in bytes, far above that of certificate bundles, settings and key files.
+/// Maximum input size in bytes, far above the size of certificate bundles, settings and key files.
 pub const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 /// Reads a text file.

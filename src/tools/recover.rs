@@ -51,22 +51,25 @@ impl ForceNewGroup {
     fn run(self) -> Result<(), Failure> {
         let all = disaster_recovery::inspect_replicas(&self.folders)
             .map_err(|error| recovery_failure("cannot read the data folders", &error))?;
-        let seen = match self.output {
+        let comparison = match self.output {
             Format::Table => format_folders(&all),
             Format::Json => format!("{:#}\n", folders_json(&all)),
         };
-        let Some(survivor) = &self.survivor else { return output::data(&seen) };
-        output::write_stderr(&seen);
+        let Some(survivor) = &self.survivor else { return output::data(&comparison) };
+        output::write_stderr(&comparison);
+
         let chosen = disaster_recovery::select_survivor(all, survivor)
             .map_err(|error| recovery_failure("cannot recover with that survivor", &error))?;
         self.confirm(&chosen)?;
-        let before = chosen.summary().identity.group;
+
+        let old_group = chosen.summary().identity.group;
         let path = chosen.summary().path.clone();
         let identity = disaster_recovery::force_new_group(chosen)
             .map_err(|error| recovery_failure("cannot create a new group", &error))?;
+
         output::data(&match self.output {
             Format::Table => format!(
-                "created {}, the first replica of group {}, epoch {}; group {before} is abandoned\n\
+                "created {}, the first replica of group {}, epoch {}; group {old_group} is abandoned\n\
                  start it: muster serve --data {} --name {}\n\
                  then run muster restore status, and join the others with empty data folders\n",
                 identity.name,
@@ -81,7 +84,7 @@ impl ForceNewGroup {
                     "epoch": identity.lineage.epoch,
                     "replica": identity.replica.to_string(),
                     "name": identity.name,
-                    "given_up": before.to_string(),
+                    "given_up": old_group.to_string(),
                 });
                 format!("{value:#}\n")
             }
@@ -102,6 +105,7 @@ impl ForceNewGroup {
             let flag = "--lost ID for each of them";
             return confirm::require_typed(&question, &list, flag);
         }
+
         let given: BTreeSet<String> = self.lost.iter().cloned().collect();
         if given == wanted {
             return Ok(());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use muster_backup::disaster_recovery::RestorableSnapshot;
+use muster_backup::disaster_recovery::{RestorableSnapshot, RestoreChanges};
 use muster_backup::lineage::Predecessor;
 use muster_backup::{BackupKeys, CipherError, disaster_recovery};
 use muster_base::runtime::clock;
@@ -121,19 +121,21 @@ impl Save {
                 server.call(server.replica().save_snapshot(SaveSnapshotRequest {})).await;
             return output::data(&format_saved(&response.map_err(failed)?, self.remote.output));
         };
+
         let cannot_write = || Failure::new(format!("cannot write {}", file.display()));
-        let to_output = file.as_os_str() == "-";
-        if to_output && io::stdout().is_terminal() {
+        let is_stdout = file.as_os_str() == "-";
+        if is_stdout && io::stdout().is_terminal() {
             return Err(Failure::new("refusing to write a snapshot to a terminal")
                 .hint("muster snapshot save - >FILE"));
         }
-        if !to_output && file.exists() {
+        if !is_stdout && file.exists() {
             return Err(cannot_write().cause("the file exists already"));
         }
+
         let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
         let mut chunks = response.map_err(failed)?;
         let draft = match file.parent() {
-            _ if to_output => tempfile::NamedTempFile::new(),
+            _ if is_stdout => tempfile::NamedTempFile::new(),
             Some(folder) if !folder.as_os_str().is_empty() => {
                 tempfile::NamedTempFile::new_in(folder)
             }
@@ -143,9 +145,10 @@ impl Save {
         while let Some(chunk) = chunks.message().await.map_err(failed)? {
             draft.write_all(&chunk.content).map_err(|error| cannot_write().caused_by(&error))?;
         }
-        // Verified before the file gets its name, so that no incomplete file has it.
+
+        // The draft is verified before it gets its name, so that no incomplete file has that name.
         let verified = verify(draft.path(), &BackupKeyFiles::default())?;
-        if to_output {
+        if is_stdout {
             let mut out = io::stdout().lock();
             let written = draft.rewind().and_then(|()| io::copy(draft.as_file_mut(), &mut out));
             written.and_then(|_| out.flush()).map_err(|error| cannot_write().caused_by(&error))?;
@@ -221,11 +224,11 @@ fn verify(file: &Path, keys: &BackupKeyFiles) -> Result<RestorableSnapshot, Fail
 impl RestoreTarget {
     fn check_data_key(&self, state: &State) -> Result<(), Failure> {
         let Some(key) = self.data_key.read()? else { return Ok(()) };
-        let lost = disaster_recovery::check_data_key(state, Some(&key))
+        let undecryptable = disaster_recovery::check_data_key(state, Some(&key))
             .map_err(|error| Failure::new("nothing was restored").caused_by(&error))?;
-        if lost > 0 {
+        if undecryptable > 0 {
             output::write_stderr_line(&format!(
-                "warning: {lost} secrets have another data key: start the replicas with it as \
+                "warning: {undecryptable} secrets have another data key: start the replicas with it as \
                  --previous-data-key-file, or set these secrets again"
             ));
         }
@@ -238,7 +241,8 @@ impl RestoreTarget {
         predecessor: Predecessor,
     ) -> Result<(), Failure> {
         self.check_data_key(&verified.state)?;
-        let from = verified.meta.group;
+
+        let old_group = verified.meta.group;
         let index = verified.meta.index;
         let progress = Progress::start("writing the data folder");
         let identity = disaster_recovery::restore(
@@ -246,17 +250,17 @@ impl RestoreTarget {
             predecessor,
             &self.data,
             &self.name,
-            self.drop_tokens,
-            self.reset_clock,
+            RestoreChanges { drop_tokens: self.drop_tokens, reset_clock: self.reset_clock },
         )
         .map_err(|error| {
             let what = format!("cannot restore into {}", self.data.display());
             recover::recovery_failure(&what, &error)
         })?;
         drop(progress);
+
         output::data(&match self.output {
             Format::Table => format!(
-                "created {}, the first replica of group {}, from index {index} of group {from}\n\
+                "created {}, the first replica of group {}, from index {index} of group {old_group}\n\
                  start it: muster serve --data {} --name {}\n\
                  then run muster restore status, and join the others with empty data folders\n",
                 identity.name,
@@ -269,7 +273,7 @@ impl RestoreTarget {
                     "group": identity.group.to_string(),
                     "replica": identity.replica.to_string(),
                     "name": identity.name,
-                    "from_group": from.to_string(),
+                    "from_group": old_group.to_string(),
                     "from_index": index,
                 });
                 format!("{value:#}\n")
@@ -285,6 +289,7 @@ fn format_verified(verified: &RestorableSnapshot, format: Format) -> String {
     let hash = hex::encode(state.digest());
     let content = hex::encode(state.content_digest());
     let quarantined = state.quarantine().is_active();
+
     match format {
         Format::Table => properties(&[
             ("verified", "yes".to_owned()),

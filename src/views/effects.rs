@@ -6,7 +6,7 @@ use muster_proto::v1::{Effect, EffectKind, Effects};
 
 /// IDs in an effect.
 const IDS_MAX: usize = 10;
-/// Of all texts. gRPC clients accept 4 MiB by default.
+/// The limit for all texts together. gRPC clients accept 4 MiB by default.
 const BYTES_MAX: usize = 2 << 20;
 
 /// Joins effects that differ only in their clusters.
@@ -16,7 +16,7 @@ pub struct EffectSum {
     effects: BTreeMap<(i32, Vec<String>), Effect>,
     bytes: usize,
     is_incomplete: bool,
-    /// Those of the parts, one after the other.
+    /// The digests of the parts, one after the other.
     digest: Vec<u8>,
 }
 
@@ -83,9 +83,9 @@ pub fn are_close(shown: &[u64], current: &[u64]) -> bool {
 
 /// Whether the confirmation of the first also holds for the second.
 pub fn are_same(shown: &Effects, current: &Effects) -> bool {
-    let shown = to_confirm(shown);
-    let current = to_confirm(current);
-    shown.0 == current.0 && are_close(&shown.1, &current.1)
+    let (shown_effects, shown_numbers) = to_confirm(shown);
+    let (current_effects, current_numbers) = to_confirm(current);
+    shown_effects == current_effects && are_close(&shown_numbers, &current_numbers)
 }
 
 /// One line for each effect.
@@ -98,16 +98,17 @@ pub fn lines(effects: &Effects) -> Vec<String> {
 
 fn line(effect: &Effect) -> String {
     let Effect { name, project, .. } = effect;
-    let on = if project.is_empty() { String::new() } else { format!(" on project {project}") };
+    let scope = if project.is_empty() { String::new() } else { format!(" on project {project}") };
     let roles = effect.roles.join(", ");
     let principals = effect.principals.join(", ");
     let incidents = format!("{} incidents", effect.severity);
     let incidents = incidents.trim_start();
     let name = if name.is_empty() { "without a name" } else { name };
+
     let what = match effect.kind() {
-        EffectKind::RolesBegin => format!("Policy {name} grants {roles}{on} to {principals} in"),
-        EffectKind::RolesEnd if effect.name.is_empty() => format!("A lost policy no longer grants {roles}{on} to {principals} in"),
-        EffectKind::RolesEnd => format!("Policy {name} withdraws {roles}{on} from {principals} in"),
+        EffectKind::RolesBegin => format!("Policy {name} grants {roles}{scope} to {principals} in"),
+        EffectKind::RolesEnd if effect.name.is_empty() => format!("A lost policy no longer grants {roles}{scope} to {principals} in"),
+        EffectKind::RolesEnd => format!("Policy {name} withdraws {roles}{scope} from {principals} in"),
         EffectKind::MaintenanceBegins => format!("Maintenance {name} covers"),
         EffectKind::MaintenanceEnds => format!("Maintenance {name} no longer covers"),
         EffectKind::MaintenanceShortens => format!("Maintenance {name} ends earlier for"),
@@ -117,7 +118,7 @@ fn line(effect: &Effect) -> String {
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
         EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
-        EffectKind::RolesStay => format!("{principals} keeps {roles}{on}, which was given by hand (to end it, first set policy {name} with --take-over), in"),
+        EffectKind::RolesStay => format!("{principals} keeps {roles}{scope}, which was given by hand (to end it, first set policy {name} with --take-over), in"),
         EffectKind::SimilarTier => format!("Only the tier production makes a loss critical, not the tier {name} of"),
         EffectKind::OwnRolesEnd => return format!("You ({name}) lose {roles} at Muster, which only another administrator can give back"),
         EffectKind::Unspecified => format!("{name} affects"),

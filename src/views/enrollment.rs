@@ -20,7 +20,7 @@ pub struct Step {
 }
 
 impl AgentSetup<'_> {
-    /// They expect the token in the file `enrollment-token`.
+    /// The steps expect the token in the file `enrollment-token`.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps = vec![Step {
             explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
@@ -32,6 +32,7 @@ impl AgentSetup<'_> {
                        test -s root-token || openssl rand -hex 32 > root-token"
                 .to_owned(),
         }];
+
         if self.has_private_ca {
             steps.push(Step {
                 explanation: "Save Muster's CA certificate as ca.crt, and give it to pachd:",
@@ -42,6 +43,7 @@ impl AgentSetup<'_> {
             explanation: "Give Pachyderm's chart these values:",
             to_paste: self.pachyderm_values(),
         });
+
         steps.push(Step {
             explanation: "Install the agent. IMAGE is your image of Muster, and CLUSTER_URL is where \
                           users reach the cluster, such as https://pachyderm.example:",

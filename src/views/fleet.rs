@@ -82,22 +82,31 @@ fn labels_text(cluster: &FleetCluster) -> String {
 /// Follows a region or labels that only the agent of the cluster reports.
 pub const REPORTED: &str = "from the agent, ignored by policies";
 
-/// Each as `key=value`: those that only the agent reports, or the others.
-pub fn labels(cluster: &FleetCluster, are_reported: bool) -> Vec<String> {
-    pairs(&cluster.labels, &cluster.reported_labels, are_reported)
+/// The labels that policies use, each as `key=value`.
+pub fn assigned_labels(cluster: &FleetCluster) -> Vec<String> {
+    pairs(&cluster.labels, |key| !cluster.reported_labels.contains(key))
 }
 
-fn pairs(all: &BTreeMap<String, String>, reported: &[String], are_reported: bool) -> Vec<String> {
-    let labels = all.iter().filter(|(key, _)| reported.contains(key) == are_reported);
+/// The labels that only the agent reports, each as `key=value`.
+pub fn reported_labels(cluster: &FleetCluster) -> Vec<String> {
+    pairs(&cluster.labels, |key| cluster.reported_labels.contains(key))
+}
+
+fn pairs(all: &BTreeMap<String, String>, is_wanted: impl Fn(&String) -> bool) -> Vec<String> {
+    let labels = all.iter().filter(|(key, _)| is_wanted(key));
     labels.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 /// For people, such as `env=prod; team=data (from the agent, ignored by policies)`.
-pub fn marked_labels(all: &BTreeMap<String, String>, reported: &[String]) -> String {
-    match [false, true].map(|are_reported| pairs(all, reported, are_reported).join(",")) {
-        [own, reported] if reported.is_empty() => own,
-        [own, reported] if own.is_empty() => format!("{reported} ({REPORTED})"),
-        [own, reported] => format!("{own}; {reported} ({REPORTED})"),
+pub fn marked_labels(all: &BTreeMap<String, String>, reported_keys: &[String]) -> String {
+    let assigned = pairs(all, |key| !reported_keys.contains(key)).join(",");
+    let reported = pairs(all, |key| reported_keys.contains(key)).join(",");
+    if reported.is_empty() {
+        assigned
+    } else if assigned.is_empty() {
+        format!("{reported} ({REPORTED})")
+    } else {
+        format!("{assigned}; {reported} ({REPORTED})")
     }
 }
 
@@ -160,9 +169,18 @@ pub const CSV_COLUMNS: [&str; 20] = [
     "from_agent_ignored_by_policies",
 ];
 
+pub fn csv_header() -> String {
+    csv::line(CSV_COLUMNS)
+}
+
+/// The header and a row for each cluster.
+pub fn csv_table(clusters: &[FleetCluster]) -> String {
+    csv_header() + &csv_rows(clusters)
+}
+
 /// Times are in RFC 3339.
-pub fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
-    let mut text = if with_header { csv::line(CSV_COLUMNS) } else { String::new() };
+pub fn csv_rows(clusters: &[FleetCluster]) -> String {
+    let mut text = String::new();
     for cluster in clusters {
         let cells = [
             &cluster.id,

@@ -19,6 +19,7 @@ pub fn management_fields(
         "" => "yes".to_owned(),
         problem => format!("yes, but its agent reports: {problem}"),
     };
+
     let missing = if is_unprotected(management) { "not in force" } else { "not applied yet" };
     let applied = |is_applied| if is_applied { "applied" } else { missing };
     let policies = management.policies.join(", ");
@@ -27,6 +28,7 @@ pub fn management_fields(
         None => ago(management.rotated_at),
         requested => format!("unfinished, requested {}", ago(requested)),
     };
+
     [
         ("managed", managed),
         ("conditions", conditions_text(&management.conditions)),

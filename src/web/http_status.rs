@@ -49,7 +49,7 @@ pub(super) fn of(status: &Status) -> StatusCode {
     classify(status).0
 }
 
-/// The name of the rejection as in the audit log, or else usually that of the gRPC code.
+/// The name of the rejection as in the audit log, or else usually the name of the gRPC code.
 pub(super) fn reason(status: &Status) -> &'static str {
     classify(status).1
 }

@@ -22,6 +22,6 @@ mod workers;
 
 pub use callback::start;
 pub use server::SHUTDOWN_TIMEOUT;
-pub use shared_port::SharedPort;
+pub use shared_port::{LimitedPages, SharedPort};
 pub use theme::set_brand;
 pub use workers::Pages;

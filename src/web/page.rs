@@ -66,7 +66,7 @@ pub(super) fn security_headers() -> DefaultHeaders {
 }
 
 /// The `Content-Security-Policy` of a page with a form. It has no `form-action`, which also applies
-/// to the redirects after the form, and those of the applications are unknown.
+/// to the redirects after the form, and the redirects of applications are unknown.
 pub(super) fn form_policy() -> (HeaderName, String) {
     policy("")
 }

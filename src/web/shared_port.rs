@@ -21,13 +21,18 @@ use super::{callback, console, json_api};
 /// The health check for load balancers that cannot use another port.
 const READY_PATH: &str = "/readyz";
 
-/// A page request counts as a connection of its separate port, because one HTTP/2 connection can
-/// have a thousand of them.
 pub struct SharedPort {
     pub server: &'static ServerContext,
     pub api: LocalApi,
-    pub login: (Pages, Connections),
-    pub provider: (Pages, Connections),
+    pub login: LimitedPages,
+    pub provider: LimitedPages,
+}
+
+/// Pages with the connection limit of their separate port. Each request counts as a connection,
+/// because one HTTP/2 connection can have a thousand requests.
+pub struct LimitedPages {
+    pub pages: Pages,
+    pub connections: Connections,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +66,7 @@ impl SharedPort {
     }
 
     fn respond(&self, request: Request<Body>) -> ResponseFuture {
-        let (pages, connections) = match route(&request) {
+        let LimitedPages { pages, connections } = match route(&request) {
             Route::Grpc if request.version() == Version::HTTP_2 => {
                 return self.api.call_from_shared_port(request);
             }
@@ -79,6 +84,7 @@ impl SharedPort {
             Route::Login => &self.login,
             Route::Home | Route::Provider => &self.provider,
         };
+
         let peer = request.extensions().get().and_then(TcpConnectInfo::remote_addr);
         let Some(counted) = connections.accept(peer.map(|peer| peer.ip())) else {
             let mut response = text(&request, StatusCode::SERVICE_UNAVAILABLE, "server busy\n");
@@ -91,13 +97,14 @@ impl SharedPort {
 
 fn route<B>(request: &Request<B>) -> Route {
     let header = |name| request.headers().get(name).map_or(&[][..], HeaderValue::as_bytes);
-    let is_grpc = header(CONTENT_TYPE).strip_prefix(b"application/grpc");
-    let is_grpc = matches!(is_grpc, Some([] | [b'+' | b';', ..]));
+    let grpc_suffix = header(CONTENT_TYPE).strip_prefix(b"application/grpc");
+    let is_grpc = matches!(grpc_suffix, Some([] | [b'+' | b';', ..]));
     // Browsers send `Origin` with every POST. A website that points its name at this server must
     // not reach gRPC, which does not check the host.
     if is_grpc && request.method() == Method::POST && !request.headers().contains_key(ORIGIN) {
         return Route::Grpc;
     }
+
     let path = request.uri().path();
     let is_below =
         |prefix| path.strip_prefix(prefix).is_some_and(|it| it.is_empty() || it.starts_with('/'));
@@ -111,7 +118,7 @@ fn route<B>(request: &Request<B>) -> Route {
     }
 }
 
-/// Without the reason, as anyone can ask.
+/// The response omits the reason, because anyone can ask.
 fn readiness(server: &ServerContext, request: &Request<Body>) -> Response<Body> {
     match server.replica.unready_reason() {
         None => text(request, StatusCode::OK, "ok\n"),
@@ -145,7 +152,7 @@ fn bodiless(status: StatusCode) -> Response<Body> {
     response
 }
 
-/// With the code that gRPC has for a failure of the transport.
+/// The response has the code that gRPC uses for a failure of the transport.
 fn grpc_error(message: &str) -> Response<Body> {
     Status::unavailable(message).into_http()
 }

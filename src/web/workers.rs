@@ -67,8 +67,8 @@ impl Pages {
         let start_thread = |_| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (sender, requests) = mpsc::channel(QUEUED_MAX);
-            // With its own sender, the thread does not end if no listener uses it.
             let routes = Arc::clone(routes);
+            // With its own sender, the thread does not end if no listener uses it.
             let held = (supervisor.guard(name), sender.clone());
             std::thread::Builder::new().name(name.to_owned()).spawn(move || {
                 let _held = held;
@@ -123,6 +123,7 @@ async fn serve(routes: Routes, mut requests: mpsc::Receiver<PageRequest>) {
         if has_tls {
             request.extensions_mut().insert(Encrypted);
         }
+
         let called = copy_head(&parts, request.head_mut()).map(|()| app.call(request));
         tokio::task::spawn_local(async move {
             let _counted = counted;
@@ -159,9 +160,10 @@ async fn send(response: HttpResponse, is_head: bool, reply: oneshot::Sender<Resp
     if !response.head().keep_alive() {
         head = head.header(CONNECTION, "close");
     }
+
     let reply = |head: Builder, body| {
         if let Ok(response) = head.body(body) {
-            // Fails if the client has left.
+            // Sending fails if the client has left.
             drop(reply.send(response));
         }
     };
@@ -171,6 +173,7 @@ async fn send(response: HttpResponse, is_head: bool, reply: oneshot::Sender<Resp
         }
         return reply(head, Body::empty());
     }
+
     match body.try_into_bytes() {
         Ok(bytes) => reply(head, Body::new(Full::new(bytes))),
         Err(stream) => {

@@ -75,18 +75,21 @@ impl<'a> Group<'a> {
             suspended: Vec::new(),
             rejection: None,
         };
+
         let license = License {
             activation_code: "code".to_owned(),
             expires: Some(Timestamp { seconds: 1 << 40, nanos: 0 }),
             ..License::default()
         };
         group.apply(Kind::ActivateLicense(ActivateLicense { license: Some(license) }), 0);
+
         for cluster in &scenario.clusters {
             group.add_cluster(cluster);
         }
         for receiver in &scenario.receivers {
             group.add_receiver(receiver);
         }
+
         group.elect(0);
         group
     }
@@ -163,6 +166,7 @@ impl<'a> Group<'a> {
             clusters: Vec::from_iter(self.scenario.clusters.get(number).map(|it| it.id.clone())),
             ..SetClusterAttributes::default()
         };
+
         let kind = match silence {
             Silence::Muted(number) => Kind::SetClusterAttributes(SetClusterAttributes {
                 muted: Some(true),
@@ -204,21 +208,19 @@ impl<'a> Group<'a> {
     pub(super) fn resume_leaders(&self, name: &str, now: u64) -> Vec<Message> {
         let mut messages = Vec::new();
         for state in &self.suspended {
-            let (Some(receiver), mut dispatcher) =
-                (state.receivers().get(name), Dispatcher::default())
-            else {
-                continue;
-            };
+            let Some(receiver) = state.receivers().get(name) else { continue };
+            let mut dispatcher = Dispatcher::default();
             let mut deliveries = dispatcher.plan(state, receiver, log_time(now)).deliveries;
             deliveries
-                .retain(|delivery| dispatcher.may_send((state, receiver), &self.state, delivery));
+                .retain(|delivery| dispatcher.may_send(state, receiver, &self.state, delivery));
             messages.extend(deliveries.into_iter().flat_map(|delivery| delivery.messages));
         }
         messages
     }
 
     pub(super) fn evaluate(&mut self, now: u64) {
-        let (term, members) = (self.leader.term, self.changed_members(now));
+        let term = self.leader.term;
+        let members = self.changed_members(now);
         let clusters = self.leader.schedule.take_due(&self.state, term, log_time(now));
         let is_reported = self.leader.reported.is_some_and(|at| now < at + REPORT_INTERVAL);
         if !clusters.is_empty() || !members.is_empty() || !is_reported {
@@ -231,7 +233,8 @@ impl<'a> Group<'a> {
     /// The replicas, if the leader has seen for long enough that they differ from the last report.
     fn changed_members(&self, now: u64) -> Vec<GroupMemberState> {
         let reported = self.state.fleet().monitoring().members();
-        let (time, stopped) = (&self.scenario.stopped_replica.0, self.scenario.stopped_region(now));
+        let time = &self.scenario.stopped_replica.0;
+        let stopped = self.scenario.stopped_region(now);
         let (since, delay) = match stopped {
             Some(_) => (time.start, MEMBER_DELAYS.0),
             None => (time.end, MEMBER_DELAYS.1),
@@ -261,23 +264,25 @@ impl<'a> Group<'a> {
     ) {
         let mut dispatcher = self.leader.dispatchers.remove(name).unwrap_or_default();
         let time = log_time(now);
+
         for _ in 0..PLANS_MAX {
             let Some(receiver) = self.state.receivers().get(name).cloned() else { return };
             let Plan { deliveries, record } = dispatcher.plan(&self.state, &receiver, time);
             let mut records = Vec::from_iter(record);
             for delivery in &deliveries {
-                if !dispatcher.may_send((&self.state, &receiver), &self.state, delivery) {
+                if !dispatcher.may_send(&self.state, &receiver, &self.state, delivery) {
                     break;
                 }
                 let result = delivery.messages.iter().try_for_each(&mut send);
                 if loses_record {
                     return;
                 }
-                records.push(dispatcher.finish((&self.state, &receiver), delivery, &result, time));
+                records.push(dispatcher.finish(&self.state, &receiver, delivery, &result, time));
                 if dispatcher.is_paused(&receiver, time) {
                     break;
                 }
             }
+
             for record in records {
                 self.apply(Kind::RecordDeliveries(record), now);
             }
@@ -285,6 +290,7 @@ impl<'a> Group<'a> {
                 break;
             }
         }
+
         self.leader.dispatchers.insert(name, dispatcher);
     }
 }

@@ -106,10 +106,14 @@ fn detects_mutants(args: &AlertsArgs) -> bool {
                 muster_hooks::activate_mutant(mutant);
                 simulate(args, seed).violations.remove(&invariant)
             };
+            let found = violation(Some(mutant))?;
             // The violation must come from the mutant.
-            let found = violation(Some(mutant)).filter(|_| violation(None).is_none())?;
+            if violation(None).is_some() {
+                return None;
+            }
             Some(format!("seed {seed}: {invariant:?}: {found}"))
         };
+
         let found = (args.from..args.from.saturating_add(MUTANT_SEEDS)).find_map(detect);
         is_correct &= found.is_some();
         let found = found.unwrap_or_else(|| format!("NOT DETECTED by {MUTANT_SEEDS} seeds"));

@@ -78,7 +78,8 @@ impl Scenario {
         let rng = &mut SeededRng::stream(seed, "alerts scenario");
         let mut clusters: Vec<_> = (0..clusters).map(|number| Cluster::new(rng, number)).collect();
         // A mass loss: of a region, or of most of the fleet.
-        let (loss, region) = (period(rng, 5 * MINUTE, 40 * MINUTE), maybe(rng, &REGIONS));
+        let loss = period(rng, 5 * MINUTE, 40 * MINUTE);
+        let region = maybe(rng, &REGIONS);
         for cluster in &mut clusters {
             if region.is_none_or(|it| it == cluster.region) && rng.permille(850) {
                 cluster.stops.push(loss.clone());
@@ -107,7 +108,10 @@ impl Scenario {
         let lost =
             clusters.iter().find(|cluster| cluster.is_production && cluster.stops.contains(&loss));
         let receivers = kinds.map(|(name, kind)| Receiver {
-            filtered: lost.filter(|_| rng.coin()).map(|cluster| cluster.id.clone()),
+            filtered: match lost {
+                Some(cluster) if rng.coin() => Some(cluster.id.clone()),
+                _ => None,
+            },
             ..Receiver::new(rng, name, kind)
         });
         Scenario {
@@ -186,12 +190,16 @@ impl Receiver {
         }
         let severities = [Severity::Info, Severity::Warning, Severity::Critical];
         let is_limited = rng.permille(400);
+
+        let min_severity = rng.pick(&severities).unwrap_or(Severity::Info);
+        let region = maybe(rng, &REGIONS);
+        let team = maybe(rng, &TEAMS);
         Receiver {
             name,
             kind,
-            min_severity: rng.pick(&severities).unwrap_or(Severity::Info),
-            region: maybe(rng, &REGIONS).filter(|_| is_limited),
-            team: maybe(rng, &TEAMS).filter(|_| is_limited),
+            min_severity,
+            region: if is_limited { region } else { None },
+            team: if is_limited { team } else { None },
             failures,
             filtered: None,
         }
@@ -213,7 +221,8 @@ impl Receiver {
 /// A new leader every few minutes, and for a while every few seconds.
 fn elections(rng: &mut SeededRng) -> Vec<Range<u64>> {
     let unstable = period(rng, 5 * MINUTE, 40 * MINUTE);
-    let (mut elections, mut start) = (Vec::new(), FAULTS_START);
+    let mut elections = Vec::new();
+    let mut start = FAULTS_START;
     while start < FAULTS_END {
         let end = FAULTS_END.min(start + rng.between(1, 3));
         elections.push(start..end);
@@ -234,5 +243,6 @@ fn any(rng: &mut SeededRng, names: &[&'static str]) -> &'static str {
 }
 
 fn maybe(rng: &mut SeededRng, names: &[&'static str]) -> Option<&'static str> {
-    rng.pick(names).filter(|_| rng.coin())
+    let name = rng.pick(names)?;
+    rng.coin().then_some(name)
 }

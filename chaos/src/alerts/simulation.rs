@@ -102,6 +102,7 @@ pub(super) fn run(scenario: &Scenario, args: &AlertsArgs, seed: u64) -> Outcome 
         unplugged_until: None,
     });
     let senders = senders.collect();
+
     let mut simulation = Simulation {
         scenario,
         args,
@@ -112,6 +113,7 @@ pub(super) fn run(scenario: &Scenario, args: &AlertsArgs, seed: u64) -> Outcome 
         silences: &scenario.silences,
         outcome: Outcome::default(),
     };
+
     let mut now = 1;
     while now < END {
         simulation.step(now);
@@ -147,19 +149,23 @@ impl Simulation<'_> {
     }
 
     fn send_heartbeats(&mut self, now: u64, has_leader: bool) {
-        let cut_off = self.scenario.stopped_region(now).filter(|_| self.args.no_failover);
-        let (is_down, mut recorded) = (self.scenario.is_down(now), Vec::new());
+        let cut_off = if self.args.no_failover { self.scenario.stopped_region(now) } else { None };
+        let is_down = self.scenario.is_down(now);
+        let mut recorded = Vec::new();
+
         for sender in &mut self.senders {
             let is_new = sender.next_heartbeat <= now;
             if !std::mem::take(&mut sender.is_delayed) && !is_new {
                 continue;
             }
             sender.next_heartbeat += if is_new { INTERVAL } else { 0 };
+
             if sender.unplugged_until.is_some_and(|end| now < end)
                 && !sender.cluster.is_stopped(now)
             {
                 continue;
             }
+
             // After a maintenance, one failed attempt is a reason for an incident.
             let is_first = sender.unplugged_until.take_if(|end| now >= *end).is_some();
             if is_first
@@ -168,6 +174,7 @@ impl Simulation<'_> {
             {
                 sender.absences.push(now..u64::MAX);
             }
+
             let absence = sender.absences.last_mut().filter(|it| it.end == u64::MAX);
             let is_lost = is_new && !has_leader && self.rng.below(FAILED_IN_ELECTION) == 0;
             if sender.cluster.is_stopped(now) {
@@ -188,6 +195,7 @@ impl Simulation<'_> {
                 sender.is_delayed = true;
             }
         }
+
         self.group.record_heartbeats(&recorded, now);
     }
 
@@ -199,6 +207,7 @@ impl Simulation<'_> {
             if time.end <= now {
                 continue;
             }
+
             self.group.silence(*silence, time.end, now);
             for (number, sender) in self.senders.iter_mut().enumerate() {
                 let is_covered = match *silence {
@@ -225,27 +234,47 @@ impl Simulation<'_> {
         let is_last_step = !self.scenario.has_leader(now + 1);
         let Simulation { args, rng, group, senders, inboxes, outcome, .. } = self;
         for (receiver, inbox, _) in inboxes {
-            let (name, failure) = (receiver.name, receiver.failure(now));
-            group.deliver(name, now, is_last_step && rng.coin(), |message: &Message| {
+            let name = receiver.name;
+            let failure = receiver.failure(now);
+            let loses_record = is_last_step && rng.coin();
+            group.deliver(name, now, loses_record, |message: &Message| {
                 let notices = notices_of(message);
-let is_filtered = notices.iter().any(|notice| receiver.filtered.as_ref() == Some(&notice.event().subject));
-let has_content = !matches!(message, Message::Page { action, .. } if *action != PageAction::Trigger);
-let failure = if is_filtered && has_content && now < FAULTS_END { Some(Failure::Rejecting) } else { failure };
-if failure.is_none_or(|it| it == Failure::Unanswered) { outcome.messages += 1;
-if let Some(id) = inbox.unheard(message) { outcome.violate(Invariant::Paged, now, format_args!("{name}: incident {id}")); }
-// The start of a filtered incident may have been skipped.
-if let Err(text) = inbox.accept(message, &notices) && !is_filtered {
-                        outcome.violate(Invariant::OneEnd, now, format_args!("{name}: {text}"));
+                let is_filtered = notices
+                    .iter()
+                    .any(|notice| receiver.filtered.as_ref() == Some(&notice.event().subject));
+                let has_content = match message {
+                    Message::Page { action, .. } => *action == PageAction::Trigger,
+                    _ => true,
+                };
+                if is_filtered && has_content && now < FAULTS_END {
+                    return Err(error_of(Failure::Rejecting));
+                }
+                if let Some(failure) = failure
+                    && failure != Failure::Unanswered
+                {
+                    return Err(error_of(failure));
+                }
+
+                outcome.messages += 1;
+                if let Some(id) = inbox.unheard(message) {
+                    outcome.violate(Invariant::Paged, now, format_args!("{name}: incident {id}"));
+                }
+                // The start of a filtered incident may have been skipped.
+                if let Err(text) = inbox.accept(message, &notices)
+                    && !is_filtered
+                {
+                    outcome.violate(Invariant::OneEnd, now, format_args!("{name}: {text}"));
+                }
+
+                for notice in &notices {
+                    if let Some(text) = false_alarm(senders, notice) {
+                        let text = format!("{name}: {text}");
+                        outcome.violate(Invariant::NoFalseAlarm, now, text);
                     }
-                    for notice in &notices {
-                        if let Some(text) = false_alarm(senders, notice) {
-                            let text = format!("{name}: {text}");
-                            outcome.violate(Invariant::NoFalseAlarm, now, text);
-                        }
-                        if args.trace.as_ref() == Some(&notice.event().subject) {
-                            let (id, kind) = (notice.event().incident, notice.event().kind());
-                            report::print_line(format_args!("{now} s: {name}: {kind:?} of {id}"));
-                        }
+                    if args.trace.as_ref() == Some(&notice.event().subject) {
+                        let id = notice.event().incident;
+                        let kind = notice.event().kind();
+                        report::print_line(format_args!("{now} s: {name}: {kind:?} of {id}"));
                     }
                 }
                 failure.map_or(Ok(()), |it| Err(error_of(it)))
@@ -264,12 +293,14 @@ if let Err(text) = inbox.accept(message, &notices) && !is_filtered {
                 sender.excused_until = sender.excused_until.max(now);
             }
         }
+
         for (receiver, inbox, failed) in &self.inboxes {
             let mut named = None;
             for (number, Sender { cluster, excused_until, .. }) in self.senders.iter().enumerate() {
                 if now < *failed.max(excused_until) + DELIVERY_TIME || !receiver.matches(cluster) {
                     continue;
                 }
+
                 self.outcome.required.insert((receiver.name, number));
                 if !named.get_or_insert_with(|| inbox.named()).contains(cluster.id.as_str()) {
                     let text = format_args!("{} does not know of {cluster:?}", receiver.name);
@@ -299,7 +330,8 @@ if let Err(text) = inbox.accept(message, &notices) && !is_filtered {
 
 /// Describes the notice if it reports a cluster as missing or lost that had sent all heartbeats.
 fn false_alarm(senders: &[Sender<'_>], notice: &Notice) -> Option<String> {
-    let (kind, at) = (notice.event().kind(), second_of(notice.event().time_us));
+    let kind = notice.event().kind();
+    let at = second_of(notice.event().time_us);
     if ![FleetEventKind::ClusterMissing, FleetEventKind::ClusterLost].contains(&kind) {
         return None;
     }

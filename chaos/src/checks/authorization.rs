@@ -54,7 +54,9 @@ impl AuthModel {
         now: u64,
         answer: &Reply,
     ) -> Result<bool, Violation> {
-        let (Some(kind), Some(answer)) = (&command.kind, &answer.kind) else { return Ok(true) };
+        let Some(kind) = &command.kind else { return Ok(true) };
+        let Some(answer) = &answer.kind else { return Ok(true) };
+
         if let reply::Kind::Rejected(no) = answer {
             self.check_revoked_rejection(kind, no.kind())?;
             return self.check_rejection(command, kind, now, no.kind());
@@ -95,6 +97,7 @@ impl AuthModel {
         let token = self.caller(command).map(|(_, token)| token);
         let living = token.filter(|token| !is_expired(token.1, now));
         let has_one_of = |roles| living.is_some_and(|token| self.has_one_of(&token.0, roles));
+
         let is_true = match why {
             RejectionKind::AuthNotActivated => !self.is_active,
             RejectionKind::TokenAbsent => self.is_active && !shows_token,
@@ -108,6 +111,7 @@ impl AuthModel {
             }
             _ => return Ok(true),
         };
+
         require(is_true, "AUT-3", || {
             format!("{command:?} was rejected at {now} for {token:?}: {why:?}")
         })?;
@@ -150,14 +154,17 @@ impl AuthModel {
         if !self.is_active {
             return Ok(());
         }
+
         let caller = self.caller(command);
         require(caller.is_some_and(|(_, token)| !is_expired(token.1, now)), "AUT-1", || {
             format!("{command:?} was applied at {now} for {caller:?}")
         })?;
+
         // The first request may have removed the caller's own role. Its retry changes nothing.
         if is_repeated && matches!(kind, Kind::ModifyRoleBinding(_)) {
             return Ok(());
         }
+
         let enough = required_roles(kind);
         let permitted = caller.is_some_and(|(_, token)| self.has_one_of(&token.0, enough));
         require(enough.is_empty() || permitted, "AUT-2", || {
@@ -222,6 +229,7 @@ impl AuthModel {
                 require(end.is_none_or(|end| is_expired(*end, now)), "AUT-8", || {
                     format!("{it:?} was restored at {now} although it was revoked")
                 })?;
+
                 self.issue(&it.token_digest, &it.subject, it.expires_us);
             }
             (Kind::DeleteExpiredTokens(_), reply::Kind::TokensRemoved(removed)) => {

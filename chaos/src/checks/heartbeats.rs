@@ -39,6 +39,7 @@ pub(crate) fn check_heartbeat_responses(
 ) -> Result<(), Violation> {
     let OperationKind::Write(command) = operation else { return Ok(()) };
     let Some(beats) = heartbeats_in(command) else { return Ok(()) };
+
     let decoded = outcome.map(|reply| Reply::decode(reply.clone()).ok().and_then(|it| it.kind));
     let logged = match &decoded {
         Ok(Some(reply::Kind::HeartbeatsRecorded(recorded))) => recorded.outcomes.clone(),
@@ -50,6 +51,7 @@ pub(crate) fn check_heartbeat_responses(
         Ok(None) => return Ok(()),
         Err(error) => Err(error),
     };
+
     for (number, response) in heartbeat_results(outcome, beats.beats.len()).into_iter().enumerate()
     {
         let logged = logged.get(number).copied();

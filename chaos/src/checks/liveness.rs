@@ -59,6 +59,7 @@ impl Simulation {
     fn end_all_faults(&mut self) -> Result<(), Violation> {
         self.faults_ended = true;
         self.print_trace(|| "end of the fault phase".into());
+
         let one_way_lives = self.plan.network.survives_one_way_cut;
         self.network.plan = NetworkPlan {
             delay_max: 5 * MILLIS,
@@ -70,6 +71,7 @@ impl Simulation {
         self.plan.applier.slow_permille = 0;
         self.plan.snapshots.fail_permille = 0;
         self.plan.clients.pause_max = self.plan.clients.pause_max.min(50 * MILLIS);
+
         for from in self.nodes() {
             for to in self.nodes() {
                 while self.network.is_cut(from, to) {
@@ -77,6 +79,7 @@ impl Simulation {
                 }
             }
         }
+
         for node in self.nodes() {
             self.resume(node)?;
             if let Some(replica) = self.replicas.get_mut(node) {
@@ -134,6 +137,7 @@ impl Simulation {
         ];
         let fate = self.rng.faults.pick(&fates).unwrap_or(PermanentFault::Stopped);
         self.print_trace(|| format!("permanent fault of {node}: {fate:?}"));
+
         match fate {
             PermanentFault::Stopped => self.crash(node),
             PermanentFault::Paused => self.pause(node),
@@ -217,6 +221,7 @@ impl Simulation {
         self.clients_stopped = true;
         let slack = self.election_time(4) + 2 * self.plan.clients.timeout + 5 * SECONDS;
         self.run_until(self.now() + slack)?;
+
         // The leader may just have appended an entry of its own.
         for _ in 0..3 {
             let last = self.checks.agreement.last_index();
@@ -225,6 +230,7 @@ impl Simulation {
             }
             self.run_until(self.now() + SECONDS)?;
         }
+
         let last = self.checks.agreement.last_index();
         for node in self.quorum.clone() {
             let Some(replica) = self.replicas.get(node) else { continue };
@@ -242,6 +248,7 @@ impl Simulation {
     /// OPS-1: a snapshot requested by an operator restores the same state.
     fn check_snapshots(&mut self) -> Result<(), Violation> {
         let takes = self.plan.snapshots.write_max + self.plan.applier.batch_max * 2 + SECONDS;
+
         // The leader may append entries of its own after the snapshot, and a request may wait for an
         // earlier snapshot: then repeat it.
         for _ in 0..4 {
@@ -257,6 +264,7 @@ impl Simulation {
                 break;
             }
         }
+
         for node in self.quorum.clone() {
             let Some(replica) = self.replicas.get(node) else { continue };
             let Some(process) = &replica.process else { continue };

@@ -71,7 +71,10 @@ impl MembershipChecks {
         let newest = self.newest_conf();
         let same = self.changes.iter().rev().take_while(|(_, seen)| seen.conf == *newest);
         let is_initial = same.clone().count() == self.changes.len() && *newest == self.initial_conf;
-        same.last().filter(|_| !is_initial).map_or(0, |(index, _)| *index)
+        if is_initial {
+            return 0;
+        }
+        same.last().map_or(0, |(index, _)| *index)
     }
 
     /// `node` became the leader of `term`.
@@ -109,10 +112,12 @@ impl MembershipChecks {
                 format!("the membership of replica {node} differs from the others at entry {index}")
             });
         }
+
         let before = self.newest_conf();
         require(is_one_step(before, conf), "MEM-2", || {
             format!("entry {index} changes the configuration from {before:?} to {conf:?}")
         })?;
+
         for id in conf.voters.iter().filter(|id| !before.votes(**id)) {
             let last = disk(node_of(*id)).map_or(0, LogModel::last_index);
             require(last + lag + 1 >= index, "MEM-5", || {
@@ -122,6 +127,7 @@ impl MembershipChecks {
                 )
             })?;
         }
+
         if let Some(before) = self.newest_record() {
             let forgotten = |id: &&ReplicaId| {
                 !record.members.contains_key(id) && !record.tombstones.contains_key(id)
@@ -133,6 +139,7 @@ impl MembershipChecks {
                 format!("entry {index} drops {lost:?} without a tombstone, or restores {back:?}")
             })?;
         }
+
         let record = Arc::clone(record);
         self.changes.insert(index, MembershipChange { hash, conf: conf.clone(), record });
         Ok(())

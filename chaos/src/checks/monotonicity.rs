@@ -39,12 +39,15 @@ impl HighestValues {
     }
 
     pub(crate) fn check_sync(&mut self, node: NodeIndex, disk: &LogModel) -> Result<(), Violation> {
-        let (before, now) = (self.term, disk.hard_state.term);
+        let before = self.term;
+        let now = disk.hard_state.term;
         require(now >= before, "MON-1", || {
             format!("the term on the disk of replica {node} decreases from {before} to {now}")
         })?;
         self.term = now;
-        let (before, now) = (self.durable_commit, disk.hard_state.commit);
+
+        let before = self.durable_commit;
+        let now = disk.hard_state.commit;
         require(now >= before, "MON-1", || {
             format!(
                 "the commit index on the disk of replica {node} decreases from {before} to {now}"

@@ -117,12 +117,14 @@ impl Oracle {
         if retired || id.sequence < oldest.1 || self.applied.contains_key(&id) {
             return Ok(());
         }
+
         require(!self.not_done.contains(&id), "EXO-2", || {
             format!("{id:?} was reported as not done, but is entry {index}")
         })?;
         let committed = CommittedCommand { index, time: self.time, command: &envelope.command };
         let reply = self.state.apply(committed);
         self.check_models(&envelope.command, &reply)?;
+
         if let Some(rungs) = &mut self.activation_counts {
             let rung = enterprise_activation::activation_state(&self.state.view())?;
             if let Some(times) = rungs.get_mut(rung) {
@@ -134,6 +136,7 @@ impl Oracle {
             let broken = first_broken(&self.state.view());
             require(broken.is_none(), "STA-1", || format!("{broken:?} at entry {index}"))?;
         }
+
         self.applied.insert(id, AppliedRequest { index, reply });
         Ok(())
     }

@@ -28,6 +28,7 @@ impl Simulation {
     ) -> Result<(), Violation> {
         let observer = conf.voters.iter().find(|id| self.plan.regions.is_observer(node_of(**id)));
         require(observer.is_none(), "PLA-3", || format!("the observer {observer:?} votes"))?;
+
         let (revision, previous) = self.checks.placement.newest;
         if record.revision <= revision {
             return Ok(());
@@ -37,10 +38,12 @@ impl Simulation {
         if moved == previous || moved == Timestamp(0) {
             return Ok(());
         }
+
         let interval = record.leader_preference.interval_us;
         require(previous.0 == 0 || moved.0 >= previous.0 + interval, "PLA-1", || {
             format!("leadership moves {} µs after the last time", moved.0 - previous.0)
         })?;
+
         // An election is a disturbance. The entry was proposed earlier, so this is a weaker check.
         let Some(process) = self.replicas.get(node).and_then(|it| it.process.as_ref()) else {
             return Ok(());
@@ -73,7 +76,8 @@ impl Simulation {
     fn better_leader(&self) -> Option<NodeIndex> {
         let process = |node: NodeIndex| self.replicas.get(node)?.process.as_ref();
         let core = &process(*self.quorum.first()?)?.core;
-        let (record, leader) = (core.record(), core.status().leadership.leader?);
+        let record = core.record();
+        let leader = core.status().leadership.leader?;
         let impairment =
             |node: NodeIndex| self.replicas.get(node).map(|replica| replica.impairment);
         if record.leader_preference.interval_us > 10 * SECONDS {

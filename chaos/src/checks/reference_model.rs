@@ -79,6 +79,7 @@ impl ReferenceModel {
                     self.own_cluster.as_ref().is_some_and(|(id, _)| self.clusters.contains_key(id));
                 let counted = self.clusters.len() as u64 - u64::from(own);
                 let full = max.is_some_and(|max| counted >= max);
+
                 if !self.has_valid_license(now) {
                     ResponseSummary::Rejected(RejectionKind::LicenseNotActive)
                 } else if self.clusters.contains_key(&it.id) {

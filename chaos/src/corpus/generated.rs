@@ -97,6 +97,7 @@ impl<'a> Schema<'a> {
                 return encode_varint(number_value(field.name()), bytes);
             }
         };
+
         encode_key(number, WireType::LengthDelimited, bytes);
         encode_varint(content.len() as u64, bytes);
         bytes.extend(content);

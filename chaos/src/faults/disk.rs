@@ -33,9 +33,11 @@ impl Simulation {
     /// Corrupts acknowledged data. Only fewer than half of the replicas are corrupted, because data
     /// that no quorum has is lost.
     pub(crate) fn corrupt_disk(&mut self, node: NodeIndex) {
-        let Some(replica) = self.replicas.get(node).filter(|_| self.may_corrupt(node)) else {
+        let Some(replica) = self.replicas.get(node) else { return };
+        if !self.may_corrupt(node) {
             return;
-        };
+        }
+
         let rng = &mut self.rng.disk_faults;
         let fault_rng = SeededRng::stream(rng.below(u64::MAX), "rot");
         let rotten = match rng.below(8) {
@@ -66,6 +68,7 @@ impl Simulation {
         if !strikes || !rng.permille(MISSING_PERMILLE) {
             return;
         }
+
         let Some(replica) = self.replicas.get_mut(node) else { return };
         let what = match rng.below(3) {
             0 => {
@@ -111,7 +114,10 @@ impl Simulation {
         };
         let leader = self.nodes().find(leads);
         let rng = &mut self.rng.disk_faults;
-        let node = leader.filter(|_| rng.permille(700)).unwrap_or(node);
+        let node = match leader {
+            Some(leader) if rng.permille(700) => leader,
+            _ => node,
+        };
         let lasting = rng.pick(&[2, 8, 40]).unwrap_or(8) * SECONDS;
         let until = self.now() + lasting + self.rng.disk_faults.between(0, SECONDS);
         if let Some(replica) = self.replicas.get_mut(node) {

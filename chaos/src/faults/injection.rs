@@ -131,9 +131,11 @@ impl Simulation {
         if self.faults_ended {
             return Ok(());
         }
+
         self.schedule_fault(strike);
         self.trace.add_event(self.events.now(), &[100, strike as u64]);
         self.print_trace(|| format!("fault {strike:?}"));
+
         match strike {
             Fault::Partition => self.partition(),
             Fault::OneWay => {
@@ -178,21 +180,7 @@ impl Simulation {
                     replica.stalled_until = until;
                 }
             }
-            Fault::ClockJump => {
-                let node = self.random_node();
-                let jump = self.plan.clocks.jump_max;
-                let to = to_signed(self.rng.clock.between(0, 2 * jump)) - to_signed(jump);
-                let years = self.rng.clock.permille(250) && self.has_log_time();
-                let year = to_signed(self.rng.clock.between(1, 3)) * YEAR;
-                let year = if self.rng.clock.coin() { year } else { -year };
-                // At most one clock may be wrong by years.
-                let off =
-                    self.replicas.iter_mut().filter(|other| other.clock_offset.abs() > YEAR / 2);
-                off.for_each(|other| other.clock_offset = 0);
-                if let Some(replica) = self.replicas.get_mut(node) {
-                    replica.clock_offset = if years { year } else { to };
-                }
-            }
+            Fault::ClockJump => self.jump_clock(),
             Fault::LeadershipTransfer => {
                 let node = self.random_node();
                 let to = self.rng.faults.coin().then(|| self.random_node());
@@ -212,6 +200,25 @@ impl Simulation {
             }
         }
         Ok(())
+    }
+
+    fn jump_clock(&mut self) {
+        let node = self.random_node();
+        let jump_max = self.plan.clocks.jump_max;
+        let small_offset = to_signed(self.rng.clock.between(0, 2 * jump_max)) - to_signed(jump_max);
+        let is_large = self.rng.clock.permille(250) && self.has_log_time();
+        let years = to_signed(self.rng.clock.between(1, 3)) * YEAR;
+        let large_offset = if self.rng.clock.coin() { years } else { -years };
+
+        // At most one clock may be wrong by years.
+        for replica in &mut self.replicas {
+            if replica.clock_offset.abs() > YEAR / 2 {
+                replica.clock_offset = 0;
+            }
+        }
+        if let Some(replica) = self.replicas.get_mut(node) {
+            replica.clock_offset = if is_large { large_offset } else { small_offset };
+        }
     }
 
     fn start_disk_fault(&mut self, strike: Fault) {
@@ -297,6 +304,7 @@ impl Simulation {
         if self.faults_ended {
             return Ok(());
         }
+
         match undo {
             FaultEnd::Cuts(cuts) => {
                 self.print_trace(|| format!("heal {cuts:?}"));
@@ -318,6 +326,7 @@ impl Simulation {
                     self.remove_cut(a, b)?;
                     self.remove_cut(b, a)?;
                 }
+
                 if turns > 0 {
                     let after = self.rng.faults.between(10 * MILLIS, 400 * MILLIS);
                     self.events

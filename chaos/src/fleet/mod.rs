@@ -33,12 +33,14 @@ pub(crate) fn run(args: &FleetArgs) -> TestResult {
         "{:42} {:>6} {:>8} {:>5} {:>8} {:>13}  {}",
         "scenario", "LATE", "MISSING", "LOST", "at once", "notifications", "stopped clusters"
     ));
+
     let outcomes = std::thread::scope(|scope| {
         let run =
             |scenario| move || simulation::run(scenario, args.clusters, args.hours, args.seed);
         let threads: Vec<_> = SCENARIOS.iter().map(|scenario| scope.spawn(run(scenario))).collect();
         threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect::<Vec<_>>()
     });
+
     let mut is_correct = true;
     for (scenario, outcome) in SCENARIOS.iter().zip(outcomes) {
         let Ok(outcome) = outcome else { return TestResult::Failed };

@@ -85,6 +85,7 @@ pub(super) fn run(scenario: &Scenario, clusters: usize, hours: u64, seed: u64) -
     let mut next_failure = u64::MAX;
     let outages = scenario.outages.iter();
     simulation.gaps.extend(outages.map(|(start, length)| start * 60 - STEP..(start + length) * 60));
+
     for now in (0..hours * HOUR).step_by(usize::try_from(STEP).unwrap_or(1)) {
         let minute = now / 60;
         let is_down = scenario
@@ -99,6 +100,7 @@ pub(super) fn run(scenario: &Scenario, clusters: usize, hours: u64, seed: u64) -
             simulation.term += 1;
             continue;
         }
+
         simulation.send_heartbeats(now, has_election);
         simulation.term += u64::from(has_election);
         simulation.gaps.extend(has_election.then_some(now.saturating_sub(STEP)..now));
@@ -124,12 +126,14 @@ impl<'a> Simulation<'a> {
             gaps: Vec::new(),
             outcome: Outcome::default(),
         };
+
         let license = License {
             activation_code: "code".to_owned(),
             expires: Some(Timestamp { seconds: 1 << 40, nanos: 0 }),
             ..License::default()
         };
         simulation.apply(Kind::ActivateLicense(ActivateLicense { license: Some(license) }), 0);
+
         for number in 0..clusters {
             let id = format!("cluster-{number}");
             let secret_digest: bytes::Bytes = cluster_secret_digest(&id, "secret").to_vec().into();
@@ -140,6 +144,7 @@ impl<'a> Simulation<'a> {
                 ..AddCluster::default()
             };
             simulation.apply(Kind::AddCluster(add), 0);
+
             let step = simulation.rng.index(simulation.by_step.len());
             if let Some(step) = simulation.by_step.get_mut(step) {
                 step.push(number);
@@ -156,6 +161,7 @@ impl<'a> Simulation<'a> {
                 lost_at: None,
             });
         }
+
         simulation
     }
 
@@ -237,15 +243,20 @@ impl<'a> Simulation<'a> {
         let step = self.scenario.clocks_change.then_some(ahead..ahead);
         let long = self.gaps.iter().filter(|gap| gap.end - gap.start >= HOUR).cloned().chain(step);
         let mut restarts = long.filter(|gap| gap.end >= cluster.last_heartbeat).peekable();
-        let (mut expected, mut missed) = (cluster.last_heartbeat, 0);
+
+        let mut expected = cluster.last_heartbeat;
+        let mut missed = 0;
         // All elections in that time last less than an interval, so they excuse one heartbeat.
         let mut has_excuse = true;
         while missed < 3 {
             expected += HOUR;
             if let Some(gap) = restarts.next_if(|gap| gap.start <= expected + SLACK + STEP) {
-                (expected, missed, has_excuse) = (gap.end, 0, true);
+                expected = gap.end;
+                missed = 0;
+                has_excuse = true;
                 continue;
             }
+
             let is_near = |is_short: bool, margin: u64| {
                 let mut gaps = self.gaps.iter().filter(|it| (it.end - it.start < 60) == is_short);
                 gaps.any(|gap| gap.start <= expected + margin && expected <= gap.end + margin)
@@ -254,6 +265,7 @@ impl<'a> Simulation<'a> {
                 is_near(false, HOUR / 50) || (is_near(true, 5) && std::mem::take(&mut has_excuse));
             missed += u64::from(!is_excused);
         }
+
         let is_slowed = self.scenario.clocks_change && expected + SLACK > back;
         let deadline = expected + SLACK + if is_slowed { HOUR } else { 0 };
         // Nothing is evaluated during an outage, nor in the first step of a leader.

@@ -32,9 +32,10 @@ const MAX_SUSPECTS: usize = 32;
 /// write is applied after them. Returns the records that violate this.
 pub(super) fn real_time_violations(operations: &[HistoryOperation]) -> Vec<usize> {
     let broken = |operation: &&HistoryOperation| {
-        let Some(index) = operation.index.filter(|_| operation.has_own_index()) else {
+        let Some(index) = operation.index else { return false };
+        if !operation.has_own_index() {
             return false;
-        };
+        }
         if operation.is_read() { index < operation.min_index } else { index <= operation.min_index }
     };
     operations.iter().filter(broken).map(|operation| operation.line).collect()
@@ -109,6 +110,7 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
         }
     }
     let groups: Vec<_> = groups.into_iter().collect();
+
     let mut open =
         vec![ReplayStep { group: 0, done: vec![], placed: vec![], state: KeyState::default() }];
     let mut memo = VisitedReplaySteps::default();
@@ -121,6 +123,7 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
         if memo.steps > budget {
             return KeyResult::Undecided;
         }
+
         let next = groups.get(step.group);
         let index = next.map_or(u64::MAX, |((index, _), _)| *index);
         let Some((_, members)) = next else {
@@ -133,25 +136,31 @@ pub(super) fn replay(events: &[KeyEvent], budget: usize) -> KeyResult {
             place_unpositioned(&step, &loose, index, &mut open);
             continue;
         };
+
         let reached = (step.group, step.done.len());
         if reached >= (furthest.0, furthest.1) {
             let stuck = (0..members.len()).find(|at| !step.done.contains(at));
             let line = stuck.and_then(|at| members.get(at)).map_or(0, |event| event.line);
             furthest = (reached.0, reached.1, line);
         }
+
         // An operation whose window has passed must be placed before the next group.
         let missed = loose.iter().enumerate().any(|(at, (event, _, upto))| {
             event.is_certain() && *upto < index && !step.placed.contains(&at)
         });
         let free = members.iter().enumerate().find_map(|(at, event)| {
             let fits = !missed && !step.done.contains(&at) && event.has_no_effect();
-            let state = step.state.after(&event.action, event.outcome).filter(|_| fits)?;
+            if !fits {
+                return None;
+            }
+            let state = step.state.after(&event.action, event.outcome)?;
             Some(step.with_completed(at, members.len(), state))
         });
         if let Some(further) = free {
             open.push(further);
             continue;
         }
+
         place_unpositioned(&step, &loose, index, &mut open);
         if missed {
             continue;
@@ -177,6 +186,7 @@ pub(super) fn find_cause(events: &[KeyEvent], line: usize, budget: usize) -> Fai
     let is_later =
         |event: &KeyEvent| matches!(event.position, LogPosition::At(at) if Some(at) > end);
     let upto: Vec<KeyEvent> = events.iter().filter(|event| !is_later(event)).cloned().collect();
+
     let is_suspect =
         |event: &KeyEvent| event.line != line && event.is_certain() && !event.has_no_effect();
     let suspects: Vec<usize> = (0..upto.len())
@@ -184,6 +194,7 @@ pub(super) fn find_cause(events: &[KeyEvent], line: usize, budget: usize) -> Fai
         .filter(|at| upto.get(*at).is_some_and(is_suspect))
         .take(MAX_SUSPECTS)
         .collect();
+
     let explains = |events: &[KeyEvent]| replay(events, budget / MAX_SUSPECTS) == KeyResult::Valid;
     let without = |at: &usize| {
         let mut events = upto.clone();
@@ -204,6 +215,7 @@ pub(super) fn find_cause(events: &[KeyEvent], line: usize, budget: usize) -> Fai
         events.extend(more);
         explains(&events)
     };
+
     if suspects.iter().any(without) {
         FailureCause::LostWrite
     } else if suspects.iter().any(again) {

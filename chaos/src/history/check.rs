@@ -79,10 +79,14 @@ impl fmt::Display for HistoryReport {
             f,
             "{answered} operations with a response, {unknown} with unknown outcome, {keys} keys"
         )?;
+
         if self.has_certificate {
-            let (stale, misplaced) = (self.stale_reads.len(), self.misplaced_writes.len());
-            let (broken, open) = (self.replay_failures.len(), self.undecided.0.len());
-            let (lost, twice) = (self.lost_writes, self.duplicate_writes);
+            let stale = self.stale_reads.len();
+            let misplaced = self.misplaced_writes.len();
+            let broken = self.replay_failures.len();
+            let open = self.undecided.0.len();
+            let lost = self.lost_writes;
+            let twice = self.duplicate_writes;
             writeln!(
                 f,
                 "certificate: {stale} stale reads, {misplaced} misplaced writes, {broken} keys \
@@ -92,8 +96,11 @@ impl fmt::Display for HistoryReport {
         } else {
             writeln!(f, "certificate: not checked, responses without a log index")?;
         }
-        let (broken, open) = (self.search_failures.len(), self.undecided.1.len());
+
+        let broken = self.search_failures.len();
+        let open = self.undecided.1.len();
         write!(f, "search: {broken} keys without a valid order, {open} undecided")?;
+
         for line in &self.stale_reads {
             write!(f, "\n  record {line}: stale read")?;
         }
@@ -145,11 +152,13 @@ pub(crate) fn check_history(
         has_certificate: certificate::has_all_indexes(&operations),
         ..HistoryReport::default()
     };
+
     if checked.has_certificate {
         let broken = certificate::real_time_violations(&operations);
         let looks = |line: &usize| operations.iter().any(|it| it.line == *line && it.is_read());
         (checked.stale_reads, checked.misplaced_writes) = broken.into_iter().partition(looks);
     }
+
     for (key, events) in &keys {
         if checked.has_certificate {
             match check_observed_first(events, |events| certificate::replay(events, budget)) {

@@ -97,9 +97,11 @@ pub(crate) enum InvalidHistory {
 pub(super) fn operations(records: &[Record]) -> Result<Vec<HistoryOperation>, InvalidHistory> {
     let mut open: BTreeMap<u64, HistoryOperation> = BTreeMap::new();
     let mut done = Vec::new();
-    let (mut time, mut floor) = (0, 0);
+    let mut time = 0;
+    let mut floor = 0;
     // A response and an invocation of the same time are concurrent.
     let mut seen_now = 0;
+
     for (at, record) in records.iter().enumerate() {
         let line = at + 1;
         if record.time < time {
@@ -109,6 +111,7 @@ pub(super) fn operations(records: &[Record]) -> Result<Vec<HistoryOperation>, In
             floor = seen_now;
         }
         time = record.time;
+
         if record.phase == RecordType::Invoke {
             let operation = HistoryOperation {
                 op: record.op,
@@ -128,6 +131,7 @@ pub(super) fn operations(records: &[Record]) -> Result<Vec<HistoryOperation>, In
             }
             continue;
         }
+
         let Some(mut operation) = open.remove(&record.process) else {
             return Err(InvalidHistory::NotPending(line));
         };
@@ -149,6 +153,7 @@ pub(super) fn operations(records: &[Record]) -> Result<Vec<HistoryOperation>, In
             RecordType::Info | RecordType::Fail | RecordType::Invoke => {}
         }
     }
+
     done.extend(open.into_values());
     Ok(merge_attempts(done))
 }
@@ -172,16 +177,19 @@ fn merge_attempts(operations: Vec<HistoryOperation>) -> Vec<HistoryOperation> {
             _ => merged.push(operation),
         }
     }
+
     for mut attempts in by_request.into_values() {
         attempts.sort_by_key(|attempt| attempt.invoked);
         let Some((invoked, floor)) = attempts.first().map(|first| (first.invoked, first.min_index))
         else {
             continue;
         };
+
         let has_indexes = attempts.iter().all(|attempt| attempt.index.is_some());
         let alone = attempts.len() == 1;
         let earliest = attempts.iter().filter_map(|attempt| attempt.index).min();
         let successful = attempts.iter().position(|attempt| attempt.response.is_some());
+
         let mut one = attempts.swap_remove(successful.unwrap_or(0));
         one.invoked = invoked;
         one.min_index = floor;
@@ -195,6 +203,7 @@ fn merge_attempts(operations: Vec<HistoryOperation>) -> Vec<HistoryOperation> {
         };
         merged.push(one);
     }
+
     merged.sort_by_key(|operation| (operation.invoked, operation.line));
     merged
 }
@@ -227,6 +236,7 @@ pub(super) fn by_key(
     // Tokens are separate, because there are many of them and most operations do not concern them.
     let (mut tokens, mut others): (BTreeMap<String, Vec<KeyEvent>>, BTreeMap<_, _>) =
         keys.partition(|(key, _)| key.starts_with(TOKEN_PREFIX));
+
     for operation in operations {
         let own = Bound::Included(operation.key.as_str());
         let touched = match operation.op {
@@ -251,6 +261,7 @@ pub(super) fn by_key(
             }
         }
     }
+
     others.append(&mut tokens);
     Ok(others)
 }
@@ -274,13 +285,17 @@ fn actions(operation: &HistoryOperation, key: &str) -> Result<Vec<Action>, Inval
         version: None,
     };
     let shown = || {
+        if key != LICENSE_KEY {
+            return None;
+        }
         let code = operation.response.as_ref().and_then(|answer| answer.code.clone());
-        code.filter(|_| key == LICENSE_KEY).map(Action::ReadLicense)
+        code.map(Action::ReadLicense)
     };
     let secret = || parameters.secret.clone().ok_or(InvalidHistory::MissingValue(operation.line));
     let owner = || parameters.owner.clone().ok_or(InvalidHistory::MissingValue(operation.line));
     let mine = operation.key == key;
     let is_token = key.starts_with(TOKEN_PREFIX);
+
     Ok(match operation.op {
         Op::Add if mine => vec![Action::Add { secret: secret()?, row: row() }],
         Op::Update if mine => {

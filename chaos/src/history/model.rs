@@ -176,6 +176,7 @@ impl TokenState {
             TokenState::Valid(grant) => grant.expires,
             TokenState::Revoked => true,
         };
+
         match action {
             Action::Issue(grant) => {
                 let free = *self == TokenState::Absent || (unsure && result != ResultCode::Taken);

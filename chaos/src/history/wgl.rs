@@ -84,14 +84,17 @@ pub(super) fn search(events: &[KeyEvent], budget: usize) -> KeyResult {
         .collect();
     ended.sort_by_key(|event| (event.invoked, event.returned));
     endless.sort_by_key(|event| event.invoked);
+
     let first = SearchStep {
         completed: 0,
         completed_after: vec![],
         without_response: vec![],
         state: KeyState::default(),
     };
-    let (mut open, mut memo) = (vec![first], VisitedSearchSteps::default());
-    let (mut furthest, mut stuck) = (0, 0);
+    let mut open = vec![first];
+    let mut memo = VisitedSearchSteps::default();
+    let mut furthest = 0;
+    let mut stuck = 0;
     while let Some(step) = open.pop() {
         if step.completed == ended.len() {
             return KeyResult::Valid;
@@ -102,13 +105,16 @@ pub(super) fn search(events: &[KeyEvent], budget: usize) -> KeyResult {
         if memo.steps > budget {
             return KeyResult::Undecided;
         }
+
         let (candidates, first_return) = candidates(&step, &ended);
         let reached = step.completed + step.completed_after.len();
         if reached >= furthest {
             let blocked = candidates.iter().filter_map(|at| ended.get(*at));
             let blocked = blocked.min_by_key(|event| event.returned);
-            (furthest, stuck) = (reached, blocked.map_or(0, |event| event.line));
+            furthest = reached;
+            stuck = blocked.map_or(0, |event| event.line);
         }
+
         let free = candidates.iter().find_map(|at| {
             let event = ended.get(*at).filter(|event| event.has_no_effect())?;
             Some(step.with_completed(*at, step.state.after(&event.action, event.outcome)?))
@@ -117,6 +123,7 @@ pub(super) fn search(events: &[KeyEvent], budget: usize) -> KeyResult {
             open.push(further);
             continue;
         }
+
         // The last step added is tried first: operations with a response, the earliest ones first.
         for (at, event) in endless.iter().enumerate() {
             if event.invoked > first_return || step.without_response.binary_search(&at).is_ok() {
@@ -141,7 +148,8 @@ pub(super) fn search(events: &[KeyEvent], budget: usize) -> KeyResult {
 /// The operations that may be next, those invoked before the first response among the remaining
 /// ones, and the time of that response.
 fn candidates(step: &SearchStep, ended: &[&KeyEvent]) -> (Vec<usize>, u64) {
-    let (mut found, mut first_return) = (Vec::new(), u64::MAX);
+    let mut found = Vec::new();
+    let mut first_return = u64::MAX;
     for (at, event) in ended.iter().enumerate().skip(step.completed) {
         if step.is_completed(at) {
             continue;

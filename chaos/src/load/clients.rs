@@ -75,6 +75,7 @@ impl Simulation {
         let kind = self.choose_operation(client, node);
         let Some(replica) = self.replicas.get(node) else { return };
         let alive = replica.process.is_some();
+
         let operation = Operation {
             client,
             node,
@@ -89,6 +90,7 @@ impl Simulation {
         let id = self.next_operation;
         self.recorder.record_request(self.events.now(), id, client, &operation.kind);
         self.operations.insert(id, operation);
+
         if !alive {
             self.finish_operation(id, OperationOutcome::NotDone);
             return;
@@ -144,6 +146,7 @@ impl Simulation {
         let node = operation.node;
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &mut replica.process else { return Ok(()) };
+
         match operation.kind.clone() {
             OperationKind::Write(_) if process.is_disk_full => {
                 self.counters.rejected_writes += 1;
@@ -153,12 +156,14 @@ impl Simulation {
             OperationKind::Write(command) => {
                 let grows = is_proposed_as_growing(&command)?;
                 check_local_rejections(&command, &process.machine.machine().view())?;
+
                 let first = process.new_proposals.is_empty();
                 let whose = (replica_id(node), replica.incarnation);
                 let Some(request) = process.add_proposal(id, whose, command, grows) else {
                     self.finish_operation(id, OperationOutcome::NotDone);
                     return Ok(());
                 };
+
                 operation.request = Some(request);
                 operation.sequence_or_ticket = request.sequence;
                 if first {
@@ -181,7 +186,8 @@ impl Simulation {
 
     pub(crate) fn handle_deadline(&mut self, id: u64) -> Result<(), Violation> {
         let Some(operation) = self.operations.get(&id) else { return Ok(()) };
-        let (node, incarnation) = (operation.node, operation.incarnation);
+        let node = operation.node;
+        let incarnation = operation.incarnation;
         if matches!(operation.kind, OperationKind::Write(_)) {
             // A paused replica cannot cancel the write, so do not wait for it.
             let paused = self.replicas.get(node).is_none_or(|replica| replica.is_paused);
@@ -258,7 +264,8 @@ impl Simulation {
         reply: &Bytes,
     ) -> Result<(), Violation> {
         let Some(operation) = self.operations.get(&id) else { return Ok(()) };
-        let (floor, node) = (operation.min_index, operation.node);
+        let floor = operation.min_index;
+        let node = operation.node;
         if let Some(request) = operation.request {
             self.oracle.check_write(request, floor, index, reply)?;
         }
@@ -277,7 +284,8 @@ impl Simulation {
 
     pub(crate) fn handle_read(&mut self, id: u64, index: u64, seen: u64) -> Result<(), Violation> {
         let Some(operation) = self.operations.get(&id) else { return Ok(()) };
-        let (floor, node) = (operation.min_index, operation.node);
+        let floor = operation.min_index;
+        let node = operation.node;
         self.oracle.check_read(floor, index, seen)?;
         if operation.after_faults
             && let Some((_, reads)) = self.served.get_mut(node)

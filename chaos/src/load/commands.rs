@@ -47,6 +47,7 @@ pub(crate) fn random_command(rng: &mut SeededRng, plan: &ClientPlan, request: u6
         90..99 => Kind::ActivateLicense(random_activation(rng)),
         _ => Kind::RemoveLicenseAndClusters(RemoveLicenseAndClusters {}),
     };
+
     let named = !matches!(kind, Kind::RecordHeartbeats(_)) && rng.permille(800);
     let request_id = if named { format!("request-{request}") } else { String::new() };
     let caller = (plan.auth_permille > 0).then(|| random_caller(rng, &kind));

@@ -17,7 +17,8 @@ pub(crate) fn random_identity_command(rng: &mut SeededRng) -> Kind {
         }
         65..72 => Kind::DeleteConnector(DeleteConnector { id }),
         72..88 => {
-            let (name, secret_sealed) = ("n".to_owned(), "s".into());
+            let name = "n".to_owned();
+            let secret_sealed = "s".into();
             let client = OidcClient { id, name, secret_sealed, ..OidcClient::default() };
             Kind::CreateClient(CreateClient { client: Some(client), secret_generated: false })
         }
@@ -27,6 +28,7 @@ pub(crate) fn random_identity_command(rng: &mut SeededRng) -> Kind {
 }
 
 fn connector(id: String, version: i64) -> Connector {
-    let (name, kind) = ("n".to_owned(), "oidc".to_owned());
+    let name = "n".to_owned();
+    let kind = "oidc".to_owned();
     Connector { id, name, r#type: kind, version, config_sealed: "c".into() }
 }

@@ -54,6 +54,7 @@ impl HistoryRecorder {
         if !self.is_enabled {
             return;
         }
+
         let invocations: Vec<Record> = requested_operations(operation, id)
             .into_iter()
             .zip(0..)
@@ -71,6 +72,7 @@ impl HistoryRecorder {
                 }
             })
             .collect();
+
         self.records.extend(invocations.iter().cloned());
         self.pending.insert(id, invocations);
     }
@@ -94,6 +96,7 @@ impl HistoryRecorder {
 
     pub(crate) fn record_read(&mut self, time: u64, id: u64, index: u64, state: &State) {
         let Some(invocations) = self.pending.remove(&id) else { return };
+
         let row = |cluster: &muster_state::fleet::Cluster| ClusterRow {
             address: Some(cluster.address().to_owned()),
             user_address: Some(cluster.user_address().to_owned()),
@@ -107,6 +110,7 @@ impl HistoryRecorder {
             code: Some(code.unwrap_or_default()),
             ..RecordValue::default()
         };
+
         for record in invocations {
             let value = if record.op == Op::Who {
                 token_validity(state, &record.key)
@@ -161,19 +165,23 @@ fn requested_operations(operation: &OperationKind, id: u64) -> Vec<RequestedOper
             (Op::Who, format!("{TOKEN_PREFIX}{}", id % TOKEN_COUNT), RecordValue::default(), None);
         return vec![(Op::List, ALL_KEYS.to_owned(), RecordValue::default(), None), who];
     };
+
     let command = Command::decode(command.clone()).unwrap_or_default();
-    let request = Some(command.request_id).filter(|name| !name.is_empty());
-    let secret = |digest: &Bytes| Some(hex::encode(digest)).filter(|digest| !digest.is_empty());
+    let request = if command.request_id.is_empty() { None } else { Some(command.request_id) };
+    let secret = |digest: &Bytes| if digest.is_empty() { None } else { Some(hex::encode(digest)) };
     let one = |op, key: &str, value| vec![(op, key.to_owned(), value, request.clone())];
     let some = |text: &String| Some(text.clone());
     let heartbeat = |beat: &Beat| {
-        let (secret, version) = (secret(&beat.secret_digest), some(&beat.version));
+        let secret = secret(&beat.secret_digest);
+        let version = some(&beat.version);
         (Op::Beat, beat.id.clone(), RecordValue { secret, version, ..RecordValue::default() })
     };
+
     match command.kind {
         Some(Kind::AddCluster(it)) => {
             let secret = secret(&it.secret_digest);
-            let (address, user_address) = (some(&it.address), some(&it.user_address));
+            let address = some(&it.address);
+            let user_address = some(&it.user_address);
             one(
                 Op::Add,
                 &it.id,
@@ -182,7 +190,8 @@ fn requested_operations(operation: &OperationKind, id: u64) -> Vec<RequestedOper
         }
         Some(Kind::UpdateCluster(it)) => {
             let secret = secret(&it.secret_digest);
-            let (address, user_address) = (some(&it.address), some(&it.user_address));
+            let address = some(&it.address);
+            let user_address = some(&it.user_address);
             one(
                 Op::Update,
                 &it.id,
@@ -207,7 +216,8 @@ fn requested_operations(operation: &OperationKind, id: u64) -> Vec<RequestedOper
         Some(kind) => token_operation(&kind)
             .map(|(op, digest, value)| {
                 let key = digest.and_then(token_key).unwrap_or_else(|| ALL_KEYS.to_owned());
-                vec![(op, key, value, request.filter(|_| !returns_token(&kind)))]
+                let request = if returns_token(&kind) { None } else { request };
+                vec![(op, key, value, request)]
             })
             .unwrap_or_default(),
         None => Vec::new(),
@@ -263,6 +273,7 @@ fn token_validity(state: &State, key: &str) -> RecordValue {
 fn response_values(op: Option<Op>, reply: &Bytes) -> Vec<RecordValue> {
     let of = |outcome| RecordValue { result: Some(outcome), ..RecordValue::default() };
     let reply = Reply::decode(reply.clone()).unwrap_or_default();
+
     match reply.kind {
         Some(reply::Kind::HeartbeatsRecorded(it)) => {
             let code = it.license.as_ref().map(activation_code_of);

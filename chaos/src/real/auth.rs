@@ -72,12 +72,15 @@ pub(super) async fn activate_auth(lines: &[RootConnection]) -> Result<(), String
         LicenseClient::new(line).add_cluster(request).await.map(drop)
     })
     .await?;
+
     retry_until_done(lines, |line| async move {
-        let (id, secret) = (SERVER_ID.into(), SERVER_SECRET.into());
+        let id = SERVER_ID.into();
+        let secret = SERVER_SECRET.into();
         let request = JoinRequest { license_server: SERVER_ADDRESS.into(), id, secret };
         EnterpriseClient::new(line).activate(request).await.map(drop)
     })
     .await?;
+
     retry_until_done(lines, |line| async move {
         AuthClient::new(line)
             .activate(ActivateRequest { root_token: ROOT_TOKEN.into() })

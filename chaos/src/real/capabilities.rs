@@ -54,11 +54,13 @@ impl Capabilities {
                 found.missing.push((ability, why));
             }
         };
+
         needs(Capability::Namespaces, stage.without_namespaces.clone().map_or(Ok(()), Err));
         let filters = stage.run_in_namespace(0, &["nft", "list", "ruleset"]);
         needs(Capability::PacketFilters, filters.map(drop));
         needs(Capability::PacketQueues, check_packet_queues(stage));
         needs(Capability::Disks, stage.without_disks.clone().map_or(Ok(()), Err));
+
         needs(Capability::CpuLimit, cgroups::check_controller("cpu", &stage.name));
         needs(Capability::Freezer, cgroups::check_controller("freezer", &stage.name));
         let throttle = match stage.device(0) {
@@ -66,15 +68,19 @@ impl Capabilities {
             None => Err("no separate disks".into()),
         };
         needs(Capability::DiskLimit, throttle);
+
         let library = FAKETIME.iter().map(PathBuf::from).find(|path| path.exists());
         let absent = || "libfaketime is not installed: chaos/real/install".to_owned();
         needs(Capability::Clock, library.as_ref().map(drop).ok_or_else(absent));
+
         let restore = run_program(&[&path_text(binary), "snapshot", "restore", "--help"]).map(drop);
         let absent = |_| "the binary does not support `snapshot restore`".to_owned();
         needs(Capability::Restore, restore.map_err(absent));
+
         let fits = matches!(stage.initial_replicas, 3 | 5);
         let why = || "membership changes require 3 or 5 replicas".to_owned();
         needs(Capability::MembershipChange, fits.then_some(()).ok_or_else(why));
+
         found.faketime = library;
         found
     }

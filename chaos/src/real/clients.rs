@@ -121,13 +121,15 @@ pub(super) struct ClientOperation {
 impl ClientOperation {
     fn read(op: Op) -> ClientOperation {
         let key = if op == Op::List { ALL_KEYS } else { LICENSE_KEY };
-        let (key, value) = (key.to_owned(), RecordValue::default());
+        let key = key.to_owned();
+        let value = RecordValue::default();
         ClientOperation { op, key, value, request: None, revoke_all_of_owner: false }
     }
 
     fn activate(end: i64) -> ClientOperation {
         let value = RecordValue { code: Some(end.to_string()), ..RecordValue::default() };
-        let (op, key) = (Op::Activate, LICENSE_KEY.to_owned());
+        let op = Op::Activate;
+        let key = LICENSE_KEY.to_owned();
         ClientOperation { op, key, value, request: None, revoke_all_of_owner: false }
     }
 }
@@ -156,6 +158,7 @@ impl Client {
         // Clients use the current secret most of the time.
         let secret = Some(format!("s{}", self.rng.below(8) / 6));
         let name = format!("{}-{}", self.number, self.operation_count);
+
         let (op, value, named) = match self.rng.below(100) {
             0..14 => {
                 let address = Some(format!("grpc://{name}:30650"));
@@ -163,7 +166,7 @@ impl Client {
             }
             14..24 => {
                 let address = Some(format!("grpc://{name}:30650"));
-                let secret = secret.filter(|_| self.rng.permille(300));
+                let secret = if self.rng.permille(300) { secret } else { None };
                 (Op::Update, RecordValue { secret, address, ..RecordValue::default() }, true)
             }
             24..32 => (Op::Delete, RecordValue::default(), true),
@@ -181,6 +184,7 @@ impl Client {
                 false,
             ),
         };
+
         ClientOperation {
             op,
             key,
@@ -233,6 +237,7 @@ impl Client {
             operation.value.clone(),
             operation.request.clone(),
         );
+
         let pending_response = send_request(line, operation, &self.context.activation_code);
         let end = match tokio::time::timeout(
             REQUEST_TIMEOUT + Duration::from_millis(500),
@@ -244,6 +249,7 @@ impl Client {
             Ok(Err(status)) => classify_error(operation, &status),
             Err(_) => AttemptResult::Unknown(Code::DeadlineExceeded),
         };
+
         let end = recorder.end(attempt, end);
         if end == RecordType::Info {
             self.process = recorder.new_process();

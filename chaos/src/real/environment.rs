@@ -40,6 +40,7 @@ impl Environment {
         let folder = parent.join(&name);
         fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let folder = folder.canonicalize().map_err(|error| error.to_string())?;
+
         let mut stage = Environment {
             name,
             folder,
@@ -55,6 +56,7 @@ impl Environment {
             stage.remove_disks();
             stage.without_disks = Some(why);
         }
+
         for at in 0..stage.max_replicas() {
             let data = stage.data(at);
             fs::create_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
@@ -75,8 +77,10 @@ impl Environment {
         say(&["ip", "-n", &hub, "link", "add", "br0", "type", "bridge"])?;
         say(&["ip", "-n", &hub, "addr", "add", &address, "dev", "br0"])?;
         say(&["ip", "-n", &hub, "link", "set", "br0", "up"])?;
+
         for at in 0..self.max_replicas() {
-            let (space, link) = (self.replica_namespace(at), format!("v{at}"));
+            let space = self.replica_namespace(at);
+            let link = format!("v{at}");
             let address = format!("{}/24", self.host(at));
             say(&["ip", "netns", "add", &space])?;
             say(&[
@@ -94,9 +98,11 @@ impl Environment {
     fn make_disks(&self) -> Result<(), String> {
         let say = |line: &[&str]| run_program(line).map(drop).map_err(|error| error.to_string());
         for at in 0..self.max_replicas() {
-            let (image, disk) = (self.folder.join(format!("r{at}.img")), self.disk(at));
+            let image = self.folder.join(format!("r{at}.img"));
+            let disk = self.disk(at);
             fs::create_dir_all(&disk).map_err(|error| error.to_string())?;
-            let (image, disk) = (path_text(&image), path_text(&disk));
+            let image = path_text(&image);
+            let disk = path_text(&disk);
             say(&["truncate", "-s", IMAGE_SIZE, &image])?;
             say(&["mkfs.ext4", "-q", "-F", "-m", "0", &image])?;
             say(&["mount", "-o", "loop", &image, &disk])?;
@@ -241,11 +247,13 @@ pub(super) fn remove_leftovers(parent: &Path) -> Vec<String> {
         .collect();
     names.sort();
     names.dedup();
+
     names.retain(|name| {
         let pid = name.trim_start_matches(PREFIX);
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         !String::from_utf8_lossy(&line).contains("muster-chaos")
     });
+
     for name in &names {
         let folder = parent.join(name);
         let stage = Environment {

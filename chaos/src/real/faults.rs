@@ -335,8 +335,10 @@ impl ActiveFault {
 
     fn delay_packets(&mut self, rng: &mut SeededRng, replicas: &Replicas) -> Result<(), String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
-        let (delay, spread) = (rng.between(5, 40), rng.between(5, 60));
+        let delay = rng.between(5, 40);
+        let spread = rng.between(5, 60);
         let lost = rng.below(20);
+
         for at in 0..replicas.len() {
             let mut line = replicas.environment.enter_replica_namespace(at);
             line.push(path_text(&program));
@@ -351,6 +353,7 @@ impl ActiveFault {
             ] {
                 line.extend([flag.to_owned(), value.to_string()]);
             }
+
             let Some((first, rest)) = line.split_first() else { continue };
             let spawned =
                 Command::new(first).args(rest).process_group(0).stdin(Stdio::null()).spawn();
@@ -448,7 +451,8 @@ fn fill_disk(disk: &Path) -> Result<(), String> {
     let free = run_program(&["stat", "-f", "-c", "%a %S", &path_text(disk)])
         .map_err(|error| error.to_string())?;
     let mut numbers = free.split(' ').filter_map(|number| number.parse::<u64>().ok());
-    let (blocks, size) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let blocks = numbers.next().unwrap_or(0);
+    let size = numbers.next().unwrap_or(0);
     let bytes = (blocks * size).to_string();
     // Metadata needs some of the free space, so the rest is written in small blocks.
     let filler = path_text(&filler);

@@ -81,6 +81,7 @@ pub(super) async fn add_and_remove_voters(
     for at in &spares {
         join(replicas, *at, &mut trouble).await?;
     }
+
     let names: Vec<String> = spares.iter().map(|at| replica_name(*at)).collect();
     let [one, two] = names.as_slice() else {
         return Err("requires two additional replicas".into());
@@ -90,6 +91,7 @@ pub(super) async fn add_and_remove_voters(
     trouble.end(replicas)?;
     replicas.resize(first + MAX_JOINING);
     replicas.await_catch_up(MAX_LAG, RECOVERY_TIMEOUT).await?;
+
     let until = Instant::now() + RECOVERY_TIMEOUT;
     while replicas.leader().await != Some(first) {
         let output = run_replica_command(replicas, &["transfer-leader", "--to", one]);
@@ -99,6 +101,7 @@ pub(super) async fn add_and_remove_voters(
         sleep(RETRY_INTERVAL).await;
     }
     sleep(Duration::from_millis(rng.between(300, 1500))).await;
+
     let mut trouble = OtherFault::start(rng, replicas, first)?;
     replicas.resize(first);
     change_membership(replicas, &mut trouble, &["remove", one, two], &replica_names(0..first))
@@ -118,7 +121,8 @@ pub(super) async fn replace_voter(
 ) -> Result<(), String> {
     let first = replicas.len();
     let at = rng.index(first);
-    let (old, new) = (replica_name(at), replica_name(first));
+    let old = replica_name(at);
+    let new = replica_name(first);
     let mut trouble = OtherFault::start(rng, replicas, at)?;
     join(replicas, first, &mut trouble).await?;
     let wanted = replica_names((0..=first).filter(|other| *other != at));
@@ -142,8 +146,10 @@ pub(super) async fn wipe_and_replace(
     let before = member_ids(&group_status(replicas).await?).get(&replica_name(at)).cloned();
     replicas.kill(at);
     delete_data(replicas, at)?;
+
     let mut trouble = OtherFault::start_packet_loss(rng, replicas);
     join(replicas, at, &mut trouble).await?;
+
     let until = Instant::now() + RECOVERY_TIMEOUT;
     let started = Instant::now();
     loop {
@@ -190,9 +196,11 @@ async fn group_status(replicas: &Replicas) -> Result<GroupStatus, String> {
     let mut last = "no replica is running".to_owned();
     let leader = replicas.leader().await;
     for at in leader.into_iter().chain(0..replicas.capacity()) {
-        let Some(line) = replicas.connection(at).filter(|_| replicas.is_running(at)) else {
+        let Some(line) = replicas.connection(at) else { continue };
+        if !replicas.is_running(at) {
             continue;
-        };
+        }
+
         let call = async move { ReplicaClient::new(line).group(GroupStatusRequest {}).await };
         match timeout(Duration::from_secs(4), call).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
@@ -207,7 +215,8 @@ async fn group_status(replicas: &Replicas) -> Result<GroupStatus, String> {
 fn run_replica_command(replicas: &Replicas, words: &[&str]) -> Result<String, String> {
     let running = (0..replicas.capacity()).filter(|at| replicas.is_running(*at));
     let addresses: Vec<String> = running.map(|at| replicas.environment.address(at, 0)).collect();
-    let (muster, addresses) = (path_text(replicas.binary()), addresses.join(","));
+    let muster = path_text(replicas.binary());
+    let addresses = addresses.join(",");
     let token = path_text(&auth::write_token_file(&replicas.environment)?);
     let mut line = vec![muster.as_str(), "replica"];
     line.extend(words);
@@ -230,7 +239,8 @@ async fn change_membership(
     words: &[&str],
     wanted: &BTreeSet<String>,
 ) -> Result<(), String> {
-    let (started, until) = (Instant::now(), Instant::now() + RECOVERY_TIMEOUT);
+    let started = Instant::now();
+    let until = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         if started.elapsed() > OTHER_FAULT_TIMEOUT {
             trouble.end(replicas)?;
@@ -238,10 +248,12 @@ async fn change_membership(
         if group_status(replicas).await.is_ok_and(|group| is_stable_with(&group, wanted)) {
             return Ok(());
         }
+
         let output = run_replica_command(replicas, words);
         if group_status(replicas).await.is_ok_and(|group| is_stable_with(&group, wanted)) {
             return Ok(());
         }
+
         if let Err(why) = check_time_limit(output, until) {
             let now = group_status(replicas).await.map(|group| member_ids(&group));
             return Err(format!("{words:?}: {why}; the group: {now:?}"));
@@ -256,16 +268,19 @@ async fn join(replicas: &mut Replicas, at: usize, trouble: &mut OtherFault) -> R
         .await
         .ok()
         .and_then(|it| member_ids(&it).get(&replica_name(at)).cloned());
-    let (started, until) = (Instant::now(), Instant::now() + RECOVERY_TIMEOUT);
+    let started = Instant::now();
+    let until = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         if started.elapsed() > OTHER_FAULT_TIMEOUT {
             trouble.end(replicas)?;
         }
+
         let now = group_status(replicas).await;
         let id = now.as_ref().ok().and_then(|now| member_ids(now).get(&replica_name(at)).cloned());
         if id.is_some() && id != before && replicas.status(at).await.is_some() {
             return Ok(());
         }
+
         // The replica exits if it cannot join, possibly after it has used its token.
         let ended = replicas.take_exit_status(at);
         if Instant::now() > until {
@@ -274,6 +289,7 @@ async fn join(replicas: &mut Replicas, at: usize, trouble: &mut OtherFault) -> R
                 replica_name(at)
             ));
         }
+
         if !replicas.is_running(at) {
             let file = replicas.environment.folder.join(format!("{}.token", replica_name(at)));
             if let Ok(token) = run_replica_command(replicas, &["token"]) {

@@ -148,19 +148,23 @@ async fn run_outer(args: &RealArgs) -> Result<TestResult, String> {
     if args.binary.is_none() {
         build_binary().await?;
     }
+
     let parent = Path::new(RUNS_FOLDER);
     fs::create_dir_all(parent).map_err(|error| format!("{RUNS_FOLDER}: {error}"))?;
     for name in environment::remove_leftovers(parent) {
         print_line(format_args!("deleted the environment of {name}, which was killed"));
     }
+
     let stage = Environment::build(parent, usize::from(args.replicas), std::process::id())?;
     if let Some(why) = &stage.without_namespaces {
         print_line(format_args!("no network namespaces, some faults are not available: {why}"));
     }
+
     let folder = stage.folder.clone();
     let standing = EnvironmentGuard(stage);
     let ran = run_inner_process(&standing.0, &mut signals).await;
     drop(standing);
+
     let judgement = match ran?.code() {
         Some(0) => TestResult::Passed,
         Some(code) if code == TestResult::Undecided as i32 => TestResult::Undecided,
@@ -209,6 +213,7 @@ async fn run_inner_process(
         or_dash(&stage.without_namespaces),
         or_dash(&stage.without_disks),
     ]);
+
     let (first, rest) = line.split_first().ok_or("nothing to run")?;
     let mut child = Command::new(first)
         .args(rest)
@@ -217,10 +222,12 @@ async fn run_inner_process(
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| format!("{first}: {error}"))?;
+
     tokio::select! {
         ended = child.wait() => return ended.map_err(|error| error.to_string()),
         () = signals.next() => print_line("shutdown requested, deleting the environment"),
     }
+
     if let Some(pid) = child.id() {
         subprocess::run_ignoring_errors(&["kill", "-TERM", &pid.to_string()]);
     }
@@ -238,7 +245,7 @@ async fn run_inner(args: &RealArgs) -> Result<TestResult, String> {
     let [name, folder, namespaces, disks] = args.stage.as_slice() else {
         return Err("--stage requires four values".into());
     };
-    let lacks = |why: &String| Some(why.clone()).filter(|why| why != "-");
+    let lacks = |why: &String| if why == "-" { None } else { Some(why.clone()) };
     let stage = Environment {
         name: name.clone(),
         folder: PathBuf::from(folder),
@@ -246,11 +253,13 @@ async fn run_inner(args: &RealArgs) -> Result<TestResult, String> {
         without_namespaces: lacks(namespaces),
         without_disks: lacks(disks),
     };
+
     let beside = std::env::current_exe().map_err(|error| error.to_string())?;
     let binary = args.binary.clone().unwrap_or_else(|| beside.with_file_name("muster"));
     let binary = binary.canonicalize().map_err(|error| {
         format!("{}: {error}; build it with: cargo build --package muster", binary.display())
     })?;
+
     let stop = Arc::new(AtomicBool::new(false));
     let mut signals = Signals::listen()?;
     let stop_on_signal = Arc::clone(&stop);
@@ -258,6 +267,7 @@ async fn run_inner(args: &RealArgs) -> Result<TestResult, String> {
         signals.next().await;
         stop_on_signal.store(true, Ordering::Relaxed);
     });
+
     let (page, result) = if args.regions.regions {
         regions::run(stage, &binary, args, &stop).await?
     } else {
@@ -268,6 +278,7 @@ async fn run_inner(args: &RealArgs) -> Result<TestResult, String> {
         (report::render(&outcome, args), outcome.result())
     };
     listener.abort();
+
     print_line(format_args!("\n{page}"));
     if let Some(path) = &args.report {
         fs::write(path, page).map_err(|error| format!("{}: {error}", path.display()))?;

@@ -41,6 +41,7 @@ pub(super) fn process_queue(
     // A full socket buffer only loses packets.
     queue.set_recv_enobufs(false)?;
     queue.set_nonblocking(true);
+
     let mut held: BTreeMap<(Instant, u64), nfq::Message> = BTreeMap::new();
     let mut number = 0;
     loop {
@@ -59,11 +60,13 @@ pub(super) fn process_queue(
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
+
         while held.first_key_value().is_some_and(|((due, _), _)| *due <= Instant::now()) {
             if let Some((_, message)) = held.pop_first() {
                 queue.verdict(message)?;
             }
         }
+
         if idle {
             #[expect(
                 clippy::disallowed_methods,

@@ -110,7 +110,8 @@ impl Recorder {
         let book = self.data();
         let first = book.acknowledged.partition_point(|time| *time <= from);
         let inside = book.acknowledged.iter().skip(first).copied().take_while(|time| *time < to);
-        let (mut longest, mut last) = (0, from);
+        let mut longest = 0;
+        let mut last = from;
         for time in inside.chain([to]) {
             longest = longest.max(time - last);
             last = time;
@@ -125,7 +126,8 @@ impl Recorder {
 
     /// Number of failed attempts between `from` and `to`: UNAVAILABLE, and other errors.
     pub(super) fn failed_attempts(&self, from: u64, to: u64) -> (u64, u64) {
-        let (mut unavailable, mut others) = (0, 0);
+        let mut unavailable = 0;
+        let mut others = 0;
         for (time, code) in &self.data().failed {
             if (from..=to).contains(time) {
                 let count =

@@ -63,16 +63,19 @@ impl Replicas {
         abilities: &Capabilities,
     ) -> Result<Replicas, String> {
         let say = |line: &[&str]| run_program(line).map_err(|error| error.to_string());
-        let (muster, folder) = (path_text(binary), stage.folder.clone());
+        let muster = path_text(binary);
+        let folder = stage.folder.clone();
         fs::write(folder.join("token"), &stage.name).map_err(|error| error.to_string())?;
         let license = path_text(&folder.join("license"));
         say(&[&muster, "license", "keygen", "--out", &license, "--bits", "2048"])?;
+
         let tls = path_text(&folder.join("tls"));
         let mut line = vec![muster, "tls".into(), "init".into(), "--out".into(), tls];
         for at in 0..stage.max_replicas() {
             line.extend(["--replica".into(), format!("r{at}={},localhost", stage.host(at))]);
         }
         say(&line.iter().map(String::as_str).collect::<Vec<_>>())?;
+
         let mut members = Vec::new();
         for at in 0..stage.max_replicas() {
             set_clock(&stage, at, 0)?;
@@ -88,12 +91,14 @@ impl Replicas {
             });
         }
         let faketime = abilities.faketime.clone();
+
         // The clients also send wrong secrets, which must not be rate-limited. They change the
         // replica without the delay for load balancers.
         let help = say(&[&path_text(binary), "serve", "--help"])?;
         let flags = ["--no-rate-limits", "--drain-delay=0s"].iter();
         let flags = flags.filter(|flag| flag.split('=').next().is_some_and(|it| help.contains(it)));
         let flags = flags.map(|flag| (*flag).to_owned()).collect();
+
         let current = Arc::new(AtomicUsize::new(stage.initial_replicas));
         Ok(Replicas {
             environment: stage,
@@ -146,7 +151,8 @@ impl Replicas {
         variables: Vec<(&'static str, String)>,
     ) {
         if let Some(process) = self.processes.get_mut(at) {
-            (process.binary, process.variables) = (binary, variables);
+            process.binary = binary;
+            process.variables = variables;
         }
     }
 
@@ -199,6 +205,7 @@ impl Replicas {
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.envs(process.iter().flat_map(|it| it.variables.iter().cloned()));
+
         if let Some(library) = &self.faketime {
             command
                 .env("LD_PRELOAD", library)
@@ -206,6 +213,7 @@ impl Replicas {
                 .env("FAKETIME_CACHE_DURATION", "1")
                 .env("DONT_FAKE_MONOTONIC", "1");
         }
+
         let peers: Vec<_> = (0..stage.initial_replicas)
             .map(|at| format!("r{at}={}", stage.address(at, 2)))
             .collect();
@@ -228,6 +236,7 @@ impl Replicas {
             .arg(tls.join("peer.crt"))
             .arg("--peer-key")
             .arg(tls.join("peer.key"));
+
         match process.and_then(|member| member.joined_with.as_ref()) {
             Some((token, through)) => {
                 command.args(["--join", through, "--join-token-file"]).arg(token)
@@ -293,7 +302,11 @@ impl Replicas {
     }
 
     pub(super) async fn status(&self, at: usize) -> Option<ReplicaStatus> {
-        let line = self.connection(at).filter(|_| self.is_running(at))?;
+        let line = self.connection(at)?;
+        if !self.is_running(at) {
+            return None;
+        }
+
         let call = async move { ReplicaClient::new(line).status(StatusRequest {}).await };
         Some(timeout(STATUS_TIMEOUT, call).await.ok()?.ok()?.into_inner())
     }
@@ -340,9 +353,10 @@ impl Replicas {
                     }
                 }
             }
+
             if applied.len() == self.len() {
-                let (low, high) = (applied.iter().min(), applied.iter().max());
-                if let (Some(low), Some(high)) = (low, high)
+                if let Some(low) = applied.iter().min()
+                    && let Some(high) = applied.iter().max()
                     && high - low <= lag
                 {
                     return Ok(());

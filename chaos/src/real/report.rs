@@ -40,7 +40,9 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
     let RealArgs { replicas, seconds, seed, only, .. } = args;
     let faults = outcome.faults.len();
     let checked = outcome.checked.clone().unwrap_or_default();
-    let (stale, wrong) = (checked.stale_reads.len(), checked.misplaced_writes.len());
+    let stale = checked.stale_reads.len();
+    let wrong = checked.misplaced_writes.len();
+
     let names =
         only.iter().filter_map(|kind| Some(kind.to_possible_value()?.get_name().to_owned()));
     let names = names.collect::<Vec<_>>().join(",");
@@ -49,12 +51,15 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
         page,
         "    muster-chaos real --replicas {replicas} --seconds {seconds} --seed {seed}{only}\n"
     )?;
+
     writeln!(page, "| | |\n| --- | --- |")?;
     writeln!(page, "| faults injected | {faults} |")?;
     writeln!(page, "| writes acknowledged | {} |", outcome.writes)?;
     writeln!(page, "| reads with a response | {} |", outcome.reads)?;
     writeln!(page, "| attempts with unknown outcome | {} |", checked.with_unknown_outcome)?;
-    let (lost, twice) = (checked.lost_writes, checked.duplicate_writes);
+
+    let lost = checked.lost_writes;
+    let twice = checked.duplicate_writes;
     writeln!(page, "| keys with a lost acknowledged write | {lost} |")?;
     writeln!(page, "| keys with a write that was applied twice | {twice} |")?;
     writeln!(
@@ -69,13 +74,15 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
         "| keys without a valid order (search, without log indexes) | {} |",
         checked.search_failures.len()
     )?;
-    let (certificate, search) = (&checked.undecided.0, &checked.undecided.1);
+    let certificate = &checked.undecided.0;
+    let search = &checked.undecided.1;
     writeln!(
         page,
         "| undecided keys (certificate, search) | {}, {} |",
         certificate.len(),
         search.len()
     )?;
+
     let equal = outcome.digests.iter().all(|one| Some(one) == outcome.digests.first());
     let equal = if equal && !outcome.digests.is_empty() { "equal" } else { "DIFFERENT" };
     writeln!(page, "| final states of the replicas | {equal} |")?;
@@ -86,9 +93,11 @@ fn write_report(page: &mut String, outcome: &RunResult, args: &RealArgs) -> std:
         TestResult::Undecided => "UNDECIDED",
     };
     writeln!(page, "| result | {verdict} |")?;
+
     for wrong in &outcome.errors {
         writeln!(page, "\nERROR: {wrong}")?;
     }
+
     write_fault_table(page, outcome)?;
     if !outcome.missing.is_empty() {
         writeln!(page, "\n**Not supported on this machine**, and not injected:\n")?;
@@ -108,6 +117,7 @@ fn write_fault_table(page: &mut String, outcome: &RunResult) -> std::fmt::Result
     for struck in &outcome.faults {
         kinds.entry(struck.kind).or_default().push(struck);
     }
+
     writeln!(
         page,
         "\n| fault | count | without service: median | p99 | maximum | recovery: maximum | \
@@ -124,6 +134,7 @@ fn write_fault_table(page: &mut String, outcome: &RunResult) -> std::fmt::Result
         let recovery = all.iter().map(|struck| struck.recovery / 1000).max().unwrap_or(0);
         let unavailable: u64 = all.iter().map(|struck| struck.unavailable).sum();
         let failed: u64 = all.iter().map(|struck| struck.failed).sum();
+
         writeln!(
             page,
             "| {} | {} | {} ms | {} ms | {} ms | {recovery} ms | {unavailable} | {failed} |",

@@ -35,6 +35,7 @@ pub(super) async fn send_request(
     if matches!(operation.op, Op::Grant | Op::Revoke | Op::Who) {
         return send_token_request(line, operation).await;
     }
+
     let mut client = ApiClient::new(line).max_decoding_message_size(20 << 20);
     let value = operation.value.clone();
     let id = operation.key.clone();
@@ -42,32 +43,23 @@ pub(super) async fn send_request(
     let address = value.address.unwrap_or_default();
     let request = operation.request.as_deref();
     let done = RecordValue { result: Some(ResultCode::Done), ..RecordValue::default() };
+
     match operation.op {
         Op::Add => {
             let message = AddClusterRequest { id, secret, address, ..AddClusterRequest::default() };
-            Ok((
-                done,
-                log_index(client.add_cluster(with_request_id(message, request)).await?.metadata()),
-            ))
+            let response = client.add_cluster(with_request_id(message, request)).await?;
+            Ok((done, log_index(response.metadata())))
         }
         Op::Update => {
             let message =
                 UpdateClusterRequest { id, secret, address, ..UpdateClusterRequest::default() };
-            Ok((
-                done,
-                log_index(
-                    client.update_cluster(with_request_id(message, request)).await?.metadata(),
-                ),
-            ))
+            let response = client.update_cluster(with_request_id(message, request)).await?;
+            Ok((done, log_index(response.metadata())))
         }
         Op::Delete => {
             let message = DeleteClusterRequest { id };
-            Ok((
-                done,
-                log_index(
-                    client.delete_cluster(with_request_id(message, request)).await?.metadata(),
-                ),
-            ))
+            let response = client.delete_cluster(with_request_id(message, request)).await?;
+            Ok((done, log_index(response.metadata())))
         }
         Op::Beat => {
             let version = value.version.unwrap_or_default();
@@ -81,10 +73,8 @@ pub(super) async fn send_request(
             let seconds = value.code.and_then(|end| end.parse().ok()).unwrap_or_default();
             let expires = Some(prost_types::Timestamp { seconds, nanos: 0 });
             let message = ActivateRequest { activation_code: code.to_owned(), expires };
-            Ok((
-                done,
-                log_index(client.activate(with_request_id(message, request)).await?.metadata()),
-            ))
+            let response = client.activate(with_request_id(message, request)).await?;
+            Ok((done, log_index(response.metadata())))
         }
         Op::License => {
             let response = client
@@ -104,7 +94,8 @@ pub(super) async fn send_request(
                 .into_iter()
                 .filter(|row| row.id != auth::SERVER_ID)
                 .map(|row| {
-                    let (address, version) = (Some(row.address), Some(row.version));
+                    let address = Some(row.address);
+                    let version = Some(row.version);
                     (row.id, ClusterRow { address, version, user_address: None })
                 })
                 .collect();
@@ -118,17 +109,14 @@ async fn send_token_request(line: RootConnection, operation: &ClientOperation) -
     let request = operation.request.as_deref();
     let token = operation.key.clone();
     let owner = format!("robot:{token}");
+
     let (number, index) = match operation.op {
         Op::Grant => {
             let hashed_token = hex::encode(Sha256::digest(&token));
             let token = TokenInfo { subject: owner, expiration: None, hashed_token };
             let message = RestoreAuthTokenRequest { token: Some(token) };
-            (
-                1,
-                log_index(
-                    client.restore_auth_token(with_request_id(message, request)).await?.metadata(),
-                ),
-            )
+            let response = client.restore_auth_token(with_request_id(message, request)).await?;
+            (1, log_index(response.metadata()))
         }
         Op::Revoke if operation.revoke_all_of_owner => {
             let message = RevokeAuthTokensForUserRequest { username: owner };
@@ -148,6 +136,7 @@ async fn send_token_request(line: RootConnection, operation: &ClientOperation) -
             (i64::from(answer.get_ref().username == owner), log_index(answer.metadata()))
         }
     };
+
     let result = Some(if number == 1 { ResultCode::Done } else { ResultCode::Unknown });
     Ok((RecordValue { result, ..RecordValue::default() }, index))
 }
@@ -191,6 +180,7 @@ pub(super) fn classify_error(operation: &ClientOperation, status: &Status) -> At
         let value = RecordValue { result: Some(outcome), ..RecordValue::default() };
         return AttemptResult::Response(value, log_index(status.metadata()));
     }
+
     // Without a connection the request was not sent.
     if says("nothing was done") || says("tcp connect error") {
         return AttemptResult::NotDone(status.code());

@@ -40,7 +40,8 @@ pub(super) async fn check_restore(replicas: &Replicas, at: usize) -> Result<(), 
     fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
     let file = folder.join("snapshot");
     fs::copy(&path, &file).map_err(|error| format!("{path}: {error}"))?;
-    let (muster, data) = (path_text(replicas.binary()), folder.join("data"));
+    let muster = path_text(replicas.binary());
+    let data = folder.join("data");
     say(&[&muster, "snapshot", "verify", &path_text(&file)])?;
     say(&[&muster, "snapshot", "restore", &path_text(&file), "--data", &path_text(&data)])?;
     let again = save_from_new_group(&muster, &data, &[]).await?;
@@ -53,7 +54,8 @@ pub(super) async fn check_recovery(replicas: &mut Replicas, survivor: usize) -> 
     let (path, _) = replicas.save_snapshot(survivor).await?;
     let saved = fleet_records(read_records(Path::new(&path))?);
     (0..replicas.capacity()).for_each(|at| replicas.kill(at));
-    let (muster, data) = (path_text(replicas.binary()), replicas.environment.data(survivor));
+    let muster = path_text(replicas.binary());
+    let data = replicas.environment.data(survivor);
     let say = |more: &[&str]| {
         let line =
             [&muster, "recover", "force-new-group", "--data", &path_text(&data), "-o", "json"];
@@ -134,6 +136,7 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
     let is_summary =
         |chunk: &Bytes| matches!(read(chunk), Ok(Record { kind: Some(Kind::Summary(_)) }));
     let begin = chunks.iter().position(is_summary).ok_or("the snapshot contains no state")?;
+
     let own = |record: &Record| {
         // A restore records the time whose changes it has lost.
         if let Some(Kind::Management(records)) = &record.kind {
@@ -158,6 +161,7 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
         }
         record
     };
+
     let all: Result<Vec<_>, _> = chunks.iter().skip(begin).map(read).collect();
     let all = all.map_err(|error| format!("cannot decode a record: {error}"))?;
     Ok(all.into_iter().filter(|record| !own(record)).map(without_health).collect())
@@ -167,7 +171,8 @@ fn compare_records(saved: &[Record], restored: &[Record]) -> Result<(), String> 
     if saved == restored {
         return Ok(());
     }
-    let (saved, restored) = (format!("{saved:?}"), format!("{restored:?}"));
+    let saved = format!("{saved:?}");
+    let restored = format!("{restored:?}");
     let alike = saved.chars().zip(restored.chars()).take_while(|(one, other)| one == other).count();
     let excerpt = |text: &str| {
         text.chars()
@@ -175,7 +180,8 @@ fn compare_records(saved: &[Record], restored: &[Record]) -> Result<(), String> 
             .take(MAX_EXCERPT)
             .collect::<String>()
     };
-    let (saved, restored) = (excerpt(&saved), excerpt(&restored));
+    let saved = excerpt(&saved);
+    let restored = excerpt(&restored);
     Err(format!(
         "the state of the restored group is different\n  saved:    {saved}\n  restored: {restored}"
     ))

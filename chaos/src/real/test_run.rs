@@ -99,6 +99,7 @@ async fn run_group(
         replicas.start(at)?;
     }
     replicas.await_catch_up(MAX_LAG, RECOVERY_TIMEOUT).await?;
+
     let crowd = Arc::new(ClientContext {
         recorder: Arc::new(Recorder::new()),
         connections: (0..replicas.capacity()).filter_map(|at| replicas.connection(at)).collect(),
@@ -111,6 +112,7 @@ async fn run_group(
     }
     let members = crowd.connections.get(..replicas.len()).unwrap_or_default();
     auth::activate_auth(members).await?;
+
     let work = |number| tokio::spawn(clients::run_client(Arc::clone(&crowd), args.seed, number));
     let tasks: Vec<_> = (1..=CLIENT_COUNT).map(work).collect();
     let hurting = inject_faults(&mut replicas, args, stop, kinds, &crowd, outcome).await;
@@ -121,12 +123,14 @@ async fn run_group(
         }
     }
     (outcome.writes, outcome.reads) = crowd.recorder.response_counts();
+
     // The history is also written after a failure, for analysis.
     let reckoned = match &hurting {
         Ok(()) => compare_states(&mut replicas, &crowd, outcome).await,
         Err(_) => Ok(()),
     };
     outcome.errors.extend(replicas.panics());
+
     let records = crowd.recorder.records();
     let file = replicas.environment.folder.join("history.jsonl");
     history::write(&file, &records).map_err(|error| error.to_string())?;
@@ -177,22 +181,26 @@ async fn inject_fault(
     sleep(Duration::from_millis(rng.between(least, most))).await;
     strike.end(replicas)?;
     let healed = recorder.now();
+
     for ended in replicas.take_unexpected_exits() {
         let fine = kind.may_stop_replicas()
             && ended.status.code().is_some_and(|code| DISK_ERROR_EXIT_CODES.contains(&code));
         if !fine {
-            let (at, status) = (ended.replica, ended.status);
+            let at = ended.replica;
+            let status = ended.status;
             outcome
                 .errors
                 .push(format!("{}: r{at} exited unexpectedly with {status}", kind.description()));
         }
     }
+
     for at in 0..replicas.len() {
         replicas.start(at)?;
     }
     await_acknowledged_write(recorder, healed).await?;
     replicas.await_catch_up(MAX_LAG, RECOVERY_TIMEOUT).await?;
     let well = recorder.now();
+
     let (unavailable, failed) = recorder.failed_attempts(began, well);
     sleep(Duration::from_millis(300)).await;
     let silence = recorder.longest_outage(began, well);
@@ -221,6 +229,7 @@ async fn compare_states(
     if !clients::read_from_all(crowd).await {
         return Err("a replica did not respond after the last write".into());
     }
+
     // The server writes entries itself, so the first snapshots may have different indexes.
     for _ in 0..20 {
         replicas.await_catch_up(0, RECOVERY_TIMEOUT).await?;
@@ -228,6 +237,7 @@ async fn compare_states(
         let saved = (0..replicas.len()).map(|at| replicas.save_snapshot(at));
         let saved = futures::future::try_join_all(saved).await?;
         let digests: Vec<_> = saved.into_iter().map(|(_, digest)| digest).collect();
+
         let level = digests.iter().all(|one| Some(one.0) == digests.first().map(|first| first.0));
         outcome.digests.clone_from(&digests);
         if level {

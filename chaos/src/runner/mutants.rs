@@ -33,10 +33,12 @@ pub(crate) fn run_mutation_test(from: u64, only: Option<Mutant>, effort: RunOpti
         report::print_line("mutants require a build with debug assertions");
         return false;
     }
+
     // Panics are expected: most mutants cause one.
     std::panic::set_hook(Box::new(|_| {}));
     let wanted = |mutant: &&Mutant| only.is_none_or(|only| only == **mutant);
     let selected: Vec<Mutant> = Mutant::GROUP.iter().filter(wanted).copied().collect();
+
     let next = AtomicUsize::new(0);
     let catches = Mutex::new(Vec::new());
     thread::scope(|scope| {
@@ -51,9 +53,11 @@ pub(crate) fn run_mutation_test(from: u64, only: Option<Mutant>, effort: RunOpti
             });
         }
     });
+
     let catches = catches.into_inner().unwrap_or_else(PoisonError::into_inner);
     let count = |wanted: Detection| catches.iter().filter(|catch| **catch == wanted).count();
-    let (stale, missed) = (count(Detection::OtherSeed), count(Detection::Missed));
+    let stale = count(Detection::OtherSeed);
+    let missed = count(Detection::Missed);
     report::print_line(format_args!(
         "mutants: {} of {} detected",
         selected.len() - missed,

@@ -146,6 +146,7 @@ pub(crate) fn run_in_parallel(seeds: &[u64], effort: RunOptions) -> Summary {
     let stop = AtomicBool::new(false);
     let worked_nanos = AtomicU64::new(0);
     let summary = Mutex::new((Vec::new(), Statistics::default()));
+
     thread::scope(|scope| {
         for _ in 0..effort.threads.max(1) {
             scope.spawn(|| {
@@ -154,7 +155,11 @@ pub(crate) fn run_in_parallel(seeds: &[u64], effort: RunOptions) -> Summary {
                     let turn = next.fetch_add(1, Ordering::Relaxed);
                     let late = effort.time_limit.is_some_and(|budget| started.elapsed() > budget);
                     let seed = usize::try_from(turn).ok().and_then(|turn| seeds.get(turn));
-                    let (Some(seed), false) = (seed, late) else { break };
+                    let Some(seed) = seed else { break };
+                    if late {
+                        break;
+                    }
+
                     let verdict = run_seed(*seed, effort);
                     let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
                     summary.1.add(&verdict.statistics);
@@ -170,6 +175,7 @@ pub(crate) fn run_in_parallel(seeds: &[u64], effort: RunOptions) -> Summary {
             });
         }
     });
+
     let (mut failures, figures) = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
     failures.sort_by_key(|verdict: &SimulationResult| verdict.seed);
     let worked = Duration::from_nanos(worked_nanos.into_inner());

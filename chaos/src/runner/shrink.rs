@@ -52,6 +52,7 @@ pub(crate) fn shrink(mut plan: Plan, longest: Duration) -> Option<Plan> {
     let broken =
         |plan: &Plan| run_plan(plan.clone(), false).violation.map(|violation| violation.id);
     let id = broken(&plan)?;
+
     let mut simpler = true;
     while simpler {
         simpler = false;
@@ -64,6 +65,7 @@ pub(crate) fn shrink(mut plan: Plan, longest: Duration) -> Option<Plan> {
             if started.elapsed() >= longest {
                 return Some(plan);
             }
+
             if broken(&candidate) == Some(id) {
                 plan = candidate;
                 simpler = true;

@@ -89,6 +89,7 @@ impl Simulation {
         let index = entry.index;
         let now = self.now();
         self.trace.add_event(now, &[5, node as u64, index, sketch.digest]);
+
         let Some(replica) = self.replicas.get(node) else { return Ok(None) };
         let Some(process) = &replica.process else { return Ok(None) };
         let incarnation = replica.incarnation;
@@ -100,6 +101,7 @@ impl Simulation {
             self.oracle.apply_entry(entry)?;
             self.samples.add_entry(entry);
         }
+
         let world_time = self.true_time();
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(None) };
         let Some(process) = &mut replica.process else { return Ok(None) };
@@ -114,6 +116,7 @@ impl Simulation {
             let hash = process.state_hash();
             self.checks.state_equality.check_state(node, index, hash)?;
         }
+
         let Some(outcome) = outcome else { return Ok(None) };
         let mut fold = StableHasher::new();
         if let Some(answer) = &outcome.response {
@@ -122,6 +125,7 @@ impl Simulation {
             fold.add_bytes(&answer.response);
         }
         self.checks.state_equality.check_response(node, index, fold.finish())?;
+
         let request = outcome.request;
         if request.replica != replica_id(node) || request.incarnation != incarnation {
             return Ok(None);

@@ -173,6 +173,7 @@ impl DiskContent {
             _ if rng.coin() => self.synced_len,
             _ => self.bytes.len(),
         };
+
         for (number, versions) in std::mem::take(&mut self.previous) {
             let keep = match style {
                 0 => versions.len(),
@@ -186,6 +187,7 @@ impl DiskContent {
         for (number, sector) in std::mem::take(&mut self.unwritten) {
             self.put_sector(number, &sector);
         }
+
         self.bytes.resize(len, 0);
         self.synced_len = len;
         self.is_power_off = false;
@@ -234,19 +236,22 @@ impl DiskContent {
             self.had_error = true;
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         let trouble = self.fault.take_if(|(trouble, _)| *trouble != DiskFault::SyncError);
-        if let Some((DiskFault::MisdirectedWrite, rng)) = trouble.clone() {
-            let (mut rng, sectors) = (rng, (self.bytes.len() / SECTOR).max(1));
+        if let Some((DiskFault::MisdirectedWrite, mut rng)) = trouble.clone() {
+            let sectors = (self.bytes.len() / SECTOR).max(1);
             start = rng.index(sectors) * SECTOR;
             end = start + data.len();
             self.writes_since_misdirected = Some(0);
         } else if let Some(count) = &mut self.writes_since_misdirected {
             *count += 1;
         }
+
         self.recent_writes.push_back(start / SECTOR..end.div_ceil(SECTOR));
         if self.recent_writes.len() > RECENT_WRITES {
             self.recent_writes.pop_front();
         }
+
         if matches!(trouble, Some((DiskFault::WriteError, _))) {
             self.had_error = true;
             let half = data.len() / 2 / SECTOR * SECTOR;

@@ -30,7 +30,8 @@ impl Simulation {
         let uptime = Duration::from_micros(now - process.started_at);
         let stalled = process.stall.stall_duration(uptime, hangs);
         let leads = process.leadership.role == RaftRole::Leader;
-        let (low, full) = (process.is_disk_low, process.is_disk_full);
+        let low = process.is_disk_low;
+        let full = process.is_disk_full;
         let advice = StallAction::after(stalled, leads);
         let is_tolerated = hangs.min(Duration::from_micros(awake)) <= EXIT_TIMEOUT;
         require(is_tolerated || advice == StallAction::Exit, "WAT-1", || {

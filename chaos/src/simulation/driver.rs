@@ -97,9 +97,11 @@ impl Simulation {
 
     fn send_inputs(&mut self, node: NodeIndex, inputs: Vec<Input>) -> Result<(), Violation> {
         let slow = self.plan.input_delay_max;
-        let Some(process) = self.process(node).filter(|_| !inputs.is_empty()) else {
+        let Some(process) = self.process(node) else { return Ok(()) };
+        if inputs.is_empty() {
             return Ok(());
-        };
+        }
+
         let first = process.inputs.is_empty();
         process.inputs.extend(inputs);
         if slow == 0 {
@@ -205,7 +207,8 @@ impl Simulation {
         self.print_trace(|| format!("{node} {leadership:?}"));
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &mut replica.process else { return Ok(()) };
-        (process.leadership, process.leadership_since) = (leadership, self.events.now());
+        process.leadership = leadership;
+        process.leadership_since = self.events.now();
         if leadership.role == muster_cluster::core::RaftRole::Leader {
             let agreement = &self.checks.agreement;
             self.checks.election.check_leader(
@@ -214,7 +217,8 @@ impl Simulation {
                 &process.core_log,
                 agreement,
             )?;
-            let (conf, votes) = (process.core.conf(), &self.checks.votes);
+            let conf = process.core.conf();
+            let votes = &self.checks.votes;
             MembershipChecks::check_leader(node, leadership.term, conf, votes)?;
         }
         Ok(())
@@ -234,6 +238,7 @@ impl Simulation {
         if is_single_voter(process.core.conf(), replica_id(node)) {
             return Ok(());
         }
+
         let memory = &process.core_log;
         let mut before = batch.entries.first().and_then(|first| {
             let index = first.index.checked_sub(1)?;
@@ -244,6 +249,7 @@ impl Simulation {
                 memory.get(index).map(|sketch| sketch.term)
             }
         });
+
         for entry in &batch.entries {
             let sketch = EntryDigest::of(entry);
             self.checks.agreement.check_write(node, entry.index, sketch, before)?;

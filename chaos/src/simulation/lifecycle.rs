@@ -32,6 +32,7 @@ impl Simulation {
         {
             return Ok(());
         }
+
         let now = self.now();
         let snapshots = &self.plan.snapshots;
         let policy = SnapshotPolicy {
@@ -42,6 +43,7 @@ impl Simulation {
         if !self.machines.may_start(node) {
             return Ok(());
         }
+
         self.maybe_delete_file(node);
         let (founders, members) = self.machines.configured_members();
         let seed = self.plan.seed;
@@ -64,6 +66,7 @@ impl Simulation {
             snapshot: policy,
             membership_policy: self.plan.membership.policy(self.plan.tick),
         };
+
         let may_lack_writes = replica.disk.has_recent_misdirected_write();
         let opened = replica
             .disk
@@ -73,6 +76,7 @@ impl Simulation {
             Ok(opened) => opened,
             Err(error) => return self.handle_start_error(node, &start_error(&error)),
         };
+
         let found = LogModel::of(&loaded);
         if may_lack_writes && !replica.log_model.allows(&found) {
             self.mark_corrupt(node, "one of the last writes was misdirected");
@@ -80,6 +84,7 @@ impl Simulation {
         }
         durability::check_recovery(node, &replica.log_model, &found)?;
         replica.log_model.restart_from(found);
+
         let mut process = match create_process(replica, config, loaded, store, now) {
             Ok(process) => process,
             Err(StartError::Removed) => {
@@ -93,9 +98,11 @@ impl Simulation {
             self.checks.state_equality.check_state(node, process.applied, process.state_hash())?;
         }
         replica.process = Some(process);
+
         let incarnation = replica.incarnation;
         self.print_trace(|| format!("{node} starts as incarnation {incarnation}"));
         self.trace.add_event(now, &[3, node as u64, incarnation]);
+
         self.schedule_process_event(node, self.plan.tick, ProcessEvent::Tick);
         for peer in self.nodes().filter(|peer| *peer != node) {
             let after = self.rng.work.between(0, 50 * MILLIS);
@@ -170,16 +177,19 @@ impl Simulation {
         let Some(replica) = self.replicas.get_mut(node) else { return };
         replica.is_paused = false;
         replica.delayed_events.clear();
+
         let under_way = replica.process.as_ref().is_some_and(|process| process.jobs_in_write > 0);
         if under_way && rng.permille(800) {
             replica.disk.fail_after(rng.below(2));
             // The write may fail or succeed: the model allows both.
             drop(write_log(replica));
         }
+
         replica.disk.cut_power();
         replica.watermark.cut_power();
         replica.folder.cut_power();
         replica.process = None;
+
         if power {
             replica.disk.restore_power(rng);
             replica.watermark.restore_power(rng);
@@ -267,6 +277,7 @@ fn create_process(
         None => ReplicatedState::<Machine>::empty(),
     };
     let applied = latest.as_ref().map_or(0, |meta| meta.index);
+
     let (log, repair) = reconcile(loaded, latest.as_ref()).map_err(StartError::from)?;
     if let Some(repair) = repair {
         replica.log_model.add_write(&repair);
@@ -274,6 +285,7 @@ fn create_process(
         store.write(&[repair]).map_err(|error| start_error(&error))?;
         replica.log_model.complete(true);
     }
+
     let memory = LogModel::of(&log);
     let core = Core::new(config, log, latest.clone())?;
     Ok(Process {

@@ -72,6 +72,7 @@ impl Simulation {
         if replica.process.as_ref().is_none_or(|process| process.write_number != turn) {
             return Ok(());
         }
+
         if let Err(error) = write_log(replica) {
             if replica.take_disk_error() {
                 self.exit_with_error(node, &error.to_string());
@@ -79,12 +80,14 @@ impl Simulation {
             }
             return require(false, "DUR-2", || format!("replica {node} cannot write: {error}"));
         }
+
         let Replica { process: Some(process), log_model: shadow, highest_values: progress, .. } =
             replica
         else {
             return Ok(());
         };
         progress.check_sync(node, shadow.durable())?;
+
         let mut persisted = None;
         for work in process.writer_jobs.drain(..process.jobs_in_write) {
             if let LogWriterJob::Persist { number, .. } = work {
@@ -94,6 +97,7 @@ impl Simulation {
         process.jobs_in_write = 0;
         while process.write_times.pop_front_if(|(number, _)| Some(*number) <= persisted).is_some() {
         }
+
         self.start_write(node);
         match persisted {
             Some(number) => self.send_input(node, Input::Persisted { number }),

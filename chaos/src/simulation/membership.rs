@@ -87,7 +87,8 @@ pub(crate) struct Machines {
 
 impl Machines {
     pub(crate) fn new(founders: usize) -> Self {
-        let (wiped, retired) = (BTreeSet::new(), BTreeSet::new());
+        let wiped = BTreeSet::new();
+        let retired = BTreeSet::new();
         Self {
             founders,
             joined: (0..founders).collect(),
@@ -131,9 +132,9 @@ impl Simulation {
             self.wipe_disk();
         }
         let alive: Vec<NodeIndex> = self.nodes().filter(|node| self.is_running(*node)).collect();
-        let (Some(node), Some(command)) =
-            (self.rng.members.pick(&alive), self.random_membership_command())
-        else {
+        let node = self.rng.members.pick(&alive);
+        let command = self.random_membership_command();
+        let Some((node, command)) = node.zip(command) else {
             return;
         };
         self.print_trace(|| format!("{node} receives the request {command:?}"));
@@ -148,6 +149,7 @@ impl Simulation {
         let wiped = voters.iter().copied().find(|id| self.machines.wiped.contains(&node_of(*id)));
         // An even number of voters is allowed sometimes, but not together with a lost voter.
         let force = self.rng.members.permille(200) && wiped.is_none();
+
         Some(match self.rng.members.below(11) {
             0..=3 => self.add_spare_machine(wiped)?,
             4 | 5 => MembershipCommand::Promote { ids: self.random_ids(&observers), force },
@@ -229,6 +231,7 @@ impl Simulation {
         let Some(replica) = self.replicas.get_mut(node) else { return };
         let incarnation = replica.incarnation;
         let Some(process) = &mut replica.process else { return };
+
         let record = process.core.record();
         let founders =
             if record.revision == 0 { record.initial_voters.clone() } else { Vec::new() };
@@ -239,6 +242,7 @@ impl Simulation {
                 | MembershipCommand::Replace { force: true, .. }
         );
         let encoded = MembershipRequest { initial_voters: founders, command }.encode();
+
         let Ok(AdmittedProposal { sequence, lowest_pending: lowest_open, .. }) =
             process.proposals.admit(encoded.len())
         else {
@@ -246,6 +250,7 @@ impl Simulation {
         };
         // No client waits: the membership shows the result.
         process.complete_write(sequence, Err(ProposeError::MayBeDone(MayBeDone::Timeout)));
+
         let request = RequestId { replica: replica_id(node), incarnation, sequence };
         self.machines.risky_requests.extend(is_risky.then_some(request));
         self.machines.pending_requests.push(request);
@@ -285,6 +290,7 @@ impl Simulation {
         self.checks.members.check_change(node, record, conf, lag, disk)?;
         self.check_placement(node, record, conf)?;
         self.print_trace(|| format!("{node} has membership {} with {conf:?}", record.revision));
+
         for newcomer in record.members.keys().map(|id| node_of(*id)) {
             if newcomer < self.replicas.len() && self.machines.joined.insert(newcomer) {
                 let after = self.rng.members.between(0, 500 * MILLIS);
@@ -294,6 +300,7 @@ impl Simulation {
                 }
             }
         }
+
         for removed in record.tombstones.keys().map(|id| node_of(*id)) {
             self.disconnect(node, removed);
             self.disconnect(removed, node);
@@ -323,9 +330,8 @@ impl Simulation {
 
     /// Whether `to` accepts a connection of `from`: a member, or a replica with a newer membership.
     pub(super) fn accepts_connection(&self, to: NodeIndex, from: NodeIndex) -> bool {
-        let (Some(mine), Some(theirs)) = (self.record_of(to), self.record_of(from)) else {
-            return false;
-        };
+        let Some(mine) = self.record_of(to) else { return false };
+        let Some(theirs) = self.record_of(from) else { return false };
         mine.members.contains_key(&replica_id(from)) || theirs.revision > mine.revision
     }
 
@@ -357,6 +363,7 @@ impl Simulation {
                 )
             })?;
         }
+
         let conf = self.checks.members.newest_conf();
         self.quorum = conf.members().into_iter().map(node_of).collect();
         self.quorum.retain(|node| !self.machines.wiped.contains(node));
@@ -381,6 +388,7 @@ impl Simulation {
                 && record.change.is_none()
                 && !record.members.values().any(is_replacing)
         });
+
         let is_pending = |request: &RequestId| {
             let replica = self.replicas.get(node_of(request.replica));
             // A request may also be lost, and no simulated client cancels it.
@@ -389,11 +397,13 @@ impl Simulation {
                 && replica
                     .is_some_and(|it| it.process.is_some() && it.incarnation == request.incarnation)
         };
+
         // Until all voters know the configuration, the group tolerates fewer failures.
         let knows_conf = |id: &ReplicaId| {
             let process = self.replicas.get(node_of(*id)).and_then(|it| it.process.as_ref());
             process.is_none_or(|process| process.core.conf() == conf)
         };
+
         is_stable
             && conf.voters.iter().all(knows_conf)
             && !self.machines.pending_requests.iter().any(is_pending)

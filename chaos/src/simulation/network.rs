@@ -187,11 +187,13 @@ impl Network {
         if !self.is_connected(from, to) {
             return SendResult::NotConnected;
         }
+
         let connection = self.connection_number(from, to);
         let parcel = NetworkMessage { from, to, lane: lane.min(LANES - 1), payload, connection };
         if self.plan.break_per_100k > 0 && self.rng.below(100_000) < self.plan.break_per_100k {
             return SendResult::ConnectionBroken;
         }
+
         let QueuePlan { messages_max, bytes_max, .. } = self.plan.queue;
         if let Some(queue) = self.link(from, to).queues.get_mut(parcel.lane) {
             // As in the real queue, the largest message fits into an empty one.
@@ -202,6 +204,7 @@ impl Network {
             }
             *queue = SendQueue { messages: queue.messages + 1, bytes, is_blocked: false };
         }
+
         self.transmit(now, parcel)
     }
 

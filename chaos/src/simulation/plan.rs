@@ -183,6 +183,7 @@ impl Plan {
         // Draws added later have streams of their own, so that older seeds keep their plans.
         let mut later = SeededRng::stream(seed, "plan of snapshots");
         let mut disks = SeededRng::stream(seed, "plan of disks");
+
         let replicas = rng.pick(&[1, 3, 3, 3, 3, 5, 5]).unwrap_or(3);
         let hurting = rng.between(8, 25) * SECONDS;
         let tick = rng.pick(&[10, 20, 50]).unwrap_or(50) * MILLIS;
@@ -260,6 +261,7 @@ fn fault_plan(rng: &mut SeededRng, disks: &mut SeededRng) -> FaultPlan {
         let interval = rng.between(low * MILLIS, high * MILLIS);
         (on && !calm).then_some(interval)
     };
+
     FaultPlan {
         partition: every(1_500, 8_000),
         one_way: every(1_500, 8_000),

@@ -85,6 +85,7 @@ impl Simulation {
         if self.faults_ended {
             return;
         }
+
         let rng = &mut self.rng.regions;
         self.events.schedule_after(rng.between(SECONDS, 10 * SECONDS), Event::ConfigureRegions);
         let command = if rng.permille(750) {
@@ -100,6 +101,7 @@ impl Simulation {
                 rng.coin().then_some(Timeouts { election_us, heartbeat_us }),
             )
         };
+
         let node = rng.index(self.replicas.len());
         // As in production, only once all voters support the command.
         if self.record_of(node).is_some_and(|record| record.formats.group >= 2) {

@@ -182,12 +182,14 @@ pub(crate) struct Simulation {
 impl Simulation {
     pub(crate) fn new(plan: Plan, print: bool) -> Self {
         let mut rng = RandomStreams::new(plan.seed);
-        let (offset, rate) = (plan.clocks.offset_max, plan.clocks.drift_max);
+        let offset = plan.clocks.offset_max;
+        let rate = plan.clocks.drift_max;
         let mut either_way =
             |most: u64| to_signed(rng.clock.between(0, 2 * most)) - to_signed(most);
         let replicas: Vec<_> = (0..plan.replicas + plan.membership.spare_machines())
             .map(|_| Replica::new(either_way(offset), either_way(rate)))
             .collect();
+
         Self {
             events: EventQueue::new(),
             network: Network::new(plan.network.clone(), SeededRng::stream(plan.seed, "network")),

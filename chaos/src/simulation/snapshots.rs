@@ -67,6 +67,7 @@ impl Simulation {
         if snapshot.index == 0 {
             return self.send_input(node, Input::SnapshotFailed);
         }
+
         let meta = SnapshotMeta {
             group: GROUP,
             index: snapshot.index,
@@ -76,6 +77,7 @@ impl Simulation {
             digest: 0,
         };
         let saving = SnapshotWrite { meta, state: snapshot };
+
         let took = self.rng.work.between(MILLIS, self.plan.snapshots.write_max);
         let now = self.now();
         let Some(process) = self.process(node) else { return Ok(()) };
@@ -94,6 +96,7 @@ impl Simulation {
         if self.rng.snapshots.permille(self.plan.snapshots.fail_permille) {
             return self.send_input(node, Input::SnapshotFailed);
         }
+
         let torn = self.schedule_power_failure(node);
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &mut replica.process else { return Ok(()) };
@@ -109,6 +112,7 @@ impl Simulation {
             self.stop_and_restart(node, true);
             return Ok(());
         }
+
         let meta = match saved {
             Ok(meta) => meta,
             Err(error) => return self.handle_snapshot_error(node, &error, Input::SnapshotFailed),
@@ -116,6 +120,7 @@ impl Simulation {
         process.newest_snapshot = Some(meta.clone());
         self.counters.snapshots += 1;
         self.print_trace(|| format!("{node} saved the snapshot at {}", meta.index));
+
         // The state grows with the log: check less often, so that the cost stays constant.
         if self.counters.snapshots.is_multiple_of(1 + saving.state.index / ENTRIES_PER_INTERVAL) {
             let hash = check_round_trip(node, &records)?;
@@ -132,6 +137,7 @@ impl Simulation {
         let ChunksToSend { to, transfer, index, first, count } = sending;
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &mut replica.process else { return Ok(()) };
+
         // A transfer continues with the snapshot that it started with.
         let open = process.outgoing_transfers.get(&to).filter(|open| open.0 == transfer);
         let chunks = if let Some((_, chunks)) = open {
@@ -151,6 +157,7 @@ impl Simulation {
             })?)
         };
         process.outgoing_transfers.insert(to, (transfer, Arc::clone(&chunks)));
+
         let last = chunks.len().saturating_sub(1);
         let first = usize::try_from(first).unwrap_or(usize::MAX);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -223,9 +230,11 @@ impl Simulation {
         storing: &ChunkToStore,
     ) -> Result<(), Violation> {
         let Some(process) = self.process(node) else { return Ok(()) };
-        let (from, transfer) = (storing.from, storing.transfer);
+        let from = storing.from;
+        let transfer = storing.transfer;
         let current = process.incoming_transfer.take_if(|it| (it.0, it.1) == (from, transfer));
         let Some((_, _, mut receiver)) = current else { return Ok(()) };
+
         let refused = Input::SnapshotReceived { from, transfer, ok: false };
         match receiver.push(&storing.data) {
             Ok(()) => {}
@@ -234,6 +243,7 @@ impl Simulation {
             }
             Err(_) => return self.send_input(node, refused),
         }
+
         if storing.last {
             let torn = self.schedule_power_failure(node);
             let finished = receiver.finish();
@@ -241,6 +251,7 @@ impl Simulation {
                 self.stop_and_restart(node, true);
                 return Ok(());
             }
+
             let Some(process) = self.process(node) else { return Ok(()) };
             let ok = finished.is_ok();
             match finished {
@@ -250,12 +261,14 @@ impl Simulation {
                 }
                 Err(_) => {}
             }
+
             if ok && self.rng.snapshots.permille(self.plan.snapshots.crash_permille) {
                 let after = self.rng.snapshots.between(0, 4 * MILLIS);
                 self.schedule_process_event(node, after, ProcessEvent::Crash);
             }
             return self.send_input(node, Input::SnapshotReceived { from, transfer, ok });
         }
+
         process.incoming_transfer = Some((from, transfer, receiver));
         self.send_input(node, Input::ChunkStored { from, transfer })
     }

@@ -6,7 +6,7 @@
 //! queue, and the commands `RecordCalls` and `ConfigureAudit`.
 //! Timers: the write of pending records.
 //!
-//! Pending records are lost if the process is killed; a shutdown writes them first. Requests that
+//! Pending records are dropped if the process is killed; a shutdown writes them first. Requests that
 //! are commands are recorded by their own log entry.
 
 mod pending;
@@ -48,7 +48,7 @@ pub struct AuditActor {
 
 accept_commands!(AuditActor: RecordCalls, ConfigureAudit);
 
-/// A response waits for its record.
+/// Starts a write before the next tick, because a response waits for its record.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct WriteNow;
@@ -72,12 +72,13 @@ impl Auditor {
         let class = self.classify(&call);
         let _measurement = self.mailbox.measure();
         self.pending.lock().add(class, &call, Some(sender));
+
         // If an entry is being written, the next one has this record.
         self.mailbox.notify(WriteNow);
         drop(tokio::time::timeout(RECORD_TIMEOUT, receiver).await);
     }
 
-    /// Adds a request to the next entry. If the queue is full, it is only counted as dropped.
+    /// Adds a request to the next entry. If the queue is full, the request is only counted as dropped.
     pub fn enqueue(&self, call: &ServedCall) {
         let class = self.classify(call);
         self.pending.lock().add(class, call, None);
@@ -86,6 +87,7 @@ impl Auditor {
     /// Records a problem where administrators find it without searching the logs of all replicas.
     /// Repetitions are counted like denied requests.
     pub fn report_login(&self, problem: LoginProblem, origin: &CallOrigin, resource: String) {
+        // A `ServedCall` with a refusal stands for a denied request.
         let refusal = match problem {
             LoginProblem::Failed => "IDENTITY_PROVIDER_FAILED",
             LoginProblem::GroupsOverage => "GROUPS_OVERAGE",
@@ -100,15 +102,14 @@ impl Auditor {
     }
 
     fn classify(&self, call: &ServedCall) -> AuditClass {
-        let is_known = || {
-            self.reader
-                .with_local(|state| audit::has_known_token(state.auth(), call.caller.as_ref()))
-        };
-        match call.refusal.is_empty() {
-            true => AuditClass::Served,
-            false if is_known() => AuditClass::DeniedKnown,
-            false => AuditClass::DeniedUnknown,
+        if call.refusal.is_empty() {
+            return AuditClass::Served;
         }
+
+        let is_known = self
+            .reader
+            .with_local(|state| audit::has_known_token(state.auth(), call.caller.as_ref()));
+        if is_known { AuditClass::DeniedKnown } else { AuditClass::DeniedUnknown }
     }
 }
 
@@ -120,7 +121,8 @@ impl ReplicaActor for AuditActor {
     const NAME: &'static str = "audit";
 
     fn start_timers(&self, context: &mut Self::Context) {
-        // Also during the shutdown, while requests are still served.
+        // Unlike `Mailbox::every`, this timer keeps running during the shutdown, while requests are
+        // still served.
         context.run_interval(WRITE_INTERVAL, AuditActor::tick);
     }
 }
@@ -138,24 +140,28 @@ impl AuditActor {
         AuditActor { server, is_writing: false }
     }
 
-    /// Writes if records are pending. On the leader, also if an expired count window must be
-    /// closed.
+    /// Writes the pending records. The state counts repeated requests in a window of time, and only
+    /// a log entry can close that window. So the leader also writes when the window has ended.
     fn tick(&mut self, context: &mut Context<AuditActor>) {
         let server = self.server;
-        let is_due = server.reader.local().audit().is_flush_due(server.now());
-        if (is_due && server.replica.is_leader()) || !server.auditor.pending.lock().is_empty() {
+        let has_window_ended = server.reader.local().audit().is_flush_due(server.now());
+        let must_close_window = has_window_ended && server.replica.is_leader();
+        if must_close_window || !server.auditor.pending.lock().is_empty() {
             self.write(context);
         }
     }
 
     /// Starts writing unless that is in progress, and continues while responses wait.
     fn write(&mut self, context: &mut Context<AuditActor>) {
-        if std::mem::replace(&mut self.is_writing, true) {
+        if self.is_writing {
             return;
         }
-        context.spawn(write_batch(self.server).into_actor(self).map(|continues, this, context| {
+        self.is_writing = true;
+
+        let writing = write_batch(self.server).into_actor(self);
+        context.spawn(writing.map(|is_committed, this, context| {
             this.is_writing = false;
-            if continues && this.server.auditor.pending.lock().has_waiters() {
+            if is_committed && this.server.auditor.pending.lock().has_waiters() {
                 this.write(context);
             }
         }));
@@ -164,19 +170,23 @@ impl AuditActor {
 
 /// Writes all pending records at shutdown.
 pub async fn flush(server: &ServerContext) {
-    let is_empty = || server.auditor.pending.lock().is_empty();
-    while !is_empty() && write_batch(server).await {}
+    while !server.auditor.pending.lock().is_empty() {
+        let is_committed = write_batch(server).await;
+        if !is_committed {
+            break;
+        }
+    }
 }
 
-/// Writes one batch of pending records, and keeps it for a retry if that fails or the outcome is
-/// unknown. An empty batch also closes expired count windows in the state. Returns whether to
-/// continue.
+/// Writes one batch of pending records, and returns whether it was committed. A batch is kept if a
+/// retry can succeed. An empty batch is written too, to close the window described at `tick`.
 async fn write_batch(server: &ServerContext) -> bool {
     let pending = &server.auditor.pending;
     let _measurement = server.auditor.mailbox.measure();
     let batch = pending.lock().take_batch(entropy::uuid());
     let call = Call { request_id: batch.request_id.clone(), ..own_call(Internal::AuthServer) };
-    match server.proposer().execute(call, batch.calls.clone()).await {
+
+    match server.proposer().execute(call, batch.command.clone()).await {
         // Dropping the batch notifies the waiting responses.
         Ok(()) => return true,
         Err(CallError::NotDone(reason)) if reason != NotDone::TooLarge => {
@@ -185,7 +195,7 @@ async fn write_batch(server: &ServerContext) -> bool {
         Err(CallError::MayBeDone) => pending.lock().keep_for_retry(batch),
         Err(error) => {
             tracing::error!(%error, "cannot write requests to the audit log, dropping their records");
-            count_dropped(batch.calls.calls.iter().map(|call| call.count).sum());
+            count_dropped(batch.command.calls.iter().map(|call| call.count).sum());
         }
     }
     false

@@ -1,6 +1,12 @@
-//! Requests that wait for their audit record. Successful ones get a record each; denied ones are
-//! counted by kind, with separate limits, so that many of them cannot displace more important
-//! records.
+//! Requests that wait for their audit record.
+//!
+//! Each *served* request gets its own record. *Denials* are counted by *kind*: requests with the
+//! same token, host, method, refusal and resource share one record. Served requests, denials of
+//! known principals and denials of unknown callers have separate limits, so that a flood of denials
+//! cannot displace more important records. A request beyond its limit is *dropped*, which a metric
+//! counts.
+//!
+//! A *waiter* is a response that is held back until the record of its request is committed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,19 +19,26 @@ use tokio::sync::oneshot;
 
 use super::count_dropped;
 
-/// More than the number of requests that can be in progress.
+/// The limit for served requests. It is higher than the number of requests that can be in progress.
 const SERVED_MAX: usize = 4096;
-/// Successful requests per command.
+/// The limit for the kinds of denials with waiters, whose requests are also still in progress.
+const AWAITED_KINDS_MAX: usize = SERVED_MAX;
+/// Served requests per command.
 const SERVED_PER_ENTRY: usize = 128;
-/// The maximum number of kinds for each group of denied requests: known principals, known
-/// principals whose responses wait, and unknown callers. Together with the successful requests they
-/// fit into one command.
+/// One command has at most this many kinds from each of the three tables of denials.
 const DENIAL_KINDS_MAX: usize = 128;
-/// The maximum number of kinds per token, and of those that include the resource.
+/// If a token has this many kinds, its denials of further kinds are dropped.
 const KINDS_PER_TOKEN_MAX: usize = 32;
+/// If a token has this many kinds, its further kinds leave out the resource.
 const RESOURCES_PER_TOKEN_MAX: usize = 16;
 /// Responses that wait per kind; further ones are sent before the record is written.
 const WAITERS_PER_KIND_MAX: usize = 64;
+
+/// Nothing is ever sent on this channel: dropping the sender releases the response.
+type Waiter = oneshot::Sender<()>;
+
+/// The counted denials of each kind.
+type Denials = BTreeMap<AggregationKey, PendingCall>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AuditClass {
@@ -39,89 +52,84 @@ pub(crate) enum AuditClass {
 #[derive(Default)]
 pub(crate) struct PendingAudit {
     served: VecDeque<PendingCall>,
-    known_denials: BTreeMap<AggregationKey, PendingCall>,
-    /// Denied to known principals whose responses wait. Limited only by the number of requests in
-    /// progress, so that every one gets its record.
-    awaited_denials: BTreeMap<AggregationKey, PendingCall>,
-    unknown_denials: BTreeMap<AggregationKey, PendingCall>,
+    /// Denials of known principals, without waiters.
+    known_denials: Denials,
+    /// Denials of known principals, with waiters. The limits per token do not apply here, so that
+    /// each of these denials gets its record.
+    awaited_denials: Denials,
+    unknown_denials: Denials,
     /// A proposed batch with an unknown outcome. It is retried with the same idempotency key.
     uncertain: Option<AuditBatch>,
 }
 
 struct PendingCall {
     call: ServedCall,
-    /// Responses that wait for the record.
-    waiters: Vec<oneshot::Sender<()>>,
+    waiters: Vec<Waiter>,
 }
 
 /// The records of one log entry.
 #[derive(Debug)]
 pub(crate) struct AuditBatch {
     pub(crate) request_id: String,
-    pub(crate) calls: RecordCalls,
-    waiters: Vec<oneshot::Sender<()>>,
+    pub(crate) command: RecordCalls,
+    waiters: Vec<Waiter>,
 }
 
 impl PendingAudit {
-    /// Adds a request and truncates its texts to the limits of a record. `written` is dropped when
+    /// Adds a request and truncates its texts to the limits of a record. `waiter` is dropped when
     /// the record is committed, or immediately if too many responses wait.
-    pub(crate) fn add(
-        &mut self,
-        class: AuditClass,
-        call: &ServedCall,
-        written: Option<oneshot::Sender<()>>,
-    ) {
+    pub(crate) fn add(&mut self, class: AuditClass, call: &ServedCall, waiter: Option<Waiter>) {
         let call = audit::sanitized(call);
+
         match class {
             AuditClass::Served if self.served.len() < SERVED_MAX => {
-                self.served.push_back(PendingCall { call, waiters: written.into_iter().collect() });
+                self.served.push_back(PendingCall { call, waiters: waiter.into_iter().collect() });
             }
             AuditClass::Served => count_dropped(call.count),
-            AuditClass::DeniedKnown if written.is_some() => {
-                add_denial(
-                    &mut self.awaited_denials,
-                    SERVED_MAX,
-                    denial_kind(&call),
-                    call,
-                    written,
-                );
+            AuditClass::DeniedKnown if waiter.is_some() => {
+                let kind = denial_kind(&call);
+                add_denial(&mut self.awaited_denials, AWAITED_KINDS_MAX, kind, call, waiter);
             }
             AuditClass::DeniedKnown => add_known_denial(&mut self.known_denials, call),
             AuditClass::DeniedUnknown => {
+                // The kind leaves out the resource, which unknown callers can vary at will.
                 let kind = AggregationKey { resource: String::new(), ..denial_kind(&call) };
-                add_denial(&mut self.unknown_denials, DENIAL_KINDS_MAX, kind, call, written);
+                add_denial(&mut self.unknown_denials, DENIAL_KINDS_MAX, kind, call, waiter);
             }
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let refused =
-            self.known_denials.len() + self.awaited_denials.len() + self.unknown_denials.len();
-        self.served.is_empty() && refused == 0 && self.uncertain.is_none()
+        self.served.is_empty()
+            && self.known_denials.is_empty()
+            && self.awaited_denials.is_empty()
+            && self.unknown_denials.is_empty()
+            && self.uncertain.is_none()
     }
 
-    /// Whether a response waits.
+    /// Whether a response waits for a record that is not in a batch yet.
     pub(crate) fn has_waiters(&self) -> bool {
-        let refused = self.awaited_denials.values().chain(self.unknown_denials.values());
-        self.served.iter().chain(refused).any(|pending| !pending.waiters.is_empty())
+        let denials = self.awaited_denials.values().chain(self.unknown_denials.values());
+        self.served.iter().chain(denials).any(|pending| !pending.waiters.is_empty())
     }
 
     /// The batch with an unknown outcome, if any; otherwise a new one with this idempotency key and
     /// as many requests as one command may contain.
-    pub(crate) fn take_batch(&mut self, name: String) -> AuditBatch {
-        if let Some(open) = self.uncertain.take() {
-            return open;
+    pub(crate) fn take_batch(&mut self, request_id: String) -> AuditBatch {
+        if let Some(batch) = self.uncertain.take() {
+            return batch;
         }
-        let mut batch =
-            AuditBatch { request_id: name, calls: RecordCalls::default(), waiters: Vec::new() };
-        let served = self.served.drain(..self.served.len().min(SERVED_PER_ENTRY));
-        let rest = self.awaited_denials.keys().nth(DENIAL_KINDS_MAX).cloned();
-        let rest = rest.map(|first| self.awaited_denials.split_off(&first)).unwrap_or_default();
-        let awaited = std::mem::replace(&mut self.awaited_denials, rest).into_values();
+
+        let served_count = self.served.len().min(SERVED_PER_ENTRY);
+        let served = self.served.drain(..served_count);
+        let awaited = take_first(&mut self.awaited_denials, DENIAL_KINDS_MAX).into_values();
         let known = std::mem::take(&mut self.known_denials).into_values();
-        let strangers = std::mem::take(&mut self.unknown_denials).into_values();
-        for pending in served.chain(awaited).chain(known).chain(strangers) {
-            batch.calls.calls.push(pending.call);
+        let unknown = std::mem::take(&mut self.unknown_denials).into_values();
+
+        let mut batch =
+            AuditBatch { request_id, command: RecordCalls::default(), waiters: Vec::new() };
+        for pending in served.chain(awaited).chain(known).chain(unknown) {
+            batch.command.calls.push(pending.call);
             batch.waiters.extend(pending.waiters);
         }
         batch
@@ -133,31 +141,43 @@ impl PendingAudit {
     }
 }
 
-/// Limits the kinds per token: above the first limit, the resource is ignored; above the second
-/// one, new kinds are dropped.
-fn add_known_denial(kinds: &mut BTreeMap<AggregationKey, PendingCall>, mut call: ServedCall) {
+/// Removes and returns the first `count` kinds.
+fn take_first(kinds: &mut Denials, count: usize) -> Denials {
+    let Some(first_remaining) = kinds.keys().nth(count).cloned() else {
+        return std::mem::take(kinds);
+    };
+    let remaining = kinds.split_off(&first_remaining);
+    std::mem::replace(kinds, remaining)
+}
+
+/// Counts a denial within the limits per token, so that one token cannot use up all kinds.
+fn add_known_denial(kinds: &mut Denials, mut call: ServedCall) {
     let kind = denial_kind(&call);
-    let own = kinds.keys().filter(|other| other.principal == kind.principal).count();
+    let token_kinds = kinds.keys().filter(|other| other.principal == kind.principal).count();
     let free = FreeSlots {
-        with_resource: own < RESOURCES_PER_TOKEN_MAX,
-        without_resource: own < KINDS_PER_TOKEN_MAX,
+        with_resource: token_kinds < RESOURCES_PER_TOKEN_MAX,
+        without_resource: token_kinds < KINDS_PER_TOKEN_MAX,
         overflow: false,
     };
+
     let Some(kind) = kind.select(free, |kind| kinds.contains_key(kind)) else {
-        return count_dropped(call.count);
+        count_dropped(call.count);
+        return;
     };
+    // If the selected kind leaves out the resource, so does the record.
     call.resource.clone_from(&kind.resource);
     add_denial(kinds, DENIAL_KINDS_MAX, kind, call, None);
 }
 
+/// Counts a denial under its kind. A denial of a new kind is dropped if the table is full.
 fn add_denial(
-    kinds: &mut BTreeMap<AggregationKey, PendingCall>,
-    max: usize,
+    kinds: &mut Denials,
+    kinds_max: usize,
     kind: AggregationKey,
     call: ServedCall,
-    written: Option<oneshot::Sender<()>>,
+    waiter: Option<Waiter>,
 ) {
-    let has_room = kinds.len() < max;
+    let has_room = kinds.len() < kinds_max;
     let pending = match kinds.entry(kind) {
         Entry::Occupied(known) => {
             let pending = known.into_mut();
@@ -165,12 +185,16 @@ fn add_denial(
             pending
         }
         Entry::Vacant(place) if has_room => place.insert(PendingCall { call, waiters: Vec::new() }),
-        Entry::Vacant(_) => return count_dropped(call.count),
+        Entry::Vacant(_) => {
+            count_dropped(call.count);
+            return;
+        }
     };
+
     // Cancelled responses free their place.
-    pending.waiters.retain(|answer| !answer.is_closed());
+    pending.waiters.retain(|earlier| !earlier.is_closed());
     if pending.waiters.len() < WAITERS_PER_KIND_MAX {
-        pending.waiters.extend(written);
+        pending.waiters.extend(waiter);
     }
 }
 
@@ -212,7 +236,7 @@ mod tests {
     }
 
     fn take_calls(pending: &mut PendingAudit) -> Vec<ServedCall> {
-        pending.take_batch("n".to_owned()).calls.calls
+        pending.take_batch("n".to_owned()).command.calls
     }
 
     #[test]
@@ -272,13 +296,13 @@ mod tests {
         let mut pending = PendingAudit::default();
         let (kinds, mut receivers) = (2 * DENIAL_KINDS_MAX + 1, Vec::new());
         for host in 0..kinds {
-            let (written, receiver) = oneshot::channel();
+            let (waiter, receiver) = oneshot::channel();
             let refused = with_token("robot", call(&format!("h{host}:1"), "X"));
-            pending.add(AuditClass::DeniedKnown, &refused, Some(written));
+            pending.add(AuditClass::DeniedKnown, &refused, Some(waiter));
             receivers.push(receiver);
         }
         let batches: Vec<AuditBatch> = (0..3).map(|_| pending.take_batch("n".to_owned())).collect();
-        let sizes: Vec<usize> = batches.iter().map(|batch| batch.calls.calls.len()).collect();
+        let sizes: Vec<usize> = batches.iter().map(|batch| batch.command.calls.len()).collect();
         assert_eq!(sizes, [DENIAL_KINDS_MAX, DENIAL_KINDS_MAX, 1]);
         assert!(pending.is_empty());
         let waiting: usize = batches.iter().map(|batch| batch.waiters.len()).sum();
@@ -290,8 +314,8 @@ mod tests {
         let mut pending = PendingAudit::default();
         let mut receivers: Vec<_> = (0..=SERVED_PER_ENTRY)
             .map(|_| {
-                let (written, receiver) = oneshot::channel();
-                pending.add(AuditClass::Served, &call("root:1", ""), Some(written));
+                let (waiter, receiver) = oneshot::channel();
+                pending.add(AuditClass::Served, &call("root:1", ""), Some(waiter));
                 receiver
             })
             .collect();
@@ -318,15 +342,15 @@ mod tests {
     #[test]
     fn uncertain_batches_are_retried_with_the_same_request_id() {
         let mut pending = PendingAudit::default();
-        let (written, mut receiver) = oneshot::channel();
-        pending.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(written));
+        let (waiter, mut receiver) = oneshot::channel();
+        pending.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(waiter));
         let first = pending.take_batch("first".to_owned());
-        let calls = first.calls.clone();
+        let calls = first.command.clone();
         pending.keep_for_retry(first);
         pending.add(AuditClass::DeniedKnown, &call("b:1", "X"), None);
         let again = pending.take_batch("second".to_owned());
-        assert_eq!((again.request_id.as_str(), &again.calls), ("first", &calls));
-        assert_eq!(pending.take_batch("third".to_owned()).calls.calls.len(), 1);
+        assert_eq!((again.request_id.as_str(), &again.command), ("first", &calls));
+        assert_eq!(pending.take_batch("third".to_owned()).command.calls.len(), 1);
         // The response still waits.
         assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         drop(again);
@@ -359,8 +383,8 @@ mod tests {
     fn waiters_are_limited_and_cancelled_ones_do_not_count() {
         let mut pending = PendingAudit::default();
         let mut wait = || {
-            let (written, mut receiver) = oneshot::channel();
-            pending.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(written));
+            let (waiter, mut receiver) = oneshot::channel();
+            pending.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(waiter));
             let waits = receiver.try_recv() == Err(oneshot::error::TryRecvError::Empty);
             (waits, receiver)
         };

@@ -4,6 +4,9 @@
 //! Messages: [`BackUpSoon`].
 //! Timers: the checks whether a backup is due, and whether the newest one exists. A former leader
 //! whose backups have failed keeps trying, because nothing else would show that they work again.
+//!
+//! The *destination*, or *store*, is the folder or bucket with the backups. A backup's name contains
+//! its time. Times of the type `i64` are seconds since the Unix epoch, by the group's clock.
 
 mod presence;
 
@@ -30,14 +33,17 @@ use crate::context::mailbox::{On, ReplicaActor};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// For one backup with its verification; a network file system can block forever.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(30);
+/// A listing that takes longer is reported as a problem, but continues.
 const LISTING_TIME_MAX: Duration = Duration::from_secs(20);
-/// Credentials without the permission to delete fail after every backup.
+/// Limits the warnings, because without the permission to delete, a deletion fails after every
+/// backup.
 const DELETION_LOG_INTERVAL: Duration = Duration::from_hours(1);
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 /// How far the time of the previous leader may have been ahead.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
-/// After each backup. An immutability policy can protect thousands of expired backups; as the oldest
-/// are tried first, the remaining ones are protected, too.
+/// After each backup, deleting stops at this many refusals. An immutability policy can protect
+/// thousands of expired backups. The oldest are tried first, so the remaining ones are protected,
+/// too.
 const REFUSED_DELETIONS_MAX: usize = 100;
 const NO_RESPONSE: &str = "the destination does not respond";
 const RETENTION_SETTINGS: [&str; 4] =
@@ -45,23 +51,30 @@ const RETENTION_SETTINGS: [&str; 4] =
 
 pub struct BackupActor {
     backups: Backups,
-    known: Known,
+    store_status: StoreStatus,
     presence: Presence,
-    /// A backup from this time or a later one is wanted, whatever the schedule says.
+    /// A backup from this time or a later one is wanted, whatever the schedule says; 0 = none.
     wanted_since: i64,
-    /// After a failure: the time of the next attempt, and the delays after further failures.
-    retry: Option<(Instant, Backoff)>,
+    /// `None` unless the last attempt has failed.
+    retry: Option<Retry>,
+}
+
+#[derive(Clone, Copy)]
+struct Retry {
+    at: Instant,
+    /// The delays after further failures.
+    delays: Backoff,
 }
 
 /// What this replica has found out about the destination.
 #[derive(Clone, Copy, Default)]
-struct Known {
-    /// The last backup that it verified.
+struct StoreStatus {
+    /// The last backup that this replica has verified.
     verified: Option<BackupName>,
-    /// Whether it has logged that expired backups are protected, which is a lasting state.
+    /// Whether this replica has logged that expired backups are protected, which is a lasting state.
     has_logged_protection: bool,
-    /// When it last logged that a deletion failed.
-    deletion_logged: Option<Instant>,
+    /// When this replica last logged that a deletion failed.
+    deletion_failure_logged_at: Option<Instant>,
 }
 
 /// The backups of this group.
@@ -84,6 +97,7 @@ impl Handler<BackUpSoon> for BackupActor {
     type Result = ();
 
     fn handle(&mut self, _: BackUpSoon, _: &mut Self::Context) {
+        // A backup from the current second may have been written before this request.
         self.wanted_since = self.backups.now() + 1;
     }
 }
@@ -102,9 +116,9 @@ impl ReplicaActor for BackupActor {
         }
         metrics::counter!("muster_backups_total").absolute(0);
         // Until the store was read, the last scheduled backup counts as missing.
-        set_due(options.schedule.up_to(self.backups.now()));
-        server.backup.every((CHECK_INTERVAL, On::AllReplicas), BackUpIfDue, server, context);
-        server.backup.every((presence::INTERVAL, On::AllReplicas), CheckPresence, server, context);
+        set_due_gauge(options.schedule.up_to(self.backups.now()));
+        server.backup.every(CHECK_INTERVAL, On::AllReplicas, BackUpIfDue, server, context);
+        server.backup.every(presence::INTERVAL, On::AllReplicas, CheckPresence, server, context);
     }
 }
 
@@ -113,7 +127,7 @@ impl Handler<BackUpIfDue> for BackupActor {
 
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
         let backups = self.backups;
-        let mut known = self.known;
+        let mut store_status = self.store_status;
         let wanted_since = self.wanted_since;
 
         // The machine's own clock may be wrong, and must neither name nor expire a backup.
@@ -125,25 +139,28 @@ impl Handler<BackUpIfDue> for BackupActor {
             self.retry = None;
             return Box::pin(actix::fut::ready(()));
         }
-        if self.retry.is_some_and(|(at, _)| Instant::now() < at) {
+        if self.retry.is_some_and(|retry| Instant::now() < retry.at) {
             return Box::pin(actix::fut::ready(()));
         }
 
         let attempt = async move {
-            let attempt =
-                timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut known, wanted_since)));
-            (backups.server.stopping.run_until_cancelled(attempt).await, known)
+            let attempt = timeout(
+                ATTEMPT_TIMEOUT,
+                Box::pin(backups.back_up(&mut store_status, wanted_since)),
+            );
+            (backups.server.stopping.run_until_cancelled(attempt).await, store_status)
         };
-        Box::pin(attempt.into_actor(self).map(|(result, known), this, _| {
-            this.known = known;
+        Box::pin(attempt.into_actor(self).map(|(result, store_status), this, _| {
+            this.store_status = store_status;
             match result {
+                // The shutdown has cancelled the attempt.
                 None => this.retry = None,
                 Some(Ok(Ok(()))) => {
                     this.retry = None;
                     this.backups.server.replica.report(Check::Backups, None);
                 }
                 Some(Ok(Err(error))) => this.fail(&error),
-                Some(Err(_)) => {
+                Some(Err(_timeout)) => {
                     this.fail(&BackupError::Store(NO_RESPONSE.into()));
                 }
             }
@@ -155,20 +172,22 @@ impl BackupActor {
     pub fn new(server: &'static ServerContext, options: &'static BackupOptions) -> BackupActor {
         BackupActor {
             backups: Backups { server, options },
-            known: Known::default(),
+            store_status: StoreStatus::default(),
             presence: Presence::new(),
             wanted_since: 0,
             retry: None,
         }
     }
 
-    /// Whether this replica must attempt a backup. If not, it also clears its check of the backups.
+    /// Whether this replica must attempt a backup. If not, the result of `Check::Backups` is also
+    /// reset: a follower without an incident has no result, and any other replica reports success.
     fn check_due(&self) -> bool {
         let replica = &self.backups.server.replica;
+        // After a restart the check has no result, but an open incident still shows the failure.
         let has_failed = replica
             .is_failing(Check::Backups)
             .unwrap_or_else(|| replica.has_incident(&unwritable("")));
-        let verified = self.known.verified;
+        let verified = self.store_status.verified;
         let is_current =
             verified.is_some() && self.backups.due_after(verified, self.wanted_since).is_none();
         let is_due = has_failed || (replica.is_leader() && !is_current);
@@ -190,9 +209,9 @@ impl BackupActor {
         server.monitor.notify(BackupFailed(cause));
         server.replica.report(Check::Backups, [unwritable(cause)]);
 
-        let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
+        let mut delays = self.retry.map_or(RETRY_DELAYS, |retry| retry.delays);
         let delay = delays.next_delay().min(6 * server.delays().retry());
-        self.retry = Some((Instant::now() + delay, delays));
+        self.retry = Some(Retry { at: Instant::now() + delay, delays });
     }
 }
 
@@ -207,19 +226,23 @@ impl Backups {
     }
 
     /// Writes the backup that is due, if any.
-    async fn back_up(&self, known: &mut Known, wanted_since: i64) -> Result<(), BackupError> {
+    async fn back_up(
+        &self,
+        store_status: &mut StoreStatus,
+        wanted_since: i64,
+    ) -> Result<(), BackupError> {
         let (store, mut backups) = self.open().await?;
         let newest = backups.last().map(|it| (it.name, it.written));
         let mut due = self.due_after(newest.map(|(name, _)| name), wanted_since);
 
         // The previous leader may have stopped between writing and verifying the newest backup.
         if let Some((name, written)) = newest
-            && Some(name) != known.verified
+            && Some(name) != store_status.verified
         {
             match self.verify(&store, name, written).await {
-                Ok(_) => known.verified = Some(name),
+                Ok(_) => store_status.verified = Some(name),
                 Err(error) => {
-                    due = due.or_else(|| self.replacement(name, &error));
+                    due = due.or_else(|| self.replacement_time(name, &error));
                     if due.is_none() {
                         return Err(error);
                     }
@@ -233,13 +256,14 @@ impl Backups {
         if let Some(seconds) = due {
             let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
             backups.push(self.write(&store, name).await?);
-            known.verified = Some(name);
+            store_status.verified = Some(name);
         }
-        self.delete_expired(&store, &backups, known).await;
+        self.delete_expired(&store, &backups, store_status).await;
         Ok(())
     }
 
-    /// Opens and lists the destination. If that hangs, it is a problem long before the attempt ends.
+    /// Opens and lists the destination. If that hangs, a problem is reported long before the
+    /// attempt times out.
     async fn open(&self) -> Result<(BackupStore, Vec<StoredBackup>), BackupError> {
         let destination = &self.options.destination;
         let mut opening = Box::pin(async {
@@ -252,17 +276,20 @@ impl Backups {
             return opened;
         }
 
-        // Another attempt would only block another thread.
+        // This attempt keeps waiting, because a new one would only block another thread.
         tracing::error!(%destination, "backup failed so far: the destination does not respond");
         self.server.replica.report(Check::Backups, [unwritable(NO_RESPONSE)]);
         opening.await
     }
 
-    /// The time in the name of a backup that replaces an unusable one that keeps its name. A
-    /// replacement is not replaced, so that a faulty destination does not fill up.
-    fn replacement(&self, name: BackupName, error: &BackupError) -> Option<i64> {
-        let keeps_name = matches!(error, BackupError::Cipher(_)) && !error.is_damage()
-            || matches!(error, BackupError::NotRenamed { .. });
+    /// If an unusable backup was not renamed, its name is taken. Returns the time for the name of
+    /// its replacement, which is one second later. A replacement is not replaced, so that a faulty
+    /// destination does not fill up.
+    fn replacement_time(&self, name: BackupName, error: &BackupError) -> Option<i64> {
+        // `verify` renames only damaged backups, and a missing key is no damage.
+        let is_undecryptable = matches!(error, BackupError::Cipher(_)) && !error.is_damage();
+        let keeps_name = is_undecryptable || matches!(error, BackupError::NotRenamed { .. });
+        // An original has a scheduled time in its name.
         let is_original = self.options.schedule.up_to(name.seconds) == Some(name.seconds);
         (keeps_name && is_original).then_some(name.seconds + 1)
     }
@@ -333,7 +360,7 @@ impl Backups {
         metrics::gauge!("muster_backup_last_success_timestamp_seconds")
             .set(Duration::from_micros(written.0));
         metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
-        set_due(self.options.schedule.after(name.seconds));
+        set_due_gauge(self.options.schedule.after(name.seconds));
         Ok(bytes)
     }
 
@@ -342,7 +369,7 @@ impl Backups {
         &self,
         store: &BackupStore,
         backups: &[StoredBackup],
-        known: &mut Known,
+        store_status: &mut StoreStatus,
     ) {
         // A mistyped retention on one replica must not delete what the others would keep.
         if self.is_retention_disputed() {
@@ -361,15 +388,18 @@ impl Backups {
             if !error.is_protection() {
                 metrics::counter!("muster_backup_failures_total", "operation" => "retention")
                     .increment(1);
-                if known.deletion_logged.is_none_or(|at| at.elapsed() >= DELETION_LOG_INTERVAL) {
-                    known.deletion_logged = Some(Instant::now());
+                if store_status
+                    .deletion_failure_logged_at
+                    .is_none_or(|at| at.elapsed() >= DELETION_LOG_INTERVAL)
+                {
+                    store_status.deletion_failure_logged_at = Some(Instant::now());
                     tracing::warn!(%name, %error, "cannot delete an expired backup");
                 }
                 return;
             }
 
-            if !known.has_logged_protection {
-                known.has_logged_protection = true;
+            if !store_status.has_logged_protection {
+                store_status.has_logged_protection = true;
                 tracing::info!(%name, %error, "expired backups are protected, will delete them later");
             }
             refused += 1;
@@ -380,9 +410,9 @@ impl Backups {
     }
 
     fn is_retention_disputed(&self) -> bool {
-        let own = self.server.shared_settings.borrow().clone();
+        let own_settings = self.server.shared_settings.borrow().clone();
         let peers = self.server.replica.peers();
-        RETENTION_SETTINGS.iter().any(|name| lacks_majority(name, &own, &peers))
+        RETENTION_SETTINGS.iter().any(|name| lacks_majority(name, &own_settings, &peers))
     }
 
     fn group(&self) -> GroupId {
@@ -394,8 +424,8 @@ impl Backups {
     }
 }
 
-/// The usual causes; empty for others. Probes show them to anybody, and a whole error can name the
-/// bucket and its account.
+/// The cause of the error if it is a usual one, or else an empty text. Probes show the cause
+/// without authentication, and the whole error could name the bucket and its account.
 fn public_cause(error: &BackupError) -> &'static str {
     const CAUSES: [&str; 12] = [
         "No space left on device",
@@ -421,7 +451,7 @@ fn unwritable(cause: &str) -> Problem {
     Problem::new(ProblemKind::BackupsUnwritable, text)
 }
 
-fn set_due(seconds: Option<i64>) {
+fn set_due_gauge(seconds: Option<i64>) {
     if let Some(seconds) = seconds.and_then(|seconds| u64::try_from(seconds).ok()) {
         metrics::gauge!("muster_backup_due_timestamp_seconds").set(Duration::from_secs(seconds));
     }

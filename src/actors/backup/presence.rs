@@ -1,5 +1,8 @@
 //! Checks on every voter that the backups which the group has recorded exist, and that none is
 //! overdue. That finds deleted backups, and a directory that the hosts do not share.
+//!
+//! A *finding* is a text that says what is wrong with one listing of the destination. `grace` is
+//! `--heartbeat-grace`, a minute by default, which also sets the pace of these checks.
 
 use std::time::Duration;
 
@@ -28,7 +31,8 @@ pub(super) struct Presence {
     last_event: u64,
     /// The backup that the destination must have, or a later one.
     expected: Option<BackupName>,
-    /// The newest one, and since when it is known. A client of NFS may not see it for a minute.
+    /// The newest recorded backup, and since when this replica knows of it. It is not expected at
+    /// once, because a client of NFS may not see it for a minute.
     newest: Option<(BackupName, Instant)>,
     next_listing: Instant,
     /// A store can fail for a moment, so only two findings in a row count.
@@ -48,8 +52,9 @@ impl Presence {
         }
     }
 
+    /// Learns from the group's events which backup the destination must have.
     fn read_events(&mut self, backups: Backups, grace: Duration) {
-        let before = self.expected;
+        let expected_before = self.expected;
         let state = backups.server.reader.local();
         let events = state.fleet().monitoring().events();
         for event in events.after(self.last_event) {
@@ -57,8 +62,8 @@ impl Presence {
                 && let Some(name) = BackupName::parse(&event.current)
                 && name.belongs_to(backups.group())
             {
-                self.expected =
-                    self.newest.replace((name, Instant::now())).map(|(previous, _)| previous);
+                let previous = self.newest.replace((name, Instant::now()));
+                self.expected = previous.map(|(previous_name, _)| previous_name);
             }
         }
         self.last_event = events.last();
@@ -68,11 +73,12 @@ impl Presence {
         {
             self.expected = Some(name);
         }
-        if self.expected != before {
+        if self.expected != expected_before {
             self.next_listing = Instant::now();
         }
     }
 
+    /// Describes what is wrong with the listed backups, if anything.
     fn finding(
         &self,
         backups: Backups,
@@ -82,16 +88,20 @@ impl Presence {
         let stored = match listed {
             Ok(stored) => stored,
             Err(error) if error.is_missing_folder() => Vec::new(),
+            // No backup is expected yet, so none can be missing.
+            Err(_) if self.expected.is_none() => return None,
             Err(_) => {
-                self.expected?;
                 return Some(
                     "it cannot list the backups: check its access to the destination".to_owned(),
                 );
             }
         };
-        let own = stored.iter().filter(|backup| backup.name.belongs_to(backups.group()));
-        let newest = own.map(|backup| backup.name.seconds).max();
-        if self.expected.is_some_and(|expected| newest < Some(expected.seconds)) {
+
+        let own_backups = stored.iter().filter(|backup| backup.name.belongs_to(backups.group()));
+        let newest = own_backups.map(|backup| backup.name.seconds).max();
+        if let Some(expected) = self.expected
+            && newest.is_none_or(|seconds| seconds < expected.seconds)
+        {
             return Some(
                 "the newest backup is missing at its destination, so it was deleted or the replicas do not \
                  share it: give all one --backup-to, or write a new one with muster backup run --to \
@@ -100,10 +110,11 @@ impl Presence {
             );
         }
 
-        let patience = grace * WRITING_PERIODS;
-        let a_while_ago = backups.now().saturating_sub_unsigned(patience.as_secs());
-        let is_overdue = backups.options.schedule.due(newest, a_while_ago).is_some();
-        if is_overdue && self.started.elapsed() > patience {
+        // A backup is overdue if it was already due `writing_time` ago, and still does not exist.
+        let writing_time = grace * WRITING_PERIODS;
+        let overdue_cutoff = backups.now().saturating_sub_unsigned(writing_time.as_secs());
+        let is_overdue = backups.options.schedule.due(newest, overdue_cutoff).is_some();
+        if is_overdue && self.started.elapsed() > writing_time {
             return Some("a backup is overdue: give all replicas the same --backup-schedule, and read the leader's log".to_owned());
         }
         None
@@ -119,6 +130,7 @@ impl Handler<CheckPresence> for BackupActor {
         let grace = *server.heartbeat_grace.borrow();
         self.presence.read_events(backups, grace);
 
+        // If writing backups is known to fail, a missing one needs no second report.
         let is_reported_as_failure = server.replica.is_failing(Check::Backups) == Some(true)
             || server.reader.with_local(|state| {
                 state.incidents().find_open(IncidentKind::Backup, "").is_some()
@@ -141,8 +153,9 @@ impl Handler<CheckPresence> for BackupActor {
             let pause = if finding.is_some() { server.delays().retry() } else { grace };
             presence.next_listing = Instant::now() + pause;
 
-            let is_repeated = std::mem::replace(&mut presence.had_finding, finding.is_some());
-            if is_repeated || finding.is_none() {
+            let is_first_finding = finding.is_some() && !presence.had_finding;
+            presence.had_finding = finding.is_some();
+            if !is_first_finding {
                 let problem = finding.map(|text| Problem::new(ProblemKind::BackupsMissing, text));
                 server.replica.report(Check::StoredBackups, problem);
             }

@@ -1,5 +1,7 @@
-//! Caches the connectors of the state, which keep metadata of their identity providers, until their
-//! configuration changes.
+//! Caches each opened connector until its configuration changes, because a connector keeps the
+//! metadata of its identity provider.
+//!
+//! To *open* a connector is to build it from its stored, encrypted configuration.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +37,7 @@ impl ConnectorCache {
         {
             return Ok(connector.clone());
         }
+
         let invalid = |reason: String| ConnectorError::InvalidConfig(reason);
         let config = secrets::decrypt_connector_config(record, key)
             .map_err(|error| invalid(error.to_string()))?;
@@ -44,8 +47,9 @@ impl ConnectorCache {
         for warning in connector.warnings() {
             tracing::warn!(id = record.id, "connector: {warning}");
         }
+
         if opened.len() >= limits::CONNECTORS_MAX {
-            // Drops deleted connectors.
+            // Nothing else removes deleted connectors. The remaining ones are opened again on demand.
             opened.clear();
         }
         opened.insert(record.id.clone(), (record.clone(), connector.clone()));
@@ -63,8 +67,9 @@ pub fn drop_groups_of_other_connectors(
     if identity.groups.is_empty() {
         return;
     }
-    let mut own = String::new();
-    let mut others = Vec::new();
+
+    let mut own_prefix = String::new();
+    let mut other_prefixes = Vec::new();
     for connector in stored.iter() {
         let config = secrets::decrypt_connector_config(connector, key)
             .ok()
@@ -77,8 +82,10 @@ pub fn drop_groups_of_other_connectors(
             );
             continue;
         };
+
         let prefix = reserved_group_prefix(&config);
-        if connector.id == id { own = prefix } else { others.push(prefix) }
+        if connector.id == id { own_prefix = prefix } else { other_prefixes.push(prefix) }
     }
-    drop_reserved_groups(&mut identity.groups, &own, &others);
+
+    drop_reserved_groups(&mut identity.groups, &own_prefix, &other_prefixes);
 }

@@ -1,4 +1,7 @@
 //! What this replica knows of the identity providers of the connectors, from its last checks.
+//!
+//! A result is *doubted* if there is a sign that it may be out of date, such as a login with the
+//! opposite outcome. The next check then comes early.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use tokio::time::Instant;
 use super::connector_cache::ConnectorCache;
 use crate::context::ServerContext;
 
-/// Between checks that logins cause.
+/// The time until the next check if a result is doubted.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -30,24 +33,28 @@ pub struct CheckResult {
 }
 
 struct Entry {
+    /// The version of the connector's configuration.
     version: i64,
-    /// Of the last check, or since when the connector is known.
+    /// When the connector was last checked, or else when it became known.
     since: Instant,
-    /// Whether a login or a peer has contradicted the result.
     is_doubted: bool,
-    /// The peers at which the connector fails.
+    /// The number of peers at which the connector fails.
     failing_peers: usize,
     result: Option<CheckResult>,
 }
 
 impl Entry {
-    fn has_worked(&self) -> bool {
+    fn failed_last_check(&self) -> bool {
+        self.result.as_ref().is_some_and(|result| result.error.is_some())
+    }
+
+    fn passed_last_check(&self) -> bool {
         self.result.as_ref().is_some_and(|result| result.error.is_none())
     }
 }
 
-/// The error stays out of it, because it can name hosts and accounts of the directory.
-fn failing(connector: &str) -> Problem {
+/// The problem leaves out the error, which can name hosts and accounts of the directory.
+fn failing_problem(connector: &str) -> Problem {
     Problem::about(ProblemKind::ConnectorFailing, connector, |id| {
         format!(
             "logins through the connector {id} fail: see \"connector fails\" in the log, and check \
@@ -81,6 +88,7 @@ impl ConnectorStates {
             checked: now,
             certificate_expires_at: report.certificate_expires_at,
         });
+
         let error = result.as_ref().and_then(|it| it.error.as_deref());
         match (self.result(connector).and_then(|it| it.error), error) {
             (None, Some(error)) => tracing::warn!(id = connector.id, error, "connector fails"),
@@ -94,7 +102,7 @@ impl ConnectorStates {
             version: connector.version,
             since: Instant::now(),
             // One more check follows soon, so that a moment's failure has no consequences.
-            is_doubted: error.is_some() && previous.is_some_and(Entry::has_worked),
+            is_doubted: error.is_some() && previous.is_some_and(Entry::passed_last_check),
             failing_peers: previous.map_or(0, |previous| previous.failing_peers),
             result,
         };
@@ -108,17 +116,21 @@ impl ConnectorStates {
         if server.config.connector_check_interval.is_zero() {
             return;
         }
+
         let peers = server.replica.peers();
         let mut problems = Vec::new();
         let mut entries = self.entries.lock();
         for (id, entry) in entries.iter_mut() {
-            let problem = failing(id);
+            let problem = failing_problem(id);
             let failing_peers = peers.iter().filter(|peer| peer.has(&problem)).count();
-            if std::mem::replace(&mut entry.failing_peers, failing_peers) != failing_peers {
+            if entry.failing_peers != failing_peers {
+                entry.failing_peers = failing_peers;
                 entry.is_doubted = true;
             }
+
             match &entry.result {
                 Some(result) if result.prevents_logins => problems.push(problem),
+                // An incident is open, as after a restart, and only a check shows if it still holds.
                 None if server.replica.has_incident(&problem) => entry.is_doubted = true,
                 Some(_) | None => (),
             }
@@ -126,11 +138,17 @@ impl ConnectorStates {
         server.replica.report(Check::Connectors, problems);
     }
 
-    /// A login that contradicts the last result brings the next check forward.
-    pub fn note_login(&self, connector: &str, has_worked: bool) {
+    /// Brings the next check forward if the last one has failed.
+    pub fn note_successful_login(&self, connector: &str) {
         if let Some(entry) = self.entries.lock().get_mut(connector) {
-            let is_failing = entry.result.as_ref().is_some_and(|it| it.error.is_some());
-            entry.is_doubted |= is_failing == has_worked;
+            entry.is_doubted |= entry.failed_last_check();
+        }
+    }
+
+    /// Brings the next check forward unless the last one has failed too.
+    pub fn note_failed_login(&self, connector: &str) {
+        if let Some(entry) = self.entries.lock().get_mut(connector) {
+            entry.is_doubted |= !entry.failed_last_check();
         }
     }
 
@@ -140,6 +158,7 @@ impl ConnectorStates {
         let interval = server.config.connector_check_interval;
         let Some(key) = server.data_key() else { return };
         let callback = state.identity().config().and_then(|config| callback_url(&config.issuer));
+
         let checks = self.due(&state, interval).into_iter().map(async |record| {
             let report = match self.cache.open(record, key) {
                 Ok(connector) => connector.check(callback.as_deref(), None).await,
@@ -155,15 +174,19 @@ impl ConnectorStates {
         let mut entries = self.entries.lock();
         entries.retain(|id, entry| stored.get(id).is_some_and(|it| it.version == entry.version));
 
-        let due = stored.iter().filter(|connector| {
+        let mut due = Vec::new();
+        for connector in stored.iter() {
             let version = connector.version;
             let since = Instant::now();
             let new = Entry { version, since, is_doubted: false, failing_peers: 0, result: None };
             let entry = entries.entry(connector.id.clone()).or_insert(new);
+
             let wait = if entry.is_doubted { RECHECK_INTERVAL.min(interval) } else { interval };
-            !interval.is_zero() && entry.since.elapsed() >= wait
-        });
-        due.collect()
+            if !interval.is_zero() && entry.since.elapsed() >= wait {
+                due.push(connector);
+            }
+        }
+        due
     }
 }
 

@@ -1,5 +1,8 @@
 //! Sessions of the web console. The browser has a secret, and the group has the token of the user,
 //! encrypted with that secret. So every replica can serve the session, and its data reveals no token.
+//!
+//! A *link* is stored like a session. Its secret is part of a sign-in URL, and can be exchanged once
+//! for a session.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +33,8 @@ pub struct ConsoleSessions(pub &'static ServerContext);
 pub enum SessionKind<'a> {
     /// For a token that the user has entered.
     Token,
-    /// For a token that was issued for this session, by a login in this browser session.
+    /// For a token that was issued for this session, by a login. The value is the ID of the login's
+    /// browser session at the identity provider.
     Login(&'a str),
     /// Can only be exchanged for a session.
     Link { seconds: u64 },
@@ -45,7 +49,8 @@ pub struct OpenSession {
 }
 
 impl ConsoleSessions {
-    /// Stores a session in the group, and returns its secret. The caller of `call` is `token`.
+    /// Stores a session in the group, and returns its secret. `call` must be authenticated with
+    /// `token`.
     pub async fn start(
         &self,
         call: Call,
@@ -61,11 +66,16 @@ impl ConsoleSessions {
                 session.owns_token = true;
                 session.browser_session_id = id.to_owned();
             }
-            SessionKind::Link { seconds: own } => (session.is_link, seconds) = (true, own),
+            SessionKind::Link { seconds: link_seconds } => {
+                session.is_link = true;
+                seconds = link_seconds;
+            }
             SessionKind::FromLink(link) => link_id = id_of(link),
         }
         let command = StartConsoleSession { session: Some(session), seconds, link_id };
-        // The idempotency cache would confirm a repeated request, which has another secret.
+
+        // A repeated request has a new secret, and so is a different command. The state would
+        // reject it for reusing the request ID.
         let call = call.without_request_id();
         let send =
             |deadline| self.0.identity.send(Call { deadline, ..call.clone() }, command.clone());
@@ -77,6 +87,7 @@ impl ConsoleSessions {
     pub fn start_local(&self, token: &str) -> Result<String, CallError> {
         let (secret, session) = new_session(token)?;
         let ends_us = self.0.now().plus_seconds(LOCAL_SECONDS).0;
+
         let mut sessions = self.0.local_sessions.0.lock();
         if sessions.len() >= LOCAL_SESSIONS_MAX
             && let Some(oldest) = sessions.values().min_by_key(|it| it.ends_us).cloned()
@@ -93,17 +104,22 @@ impl ConsoleSessions {
         let now = self.0.now();
         let stored = state.identity().sign_ins().console_sessions.get(&id, now).cloned();
         let local = || self.0.local_sessions.0.lock().get(&id).cloned();
-        let record = stored.or_else(local).filter(|it| now.0 <= it.ends_us)?;
+        let record = stored.or_else(local)?;
+        if now.0 > record.ends_us {
+            return None;
+        }
+
         let token = DataKey::from_text(secret)?.decrypt(PURPOSE, &record.token_sealed).ok()?;
         Some(OpenSession { token, record })
     }
 
-    /// `call` is an internal one.
+    /// Ends a local or a stored session. `call` must have an internal caller.
     pub async fn end(&self, call: Call, session: &OpenSession) -> Result<(), CallError> {
         let id = &session.record.id;
         if self.0.local_sessions.0.lock().remove(id).is_some() {
             return Ok(());
         }
+
         let send = |deadline| {
             let command = EndConsoleSession { id: id.clone() };
             self.0.identity.send(Call { deadline, ..call.clone() }, command)
@@ -112,6 +128,7 @@ impl ConsoleSessions {
     }
 }
 
+/// Returns a new secret for the browser, and a session whose token is encrypted with it.
 fn new_session(token: &str) -> Result<(String, ConsoleSession), CallError> {
     let secret = entropy::browser_secret();
     let sealed = DataKey::from_text(&secret).and_then(|key| key.encrypt(PURPOSE, token).ok());

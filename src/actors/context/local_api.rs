@@ -1,5 +1,5 @@
 //! The API for the HTTP servers of the same process. Their calls pass the same middleware and
-//! services as those of gRPC clients, so they have the same permissions, limits and audit records.
+//! services as gRPC calls, so they have the same permissions, limits and audit records.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

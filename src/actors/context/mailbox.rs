@@ -17,8 +17,8 @@ use super::ServerContext;
 
 /// Requests that an actor may have waiting or in progress. Further ones are rejected.
 const REQUESTS_MAX: usize = 1024;
-/// Handlers answer by the deadline of their call, and know best whether something was done. This is
-/// the time for that answer to arrive.
+/// How long a sender waits beyond the deadline of its call. A handler answers by that deadline, and
+/// its error can say that nothing was done, whereas a timeout here leaves the outcome unknown.
 const ANSWER_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// A message `M` on behalf of a caller, to which the actor replies with an `R`.
@@ -37,7 +37,7 @@ pub type Reply<R = ()> = ResponseFuture<Result<R, CallError>>;
 
 /// An actor of a replica.
 pub trait ReplicaActor: Actor<Context = Context<Self>> {
-    /// In metrics and log messages, and the name of its thread.
+    /// The name of the actor in metrics and log messages, and the name of its thread.
     const NAME: &'static str;
 
     /// After a restart this is delayed, so that a timer that panics leaves time for requests.
@@ -59,8 +59,11 @@ pub struct Mailbox<A: ReplicaActor> {
     handling_time: Histogram,
 }
 
-/// Counts a message until it is dropped.
-pub struct Measurement<'a, A: ReplicaActor>(&'a Mailbox<A>, Instant);
+/// While this guard lives, a message counts in the actor's queue length and handling time.
+pub struct Measurement<'a, A: ReplicaActor> {
+    mailbox: &'a Mailbox<A>,
+    started: Instant,
+}
 
 impl<A: ReplicaActor> Default for Mailbox<A> {
     fn default() -> Mailbox<A> {
@@ -83,7 +86,7 @@ impl<A: ReplicaActor> Mailbox<A> {
     ) -> std::io::Result<()> {
         let run = move |timer_delay| {
             let mut context = Context::<A>::new();
-            // With room for timers and notifications.
+            // Timers and notifications need capacity in addition to the requests.
             context.set_mailbox_capacity(2 * REQUESTS_MAX);
             context.run_later(timer_delay, |actor, context| actor.start_timers(context));
             self.address.send_replace(Some(context.address()));
@@ -96,6 +99,8 @@ impl<A: ReplicaActor> Mailbox<A> {
             let _guard = guard;
             actix::System::new().block_on(supervisor.supervise(A::NAME, policy, run));
         })?;
+
+        // The actor can take messages once its thread has published the address.
         drop(self.address.subscribe().wait_for(Option::is_some).await);
         Ok(())
     }
@@ -110,19 +115,23 @@ impl<A: ReplicaActor> Mailbox<A> {
         let permit = self.requests.try_acquire().map_err(|_| NotDone::Overloaded)?;
         let address = self.address().ok_or(NotDone::Stopping)?;
         let deadline = call.deadline + ANSWER_DELAY_MAX;
-        let counted = (permit, self.measure());
+        let measurement = self.measure();
         let reply =
             timeout_at(deadline, address.send(Request { call, message, reply: PhantomData }));
+
         let (sender, receiver) = oneshot::channel();
-        // A task waits for the reply, because the actor's work goes on, and must count, if the caller
-        // stops waiting. The future is boxed, so that the task is compiled once for all messages.
+        // A task waits for the reply, because the actor's work goes on, and must keep its permit,
+        // if the caller stops waiting.
+        // The future is boxed, so that the task is compiled once for all messages.
         let forward = reply.map(move |reply| {
-            drop(counted);
+            drop(permit);
+            drop(measurement);
             drop(sender.send(reply));
         });
         tokio::spawn(forward.boxed());
 
         match receiver.await {
+            // The three results come from the channel, the timeout and the actix mailbox.
             Ok(Ok(Ok(reply))) => reply,
             // Timed out, or the actor panicked, possibly after it had proposed a command.
             _ => Err(CallError::MayBeDone),
@@ -140,14 +149,15 @@ impl<A: ReplicaActor> Mailbox<A> {
     /// Adds work to the actor's metrics that does not pass [`Mailbox::send`].
     pub fn measure(&self) -> Measurement<'_, A> {
         self.queue_length.increment(1);
-        Measurement(self, Instant::now())
+        Measurement { mailbox: self, started: Instant::now() }
     }
 
     /// A timer: sends `message` at once and then at each interval, until the shutdown begins. The
     /// next message waits until the previous one has been handled.
     pub fn every<M: Message<Result = ()> + Copy + Send + 'static>(
         &'static self,
-        (interval, on): (Duration, On),
+        interval: Duration,
+        replicas: On,
         message: M,
         server: &'static ServerContext,
         context: &mut Context<A>,
@@ -157,9 +167,10 @@ impl<A: ReplicaActor> Mailbox<A> {
         let actor = context.address();
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         context.spawn(wrap_future(async move {
             while server.stopping.run_until_cancelled(ticks.tick()).await.is_some() {
-                if on == On::AllReplicas || server.replica.is_leader() {
+                if replicas == On::AllReplicas || server.replica.is_leader() {
                     let _measurement = self.measure();
                     let _handled = actor.send(message).await;
                 }
@@ -174,8 +185,8 @@ impl<A: ReplicaActor> Mailbox<A> {
 
 impl<A: ReplicaActor> Drop for Measurement<'_, A> {
     fn drop(&mut self) {
-        self.0.queue_length.decrement(1);
-        self.0.handling_time.record(self.1.elapsed());
+        self.mailbox.queue_length.decrement(1);
+        self.mailbox.handling_time.record(self.started.elapsed());
     }
 }
 

@@ -52,8 +52,10 @@ pub struct ServerContext {
 
     /// The settings at the start. A reload does not change them.
     pub config: Config,
-    /// The least time without heartbeats before a cluster is LATE. The group uses the leader's.
+    /// The least time without heartbeats before a cluster is LATE. The group uses the leader's
+    /// value.
     pub heartbeat_grace: watch::Receiver<Duration>,
+    /// This replica's values of the settings that the replicas compare with each other.
     pub shared_settings: watch::Receiver<SharedSettings>,
     pub replica: Replica,
     pub reader: Reader,
@@ -65,7 +67,7 @@ pub struct ServerContext {
     pub login_port: Option<u16>,
     pub relying_party: RelyingParty,
     pub notifications: NotificationSender,
-    /// The revision of the management, for which agents wait; `None` without a quorum.
+    /// Changes whenever a waiting agent may have something to fetch; `None` without a quorum.
     pub management_revision: watch::Sender<Option<u64>>,
     pub supervisor: Supervisor,
     /// Cancelled when the shutdown begins: timers stop, while requests are still served.

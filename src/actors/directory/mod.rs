@@ -3,6 +3,9 @@
 //! Messages: the changes that arrive through SCIM, and an operator's decision about held removals.
 //! Timers: on the leader, the rounds in which LDAP directories are asked, and the removals that the
 //! brake lets pass; on all replicas, the problems and metrics of the directories.
+//!
+//! A *leaver* is a user whom the directory no longer admits. The *brake* holds a mass removal of
+//! leavers until an operator has decided about it.
 
 mod problems;
 mod round;
@@ -32,7 +35,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct DirectoryActor {
     server: &'static ServerContext,
-    /// By connector.
+    /// The state of the rounds, by the ID of the connector.
     rounds: BTreeMap<String, Schedule>,
 }
 
@@ -49,7 +52,7 @@ pub struct FollowedConnector {
 }
 
 impl ServerContext {
-    /// A connector that this replica cannot open is left out, and has a problem of its own.
+    /// Leaves out a connector that this replica cannot open; the checks of connectors report it.
     pub fn followed_connectors(&self, state: &State) -> Vec<FollowedConnector> {
         if !state.has(Feature::Directories) {
             return Vec::new();
@@ -82,9 +85,10 @@ impl DirectoryActor {
     }
 
     /// An operator who has connectors checked more often also has directories asked more often.
+    /// Turning those checks off with an interval of zero does not stop the rounds.
     fn round_interval(&self) -> Duration {
-        let checks = self.server.config.connector_check_interval;
-        if checks.is_zero() { ROUND_INTERVAL } else { checks.min(ROUND_INTERVAL) }
+        let check_interval = self.server.config.connector_check_interval;
+        if check_interval.is_zero() { ROUND_INTERVAL } else { check_interval.min(ROUND_INTERVAL) }
     }
 
     /// Each round runs by itself, so that a directory that hangs delays no other one.
@@ -118,11 +122,12 @@ impl ReplicaActor for DirectoryActor {
     fn start_timers(&self, context: &mut Self::Context) {
         let server = self.server;
         if !server.config.drill {
-            server.directory.every((TICK_INTERVAL, On::Leader), StartRounds, server, context);
+            server.directory.every(TICK_INTERVAL, On::Leader, StartRounds, server, context);
         }
-        server.directory.every((TICK_INTERVAL, On::Leader), RemoveDue, server, context);
+        server.directory.every(TICK_INTERVAL, On::Leader, RemoveDue, server, context);
         server.directory.every(
-            (REPORT_INTERVAL, On::AllReplicas),
+            REPORT_INTERVAL,
+            On::AllReplicas,
             ReportDirectories,
             server,
             context,

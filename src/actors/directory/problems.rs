@@ -1,4 +1,5 @@
-//! The problems and metrics of directories. They come from the state, so they outlast a leader.
+//! The problems and metrics of directories. All but this replica's own check of a connector come
+//! from the replicated state, so they outlast a leader.
 
 use actix::{Handler, Message};
 use metrics::gauge;
@@ -12,7 +13,7 @@ use super::{DirectoryActor, FollowedConnector};
 use crate::context::ServerContext;
 
 /// A restart of the directory fails one or two rounds.
-const FAILED_ROUNDS_MAX: u32 = 2;
+const TOLERATED_FAILED_ROUNDS: u32 = 2;
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -36,10 +37,12 @@ impl Handler<ReportDirectories> for DirectoryActor {
 
 struct Report {
     connector: String,
+    /// The leader asks the directory through LDAP. Otherwise changes arrive through SCIM.
     is_polled: bool,
     /// This replica's own check of the connector has failed.
     fails_here: bool,
     status: DirectoryStatus,
+    /// The number of removals that wait for the decision of an operator.
     held: usize,
 }
 
@@ -69,7 +72,8 @@ impl Report {
                 )
             }));
         }
-        if self.is_polled && self.status.failed_rounds > FAILED_ROUNDS_MAX {
+
+        if self.is_polled && self.status.failed_rounds > TOLERATED_FAILED_ROUNDS {
             problems.push(Problem::about(ProblemKind::DirectoryFailing, &self.connector, |id| {
                 format!(
                     "connector {id}: the checks of its directory fail, so leavers keep their \
@@ -77,6 +81,7 @@ impl Report {
                 )
             }));
         }
+
         if self.is_polled && self.fails_here {
             problems.push(Problem::about(
                 ProblemKind::DirectoryUnreachable,
@@ -94,9 +99,9 @@ impl Report {
         let held = u32::try_from(self.held).unwrap_or(u32::MAX);
         gauge!("muster_directory_held_removals", &labels).set(held);
         if self.is_polled {
-            let complete_us = self.status.users_checked_us.min(self.status.groups_checked_us);
+            let all_checked_us = self.status.users_checked_us.min(self.status.groups_checked_us);
             gauge!("muster_directory_last_check_timestamp_seconds", &labels)
-                .set(seconds(complete_us));
+                .set(seconds(all_checked_us));
         } else {
             gauge!("muster_scim_last_request_timestamp_seconds", &labels)
                 .set(seconds(self.status.scim_request_us));

@@ -1,5 +1,8 @@
 //! One round of questions to an LDAP directory. It asks about all users first. Groups cost more, so
 //! a large directory has them read over several rounds.
+//!
+//! The module `survey` explains *finding* and *news*. A round only records findings; the actor
+//! removes access later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +22,8 @@ use super::survey::{GROUP_STEP, Survey};
 use crate::context::ServerContext;
 use crate::own_call;
 
-/// A round reads the groups of this many accounts, for at most this time.
+/// A round reads the groups of this many accounts, for at most this time, unless it finds a mass
+/// change.
 const GROUP_LISTS_PER_ROUND: usize = 2000;
 const GROUP_TIME_PER_ROUND: Duration = Duration::from_secs(12);
 
@@ -30,7 +34,8 @@ const COMMAND_BYTES_TARGET: usize = 256 << 10;
 #[derive(Clone, Default)]
 pub(super) struct GroupProgress {
     /// The ID of the last account that is done; empty = none.
-    after: String,
+    last_done_id: String,
+    /// When the rounds last began with the first account.
     started: LogTime,
 }
 
@@ -45,6 +50,7 @@ enum RoundError {
 pub(super) struct Round {
     server: &'static ServerContext,
     followed: FollowedConnector,
+    /// The wait before the directory is asked again about a doubtful finding.
     second_look_delay: Duration,
     progress: GroupProgress,
     result: RoundResult,
@@ -72,10 +78,12 @@ impl Round {
             tracing::debug!(id, duration = ?started.elapsed(), "checked the directory");
         } else {
             tracing::warn!(id, error = self.result.error, "cannot check the directory");
-            self.server.connector_states.note_login(id, false);
+            // Like a failed login, a failed round brings the next check of the connector forward.
+            self.server.connector_states.note_failed_login(id);
         }
-        let last = RecordFindings { result: Some(self.result.clone()), ..self.command() };
-        if let Err(error) = self.propose(last).await {
+
+        let summary = RecordFindings { result: Some(self.result.clone()), ..self.command() };
+        if let Err(error) = self.propose(summary).await {
             tracing::debug!(id, %error, "cannot record the check of the directory");
         }
         self.progress
@@ -87,52 +95,53 @@ impl Round {
     }
 
     async fn check_users(&mut self) -> Result<(), RoundError> {
-        let asked = self.server.now();
+        let asked_at = self.server.now();
         let state = self.server.reader.local();
         let survey = survey(&self.followed, &state);
 
         let mut findings = survey.ask(&survey.accounts(), Question::Users).await?.findings;
         findings.retain(|finding| survey.is_news(finding));
-        self.confirm_and_record(&survey, findings, Question::Users, asked).await?;
-        self.result.users_checked_us = asked.0;
+        self.confirm_and_record(&survey, findings, Question::Users, asked_at).await?;
+        self.result.users_checked_us = asked_at.0;
         Ok(())
     }
 
     async fn check_groups(&mut self) -> Result<(), RoundError> {
-        let asked = self.server.now();
+        let asked_at = self.server.now();
         let state = self.server.reader.local();
         let survey = survey(&self.followed, &state);
         let accounts = survey.accounts_with_groups();
-        let done = accounts.partition_point(|account| account.id <= self.progress.after);
+        // The accounts are ordered by ID.
+        let done = accounts.partition_point(|account| account.id <= self.progress.last_done_id);
         if done == 0 {
-            self.progress.started = asked;
+            self.progress.started = asked_at;
         }
 
         let reading = read_groups(&survey, &accounts, done).await?;
-        self.confirm_and_record(&survey, reading.news, Question::Groups, asked).await?;
+        self.confirm_and_record(&survey, reading.news, Question::Groups, asked_at).await?;
 
         if let Some(error) = reading.error {
             self.result.error = format!("cannot read the groups of some users: {error}");
         }
-        self.progress.after = reading.stopped_after.unwrap_or_default();
-        if self.progress.after.is_empty() && self.result.error.is_empty() {
+        self.progress.last_done_id = reading.stopped_after.unwrap_or_default();
+        if self.progress.last_done_id.is_empty() && self.result.error.is_empty() {
             self.result.groups_checked_us = self.progress.started.0;
         }
         Ok(())
     }
 
-    /// Tools often delete an entry or a membership just before they add it again. So an absence
-    /// counts only if a second look agrees.
+    /// Tools often delete an entry or a membership just before they add it again. So a loss of
+    /// access counts only if a second look agrees, or if the user's entry is disabled or expired.
     async fn confirm_and_record(
         &self,
         survey: &Survey<'_>,
         findings: Vec<Finding>,
         question: Question,
-        asked: LogTime,
+        asked_at: LogTime,
     ) -> Result<(), RoundError> {
         let (mut doubtful, certain): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|finding| ends_access(finding) && !is_certain(finding));
-        self.record(certain, asked).await?;
+        self.record(certain, asked_at).await?;
         if doubtful.is_empty() {
             return Ok(());
         }
@@ -142,13 +151,13 @@ impl Round {
         let second = survey.ask(&accounts, question).await?.findings;
         let by_user: BTreeMap<_, _> = second.iter().map(|it| (&it.user_id, it)).collect();
         doubtful.retain(|first| by_user.get(&first.user_id) == Some(&first));
-        Ok(self.record(doubtful, asked).await?)
+        Ok(self.record(doubtful, asked_at).await?)
     }
 
-    async fn record(&self, findings: Vec<Finding>, asked: LogTime) -> Result<(), CallError> {
+    async fn record(&self, findings: Vec<Finding>, asked_at: LogTime) -> Result<(), CallError> {
         let mut findings = findings.into_iter().peekable();
         while findings.peek().is_some() {
-            let mut command = RecordFindings { asked_us: asked.0, ..self.command() };
+            let mut command = RecordFindings { asked_us: asked_at.0, ..self.command() };
             let mut bytes = 0;
             while bytes < COMMAND_BYTES_TARGET
                 && command.findings.len() < limits::FINDINGS_PER_COMMAND_MAX
@@ -172,7 +181,7 @@ impl Round {
     }
 
     async fn propose(&self, command: RecordFindings) -> Result<(), CallError> {
-        // The next leader has begun its own round, whose findings are newer.
+        // A former leader drops its findings, because the next leader's round has newer ones.
         if !self.server.replica.is_leader() {
             return Ok(());
         }
@@ -199,7 +208,7 @@ impl GroupReading {
         accounts: &[&Account],
     ) -> Result<(), ConnectorError> {
         let mut answers = survey.ask(accounts, Question::Groups).await?;
-        // Users who have vanished meanwhile are left to the next round, which sees all of them.
+        // Users who have vanished meanwhile are left to the next round, which asks about all users.
         answers.findings.retain(|it| it.absence() != Absence::NotFound && survey.is_news(it));
         self.news.extend(answers.findings);
         if answers.error.is_some() {
@@ -208,13 +217,15 @@ impl GroupReading {
         Ok(())
     }
 
-    /// The brake must see a mass removal, and also its repair, as a whole.
-    fn needs_all(&self) -> bool {
+    /// The brake must see a mass removal, and also its repair, as a whole. So after this many
+    /// changes, the round reads the groups of all accounts.
+    fn is_mass_change(&self) -> bool {
         self.news.len() > ALWAYS_ALLOWED
     }
 }
 
-/// Continues after the first `done` accounts.
+/// Reads the groups of the accounts after the first `done`, up to the limits of a round. A mass
+/// change lifts the limits, and has the first accounts read again.
 async fn read_groups(
     survey: &Survey<'_>,
     accounts: &[&Account],
@@ -229,12 +240,12 @@ async fn read_groups(
         reading.add(survey, step).await?;
         count += step.len();
         let is_enough = count >= GROUP_LISTS_PER_ROUND || Instant::now() > deadline;
-        if is_enough && count < remaining.len() && !reading.needs_all() {
+        if is_enough && count < remaining.len() && !reading.is_mass_change() {
             reading.stopped_after = step.last().map(|account| account.id.clone());
             break;
         }
     }
-    if reading.needs_all() {
+    if reading.is_mass_change() {
         reading.add(survey, earlier).await?;
     }
     Ok(reading)

@@ -1,4 +1,9 @@
 //! Compares the accounts of a connector with its LDAP directory, and changes nothing.
+//!
+//! A *standing* is the directory's answer about one user. A *finding* says how the account differs
+//! from that answer: it has an *absence*, which is the reason why the user is not admitted, or it
+//! lists the groups that the user has left. A finding with neither means that nothing differs. A
+//! finding is *news* if recording it would change the state.
 
 use futures::future::try_join_all;
 use muster_identity::connectors::directory::{KnownAccount, Question, Standing};
@@ -10,16 +15,17 @@ use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use tokio::time::{Instant, timeout_at};
 
-const CONNECTIONS: usize = 4;
-/// A connection has a limit on its time and on its bytes.
+const PARALLEL_CONNECTIONS: usize = 4;
+/// The accounts are spread over connections, because each has a limit on its time and its bytes.
 const USERS_PER_CONNECTION: usize = 500;
 const GROUP_LISTS_PER_CONNECTION: usize = 50;
 
 /// The accounts whose groups are read at the same time.
-pub(super) const GROUP_STEP: usize = CONNECTIONS * GROUP_LISTS_PER_CONNECTION;
+pub(super) const GROUP_STEP: usize = PARALLEL_CONNECTIONS * GROUP_LISTS_PER_CONNECTION;
 
 pub struct Survey<'a> {
     pub state: &'a State,
+    /// The ID of the connector.
     pub id: &'a str,
     pub connector: &'a Connector,
 }
@@ -36,7 +42,7 @@ pub(super) struct Answers {
 #[derive(Default)]
 pub struct Preview {
     pub findings: Vec<Finding>,
-    /// Why there may be further ones.
+    /// Why there may be further findings.
     pub error: Option<ConnectorError>,
 }
 
@@ -53,9 +59,9 @@ impl<'a> Survey<'a> {
     pub(super) fn accounts_with_groups(&self) -> Vec<&'a Account> {
         let mut accounts = self.accounts();
         accounts.retain(|account| {
-            let absence = self.known(account).absence();
-            let can_lose = !account.groups.is_empty() || self.connector.admits_by_group();
-            absence == Absence::NoAllowedGroup || (absence == Absence::None && can_lose)
+            let absence = self.stored_finding(account).absence();
+            let depends_on_groups = !account.groups.is_empty() || self.connector.admits_by_group();
+            absence == Absence::NoAllowedGroup || (absence == Absence::None && depends_on_groups)
         });
         accounts
     }
@@ -71,10 +77,10 @@ impl<'a> Survey<'a> {
         };
 
         let mut answers = Answers::default();
-        for step in accounts.chunks(CONNECTIONS * per_connection) {
+        for step in accounts.chunks(PARALLEL_CONNECTIONS * per_connection) {
             let mut lookups = Vec::new();
-            for some in step.chunks(per_connection) {
-                let known = some.iter().copied().map(known_account).collect();
+            for chunk in step.chunks(per_connection) {
+                let known = chunk.iter().copied().map(known_account).collect();
                 lookups.push(self.connector.look_up(known, question));
             }
             let standings = try_join_all(lookups).await?;
@@ -86,20 +92,20 @@ impl<'a> Survey<'a> {
     }
 
     fn add_answer(&self, answers: &mut Answers, account: &Account, standing: Standing) {
-        let known = self.known(account);
-        let mut finding = Finding { user_id: known.user_id.clone(), ..Finding::default() };
+        let stored = self.stored_finding(account);
+        let mut finding = Finding { user_id: stored.user_id.clone(), ..Finding::default() };
         match standing {
             Standing::Absent(absence) => finding.set_absence(absence),
             Standing::Present { groups: Some(groups), .. } => {
                 finding.lost_groups.clone_from(&account.groups);
                 finding.lost_groups.retain(|group| !groups.contains(group));
             }
-            // Without the groups, what is known about them stays.
+            // This answer says nothing about groups, so it must not undo a finding about them.
             Standing::Present { groups: None, .. } => {
-                if known.absence() == Absence::NoAllowedGroup && self.connector.admits_by_group() {
+                if stored.absence() == Absence::NoAllowedGroup && self.connector.admits_by_group() {
                     return;
                 }
-                finding.lost_groups = known.lost_groups;
+                finding.lost_groups = stored.lost_groups;
             }
             Standing::Unknown(error) => {
                 answers.error = Some(error);
@@ -109,8 +115,8 @@ impl<'a> Survey<'a> {
         answers.findings.push(finding);
     }
 
-    /// What the state has about an account, whether it is pending or carried out.
-    fn known(&self, account: &Account) -> Finding {
+    /// The finding that the state has for an account, whether its removal is pending or done.
+    fn stored_finding(&self, account: &Account) -> Finding {
         let mut finding = self.state.pending_finding(AccountRef::of_row(account));
         if is_absent(account) {
             finding.set_absence(absence_of(account));
@@ -122,9 +128,10 @@ impl<'a> Survey<'a> {
     pub(super) fn is_news(&self, finding: &Finding) -> bool {
         let Some(account) = self.account_of(finding) else { return false };
         if is_absent(account) {
+            // Access is already removed, so only the user's return is news.
             return finding.absence() == Absence::None;
         }
-        *finding != self.known(account)
+        *finding != self.stored_finding(account)
     }
 
     pub async fn preview(&self, deadline: Instant) -> Preview {

@@ -11,6 +11,8 @@
 //!
 //! Between regions, waiting for the previous entry would double the latency. There, the next batch
 //! is proposed after a small part of the round-trip time.
+//!
+//! An entry is *finished* when the next batch may follow: after its commit, or after that pause.
 
 mod queue;
 
@@ -37,14 +39,14 @@ const PENDING_MAX: usize = 65_536;
 /// The longest time that a batch waits to reach the size of the previous one.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// How long the size of the previous batch is used to predict that of the next one.
+/// How long the size of the previous batch is used to predict the size of the next one.
 const BATCH_SIZE_TTL: Duration = Duration::from_millis(50);
 
 /// Between regions, this many entries start in each round-trip time.
 const ENTRIES_PER_ROUND_TRIP: u32 = 32;
 
-/// Entries that may be in progress at the same time, those of four round trips. With more, the
-/// group is not committing.
+/// Entries that may be in progress at the same time, which is enough for four round trips. If more
+/// are needed, the group is not committing.
 const CONCURRENT_ENTRIES_MAX: usize = 128;
 
 /// The timeout for one entry; clusters time out after a minute.
@@ -59,12 +61,12 @@ pub struct Heartbeats {
     pub mailbox: Mailbox<HeartbeatActor>,
     next: Mutex<NextBatch>,
     /// Notified when the batch has the expected size.
-    is_complete: Notify,
+    batch_filled: Notify,
     /// Permits for entries that continue while the next batch is proposed.
     concurrent_entries: Semaphore,
 }
 
-/// The result of a heartbeat and its log index; 0 if unknown.
+/// The log index of a heartbeat, which is 0 if it is unknown, and its result.
 type IndexedHeartbeatResult = (u64, HeartbeatResult);
 
 /// The heartbeats of one entry, and their callers.
@@ -73,10 +75,10 @@ type Batch = (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>);
 #[derive(Debug)]
 struct NextBatch {
     queue: HeartbeatQueue<IndexedHeartbeatResult>,
-    /// When the first of them arrived.
+    /// When the first waiting heartbeat arrived.
     first_arrival: Option<Instant>,
-    /// An entry is being proposed, or the actor was notified; it takes the waiting heartbeats
-    /// afterwards.
+    /// An entry is being proposed, or the actor was notified. In both cases a new heartbeat only
+    /// joins the queue, from which the actor takes it later.
     is_in_progress: bool,
     /// The expected size of the next batch: the heartbeats in the last entry and those that arrived
     /// meanwhile.
@@ -119,8 +121,8 @@ impl Handler<Propose> for HeartbeatActor {
             }
             commit(server, batch, || heartbeats.finish_entry(count)).await
         };
-        context.spawn(entry.into_actor(self).map(|continues, this, context| {
-            if continues {
+        context.spawn(entry.into_actor(self).map(|needs_another_entry, this, context| {
+            if needs_another_entry {
                 this.handle(Propose, context);
             }
         }));
@@ -155,7 +157,8 @@ fn enqueue(
 ) -> Result<(), CallError> {
     let heartbeats = &server.heartbeats;
     let mut waiting = heartbeats.next.lock();
-    if waiting.queue.add(beat, sender).is_some() {
+    let rejected_sender = waiting.queue.add(beat, sender);
+    if rejected_sender.is_some() {
         return Err(NotDone::Overloaded.into());
     }
 
@@ -163,7 +166,7 @@ fn enqueue(
     if waiting.is_in_progress {
         waiting.first_arrival.get_or_insert_with(Instant::now);
         if waiting.queue.len() == waiting.expected_size {
-            heartbeats.is_complete.notify_one();
+            heartbeats.batch_filled.notify_one();
         }
         return Ok(());
     }
@@ -225,7 +228,7 @@ impl Default for Heartbeats {
         Heartbeats {
             mailbox: Mailbox::default(),
             next: Mutex::new(next),
-            is_complete: Notify::new(),
+            batch_filled: Notify::new(),
             concurrent_entries: Semaphore::new(CONCURRENT_ENTRIES_MAX),
         }
     }
@@ -248,13 +251,14 @@ impl Heartbeats {
             let waiting = self.next.lock();
             waiting.queue.len() >= waiting.expected_size
         };
-        let all = async {
+        let filling = async {
             while !is_complete() {
-                self.is_complete.notified().await;
+                self.batch_filled.notified().await;
             }
         };
-        // Later heartbeats go into the next entry.
-        let _late = tokio::time::timeout(BATCH_DELAY_MAX, all).await;
+        // After a timeout the batch is taken as it is, and later heartbeats go into the next entry.
+        let _timed_out = tokio::time::timeout(BATCH_DELAY_MAX, filling).await;
+
         let mut waiting = self.next.lock();
         if let Some(since) = waiting.first_arrival.take() {
             metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
@@ -274,10 +278,13 @@ impl Heartbeats {
 }
 
 /// Proposes a batch and responds to its callers. Calls `finish` when the next batch may follow, and
-/// returns its result.
+/// returns what `finish` returns.
 async fn commit<T>(server: &'static ServerContext, batch: Batch, finish: impl FnOnce() -> T) -> T {
     let (beats, senders) = batch;
+    // Within a local network, the round trip counts as zero.
     let pause = server.replica.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
+
+    // Between regions, the next batch follows after a pause, while this entry is still in progress.
     if !pause.is_zero()
         && let Ok(permit) = server.heartbeats.concurrent_entries.acquire().await
     {
@@ -317,9 +324,9 @@ fn send_results(
     senders: Vec<oneshot::Sender<IndexedHeartbeatResult>>,
 ) {
     let index = outcome.as_ref().map_or(0, |committed| committed.index);
-    let verdicts = heartbeat_results(outcome.map(|committed| committed.reply), senders.len());
-    for (verdict, sender) in verdicts.into_iter().zip(senders) {
-        drop(sender.send((index, verdict)));
+    let results = heartbeat_results(outcome.map(|committed| committed.reply), senders.len());
+    for (result, sender) in results.into_iter().zip(senders) {
+        drop(sender.send((index, result)));
     }
 }
 

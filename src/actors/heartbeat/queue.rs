@@ -55,18 +55,19 @@ impl<T> HeartbeatQueue<T> {
     /// wait; their clusters will send another one.
     pub(crate) fn take_batch(&mut self) -> (Vec<Beat>, Vec<oneshot::Sender<T>>) {
         self.remove_cancelled();
+
         let mut bytes = 0;
-        let fitting = self
-            .waiting
-            .iter()
-            .take(self.batch_max)
-            .take_while(|(beat, _)| {
-                bytes += beat.encoded_len();
-                bytes <= BATCH_BYTES_MAX
-            })
-            .count();
-        // The size of a request is limited, so one heartbeat always fits. If not, it is proposed
-        // alone, and the state rejects it.
+        let mut fitting: usize = 0;
+        for (beat, _) in self.waiting.iter().take(self.batch_max) {
+            bytes += beat.encoded_len();
+            if bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            fitting += 1;
+        }
+
+        // An oversized heartbeat must not block the queue: it would be proposed alone, and be
+        // rejected. The limit on the size of a request should prevent that case.
         let count = fitting.max(1).min(self.waiting.len());
         self.waiting.drain(..count).unzip()
     }

@@ -1,5 +1,7 @@
 //! Tells applications that a session has ended (OpenID Connect Back-Channel Logout). The notices are
 //! replicated, so a new leader continues; only the times of the next attempts are in memory.
+//!
+//! A *notice* is the stored duty to tell one application, or *client*, about one session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,14 +24,14 @@ use crate::context::ServerContext;
 use muster_identity::subject::subject;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const TOKEN_SECONDS: u64 = 120;
+const TOKEN_LIFETIME_SECONDS: u64 = 120;
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_RETRY: Duration = Duration::from_mins(10);
 /// Concurrent requests.
 const REQUESTS_MAX: usize = 128;
 /// Each application has a limit, so that one that is down does not delay the others.
 const REQUESTS_PER_CLIENT_MAX: usize = 16;
-const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 #[derive(Debug, Default)]
 pub(super) struct LogoutSender {
@@ -71,8 +73,9 @@ impl LogoutSender {
         let Some(signer) = signer else { return Vec::new() };
         let Some(http) = &self.http else { return Vec::new() };
 
-        let now = server.replica.time().0 / 1_000_000;
-        let results = join_all(due.iter().map(|it| send(http, &signer, now, identity, it))).await;
+        let now_seconds = server.replica.time().0 / 1_000_000;
+        let results =
+            join_all(due.iter().map(|it| send(http, &signer, now_seconds, identity, it))).await;
 
         let mut done = Vec::new();
         for (notice, result) in due.into_iter().zip(results) {
@@ -100,23 +103,31 @@ impl LogoutSender {
 
     fn due<'a>(&self, notices: impl Iterator<Item = &'a LogoutNotice>) -> Vec<&'a LogoutNotice> {
         let now = Instant::now();
-        let due = notices.filter(|it| self.retries.get(&it.id).is_none_or(|retry| retry.at <= now));
+        let mut due = Vec::new();
+        let mut due_per_client = BTreeMap::<&str, usize>::new();
+        for notice in notices {
+            if self.retries.get(&notice.id).is_some_and(|retry| retry.at > now) {
+                continue;
+            }
 
-        let mut counts = BTreeMap::<&str, usize>::new();
-        let fair = due.filter(|it| {
-            let count = counts.entry(&it.client_id).or_default();
-            *count += 1;
-            *count <= REQUESTS_PER_CLIENT_MAX
-        });
-        fair.take(REQUESTS_MAX).collect()
+            let client_count = due_per_client.entry(&notice.client_id).or_default();
+            *client_count += 1;
+            if *client_count <= REQUESTS_PER_CLIENT_MAX {
+                due.push(notice);
+            }
+            if due.len() == REQUESTS_MAX {
+                break;
+            }
+        }
+        due
     }
 }
 
-/// Succeeds if the application no longer wants notices.
+/// Posts a logout token. Succeeds without a request if the application no longer wants notices.
 async fn send(
     http: &HttpClient,
     signer: &TokenSigner,
-    now: u64,
+    now_seconds: u64,
     identity: &IdentityState,
     notice: &LogoutNotice,
 ) -> Result<(), String> {
@@ -129,11 +140,11 @@ async fn send(
         "iss": identity.config().map(|config| &config.issuer),
         "sub": subject(&notice.user_id, &notice.connector_id),
         "aud": notice.client_id,
-        "iat": now,
-        "exp": now.saturating_add(TOKEN_SECONDS),
+        "iat": now_seconds,
+        "exp": now_seconds.saturating_add(TOKEN_LIFETIME_SECONDS),
         "jti": entropy::uuid(),
         "sid": notice.session_id,
-        "events": {EVENT: {}},
+        "events": {LOGOUT_EVENT: {}},
     });
     let token = signer.sign(TokenKind::Logout, &claims).map_err(|error| error.to_string())?;
 

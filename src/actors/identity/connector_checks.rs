@@ -1,4 +1,6 @@
 //! The periodic checks of connectors, their metrics, and incidents about their certificates.
+//!
+//! A *report* sets the severity of such an incident. `Severity::None` ends the incident.
 
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use metrics::gauge;
@@ -14,11 +16,11 @@ use super::IdentityActor;
 use crate::context::ServerContext;
 use crate::own_call;
 
-/// The name of a connector's certificate is this and its ID.
+/// In incidents, a certificate is named by this prefix and the ID of its connector.
 const NAME_PREFIX: &str = "connector ";
 const DAY_SECONDS: u64 = 24 * 60 * 60;
-/// Days before the expiry from which it is an incident, the most severe first.
-const NOTICES: [(u64, Severity); 2] = [(3, Severity::Critical), (30, Severity::Warning)];
+/// Days before the expiry from which a certificate has an incident, the most severe first.
+const EXPIRY_THRESHOLDS: [(u64, Severity); 2] = [(3, Severity::Critical), (30, Severity::Warning)];
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -34,6 +36,7 @@ impl Handler<CheckConnectors> for IdentityActor {
             server.connector_states.report_problems(server);
             let state = server.reader.local();
             replaced_series::replace(Source::Connectors, || set_gauges(server, &state));
+
             if !server.replica.is_leader() || !state.has(Feature::Incidents) {
                 return;
             }
@@ -64,39 +67,59 @@ fn set_gauges(server: &ServerContext, state: &State) {
     }
 }
 
-/// The reports that make the incidents equal to the certificates. They name no replica, so that the
-/// group has one incident for each.
+/// The reports that bring the incidents up to date with the certificates.
 fn due_reports(server: &ServerContext, state: &State) -> Vec<RecordServerEvent> {
     let connectors = state.identity().connectors();
-    let open = state.incidents().open_of(IncidentKind::Certificate);
-    let open = open.filter_map(|incident| incident.subject.strip_prefix(NAME_PREFIX));
-    let deleted = open.filter(|id| connectors.get(id).is_none()).map(|id| (id, Severity::None));
-    let known = connectors.iter().filter_map(|it| Some((it.id.as_str(), severity(server, it)?)));
-    let changed = known.filter(|(id, severity)| {
+    let incidents = state.incidents();
+    let mut reports = Vec::new();
+
+    // The incidents of deleted connectors end.
+    for incident in incidents.open_of(IncidentKind::Certificate) {
+        if let Some(id) = incident.subject.strip_prefix(NAME_PREFIX)
+            && connectors.get(id).is_none()
+        {
+            reports.push(expiry_report(id, Severity::None));
+        }
+    }
+
+    for connector in connectors.iter() {
+        let Some(current) = severity(server, connector) else { continue };
+        let id = &connector.id;
         let incident =
-            state.incidents().find_open(IncidentKind::Certificate, &format!("{NAME_PREFIX}{id}"));
-        incident.map(|it| it.severity()).unwrap_or_default() != *severity
-    });
-    let reports = deleted.chain(changed).map(|(id, severity)| RecordServerEvent {
-        kind: FleetEventKind::CertificateExpiring.into(),
-        replica: String::new(),
-        name: format!("{NAME_PREFIX}{id}"),
-        severity: severity.into(),
-    });
-    reports.collect()
+            incidents.find_open(IncidentKind::Certificate, &format!("{NAME_PREFIX}{id}"));
+        let reported = incident.map(|it| it.severity()).unwrap_or_default();
+        if reported != current {
+            reports.push(expiry_report(id, current));
+        }
+    }
+    reports
 }
 
-/// None while the certificate is not known.
+/// The report names no replica, so that the group has one incident for each certificate.
+fn expiry_report(connector_id: &str, severity: Severity) -> RecordServerEvent {
+    RecordServerEvent {
+        kind: FleetEventKind::CertificateExpiring.into(),
+        replica: String::new(),
+        name: format!("{NAME_PREFIX}{connector_id}"),
+        severity: severity.into(),
+    }
+}
+
+/// The severity that the incident about the connector's certificate should have. Returns `None`
+/// while the certificate is not known, which leaves the incident as it is.
 fn severity(server: &ServerContext, connector: &Connector) -> Option<Severity> {
-    // Only SAML's certificates are replaced by hand. Those of TLS servers may be valid for days.
+    // Only SAML certificates are replaced by hand. A TLS certificate may be valid for just days.
     if !server.open_connector(connector).is_some_and(|it| it.uses_assertions()) {
         return Some(Severity::None);
     }
+
     let result = server.connector_states.result(connector)?;
     let Some(expiry) = result.certificate_expires_at else {
+        // Only a successful check shows that there is no certificate that expires.
         return result.error.is_none().then_some(Severity::None);
     };
-    let remaining = expiry.saturating_sub(server.now().0 / 1_000_000);
-    let notice = NOTICES.iter().find(|(days, _)| remaining <= days * DAY_SECONDS);
-    Some(notice.map_or(Severity::None, |(_, severity)| *severity))
+
+    let seconds_left = expiry.saturating_sub(server.now().0 / 1_000_000);
+    let threshold = EXPIRY_THRESHOLDS.iter().find(|(days, _)| seconds_left <= days * DAY_SECONDS);
+    Some(threshold.map_or(Severity::None, |(_, severity)| *severity))
 }

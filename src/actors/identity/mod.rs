@@ -9,6 +9,8 @@
 //! Only the leader rotates keys, and only once an issuer is configured. If two successive leaders
 //! both generate a key, the state accepts only the first one, as a key must name its predecessor. A
 //! key that the leader cannot decrypt is replaced immediately.
+//!
+//! Tokens for clusters and for applications have separate keys ([`KeyUse`]). A *kid* is a key ID.
 
 mod backchannel;
 mod connector_checks;
@@ -39,7 +41,7 @@ use super::own_call;
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const MAINTAIN_INTERVAL: Duration = Duration::from_millis(250);
 const LOGOUT_INTERVAL: Duration = Duration::from_millis(500);
 const CONNECTOR_INTERVAL: Duration = Duration::from_secs(1);
 /// For generating and publishing a key.
@@ -86,15 +88,16 @@ impl ReplicaActor for IdentityActor {
     const NAME: &'static str = "identity";
 
     fn start_timers(&self, context: &mut Self::Context) {
-        self.server.identity.every((CHECK_INTERVAL, On::Leader), Maintain, self.server, context);
-        self.server.identity.every(
-            (LOGOUT_INTERVAL, On::Leader),
-            SendLogouts,
-            self.server,
+        let server = self.server;
+        server.identity.every(MAINTAIN_INTERVAL, On::Leader, Maintain, server, context);
+        server.identity.every(LOGOUT_INTERVAL, On::Leader, SendLogouts, server, context);
+        server.identity.every(
+            CONNECTOR_INTERVAL,
+            On::AllReplicas,
+            CheckConnectors,
+            server,
             context,
         );
-        let checks = (CONNECTOR_INTERVAL, On::AllReplicas);
-        self.server.identity.every(checks, CheckConnectors, self.server, context);
     }
 }
 
@@ -162,7 +165,8 @@ impl Handler<SendLogouts> for IdentityActor {
                 return;
             }
             let call = own_call(Internal::AuthServer);
-            // After a failure they are sent again, which changes nothing for an application.
+            // `ForgetGrants` also deletes the notices with these IDs.
+            // After a failure the notices are sent again, which changes nothing for an application.
             if let Err(error) =
                 server.proposer().execute(call, ForgetGrants { logout_notices }).await
             {
@@ -173,7 +177,7 @@ impl Handler<SendLogouts> for IdentityActor {
     }
 }
 
-/// Does the work that is due, if any.
+/// Rotates the signing keys and deletes expired grants, if either is due.
 async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
     // The clusters' key comes first, so that the first published set has the keys of all tokens.
     if server.reader.local().has(Feature::ClusterKeys) {
@@ -187,13 +191,16 @@ async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Takes the steps of the rotation that are due: at most a key and its successor.
+/// Takes up to two steps, because a new current key of the clusters needs a successor at once.
 async fn maintain_keys(server: &'static ServerContext, key_use: KeyUse) -> Result<(), CallError> {
-    take_key_step(server, key_use).await?;
-    take_key_step(server, key_use).await
+    take_due_rotation_step(server, key_use).await?;
+    take_due_rotation_step(server, key_use).await
 }
 
-async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Result<(), CallError> {
+async fn take_due_rotation_step(
+    server: &'static ServerContext,
+    key_use: KeyUse,
+) -> Result<(), CallError> {
     let state = server.reader.local();
     let identity = state.identity();
     let keys = identity.keys(key_use);
@@ -201,13 +208,13 @@ async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Resul
     let kid = |key: Option<&SigningKey>| key.map(|key| key.kid.clone()).unwrap_or_default();
     let current_kid = kid(keys.current());
 
-    // The leader could not sign any token.
-    if server.data_key().is_some_and(|key| is_undecryptable(identity, key_use, key)) {
+    // With a key that it cannot decrypt, the leader could not sign any token.
+    if server.data_key().is_some_and(|key| is_undecryptable_for_group(identity, key_use, key)) {
         tracing::warn!(
             kid = current_kid,
             "the signing key was encrypted with another data key, replacing it"
         );
-        return publish_key(server, key_use, current_kid, Takeover::AtOnce, deadline).await;
+        return publish_key(server, key_use, current_kid, SigningStart::AtOnce, deadline).await;
     }
     if identity.config().is_none_or(|config| config.issuer.is_empty()) {
         return Ok(());
@@ -215,20 +222,21 @@ async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Resul
 
     match keys.due_step(key_use, server.now()) {
         Some(KeyRotationStep::Publish) if server.data_key().is_some() => {
-            publish_key(server, key_use, current_kid, Takeover::AtNextRotation, deadline).await
+            publish_key(server, key_use, current_kid, SigningStart::AtNextRotation, deadline).await
         }
         Some(KeyRotationStep::Rotate) => {
             let for_clusters = key_use == KeyUse::Clusters;
             let turn = TurnSigningKeys { current_kid, next_kid: kid(keys.next()), for_clusters };
             server.proposer().execute(own_call(Internal::AuthServer), turn).await
         }
+        // Without a data key, a new signing key cannot be stored.
         Some(KeyRotationStep::Publish) | None => Ok(()),
     }
 }
 
 /// When a published key begins to sign in place of the current one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Takeover {
+enum SigningStart {
     AtOnce,
     AtNextRotation,
 }
@@ -238,14 +246,14 @@ async fn publish_key(
     server: &'static ServerContext,
     key_use: KeyUse,
     current_kid: String,
-    takeover: Takeover,
+    signing_start: SigningStart,
     deadline: Instant,
 ) -> Result<(), CallError> {
     let key = Some(generate_key(server).await?);
     let publish = PublishSigningKey {
         current_kid,
         key,
-        at_once: takeover == Takeover::AtOnce,
+        at_once: signing_start == SigningStart::AtOnce,
         replaces_all: false,
         for_clusters: key_use == KeyUse::Clusters,
     };
@@ -269,15 +277,22 @@ fn is_done_by_other_leader(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(it) if it.kind() == RejectionKind::SigningKeysChanged)
 }
 
-/// Whether the signing key can never be decrypted: `data_key` fails for it, but decrypts other
-/// secrets, or there are none. If it fails for these too, this replica has the wrong data key.
-fn is_undecryptable(identity: &IdentityState, key_use: KeyUse, data_key: &DataKey) -> bool {
+/// Whether `data_key` cannot decrypt the current signing key, although it seems to be the group's
+/// data key: it decrypts another secret, or there is no other secret. If it fails for all other
+/// secrets too, this replica has the wrong data key, and the signing key must stay.
+fn is_undecryptable_for_group(
+    identity: &IdentityState,
+    key_use: KeyUse,
+    data_key: &DataKey,
+) -> bool {
     if identity.keys(key_use).current().is_none_or(|key| keys::is_decryptable(key, data_key)) {
         return false;
     }
+
     let secrets = identity.clients().iter().map(|it| secrets::decrypt_client_secret(it, data_key));
     let configs =
         identity.connectors().iter().map(|it| secrets::decrypt_connector_config(it, data_key));
-    let mut others = secrets.chain(configs).peekable();
-    others.peek().is_none() || others.any(|opened| opened.is_ok())
+    let mut decryptions = secrets.chain(configs).peekable();
+    let has_other_secrets = decryptions.peek().is_some();
+    !has_other_secrets || decryptions.any(|decryption| decryption.is_ok())
 }

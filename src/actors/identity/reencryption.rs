@@ -1,4 +1,9 @@
 //! Re-encrypts all stored secrets with the current data key.
+//!
+//! Each kind of secret has a function that returns its next step, or `None` if it has nothing to
+//! do. A secret that cannot be re-encrypted is added to `remaining`, with the reason.
+//!
+//! An *envelope* is the stored form of an encrypted secret, as in the fields named `*_sealed`.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +30,7 @@ use muster_state::level::Feature;
 use muster_state::notifications::{name_of, urls_of};
 use tokio::time::Instant;
 
-use super::{Takeover, is_done_by_other_leader, publish_key};
+use super::{SigningStart, is_done_by_other_leader, publish_key};
 use crate::context::ServerContext;
 use crate::license::reencrypt_registration;
 
@@ -41,9 +46,9 @@ pub struct ReencryptionReport {
     pub remaining: Vec<(String, String)>,
 }
 
-/// A change and the names of the secrets in it.
 #[derive(Debug)]
 enum ReencryptionStep {
+    /// Propose the command, which re-encrypts the secrets with these names.
     Propose(Vec<String>, Box<Kind>),
     /// Generate a successor for the signing key with this id.
     RotateSigningKey(KeyUse, String),
@@ -51,6 +56,7 @@ enum ReencryptionStep {
     Done(RemainingSecrets),
 }
 
+/// The name of each secret that cannot be re-encrypted, and the reason.
 type RemainingSecrets = Vec<(String, String)>;
 
 /// Each change is computed from the state at one log index, and is appended only directly after
@@ -62,6 +68,7 @@ pub(super) async fn reencrypt(
     let key = server.data_key().ok_or(CallError::Encryption(
         "this replica has no data key: give every replica the same --data-key-file",
     ))?;
+
     let mut reencrypted = BTreeSet::new();
     loop {
         let (state, index) = server.reader.read_linearizable_with_index(deadline).await?;
@@ -73,19 +80,19 @@ pub(super) async fn reencrypt(
             ReencryptionStep::Propose(names, kind) => {
                 let deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
                 let call = Call::internal(Internal::AuthServer, deadline);
-                (
-                    names,
-                    server.proposer().propose_directly_after(call, *kind, index).await.map(drop),
-                )
+                let committed = server.proposer().propose_directly_after(call, *kind, index).await;
+                (names, committed.map(drop))
             }
             ReencryptionStep::RotateSigningKey(key_use, kid) => (
                 vec![format!("signing key:{kid}")],
-                publish_key(server, key_use, kid, Takeover::AtOnce, deadline).await,
+                publish_key(server, key_use, kid, SigningStart::AtOnce, deadline).await,
             ),
         };
+
         match outcome {
+            // If the command was not applied after all, the next pass finds its secrets again.
             Ok(()) | Err(CallError::MayBeDone) => reencrypted.extend(names),
-            // Another command was appended: read the state again.
+            // This error also means that another command was appended: read the state again.
             Err(CallError::NotDone(NotDone::NoLeader)) => (),
             Err(error) if is_done_by_other_leader(&error) => (),
             Err(error) => return Err(error),
@@ -96,47 +103,48 @@ pub(super) async fn reencrypt(
 /// The next change that `state` needs.
 fn next_step(state: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> ReencryptionStep {
     let mut remaining = RemainingSecrets::new();
-    let left = &mut remaining;
-    let step = license(state, key, cipher, left)
-        .or_else(|| license_server(state, key, cipher, left))
-        .or_else(|| oidc_client_secret(state, key, left))
-        .or_else(|| connector(state, key, left))
-        .or_else(|| clients(state, key, left))
-        .or_else(|| webhook(state, key, left))
-        .or_else(|| receiver_urls(state, key, left))
-        .or_else(|| receiver_credentials(state, key, left))
-        .or_else(|| signing_key(state, key, left));
+    let step = license(state, key, cipher, &mut remaining)
+        .or_else(|| license_server(state, key, cipher, &mut remaining))
+        .or_else(|| oidc_client_secret(state, key, &mut remaining))
+        .or_else(|| connector(state, key, &mut remaining))
+        .or_else(|| clients(state, key, &mut remaining))
+        .or_else(|| webhook(state, key, &mut remaining))
+        .or_else(|| receiver_urls(state, key, &mut remaining))
+        .or_else(|| receiver_credentials(state, key, &mut remaining))
+        .or_else(|| signing_key(state, key, &mut remaining));
+
     step.unwrap_or_else(|| {
-        refresh_tokens(state, key, &mut remaining);
+        note_refresh_tokens(state, key, &mut remaining);
         ReencryptionStep::Done(remaining)
     })
 }
 
-/// The license. The command also updates the server's own enterprise state.
+/// The activated license, and the copy of it in the server's own enterprise state. One command
+/// updates both.
 fn license(
     state: &State,
     key: &DataKey,
     cipher: &ActivationCodeCipher,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     let own_license =
         if uses_other_license_server(state) { None } else { state.enterprise().license() };
     let Some(license) = state.licensing().record() else {
         if own_license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed)) {
             let reason = "there is no license any more: activate one";
-            left.push(("license of the server itself".to_owned(), reason.to_owned()));
+            remaining.push(("license of the server itself".to_owned(), reason.to_owned()));
         }
         return None;
     };
 
-    let mut all = own_license.into_iter().chain([license.as_ref()]);
-    if !all.any(|license| needs_reencryption(key, &license.activation_code_sealed)) {
+    let mut licenses = own_license.into_iter().chain([license.as_ref()]);
+    if !licenses.any(|license| needs_reencryption(key, &license.activation_code_sealed)) {
         return None;
     }
 
-    let license = or_remaining("license", cipher.reencrypt(license).ok(), left)?;
+    let license = note_if_unreadable("license", cipher.reencrypt(license).ok(), remaining)?;
     let command = ActivateLicense { license: Some(license) };
-    Some(propose("license", Kind::ActivateLicense(command)))
+    Some(proposal("license", Kind::ActivateLicense(command)))
 }
 
 /// The secret for another license server, and the license that it sent.
@@ -144,7 +152,7 @@ fn license_server(
     state: &State,
     key: &DataKey,
     cipher: &ActivationCodeCipher,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     const NAME: &str = "secret for the license server";
     let stored = state.enterprise().registration().filter(|it| it.is_remote())?;
@@ -157,12 +165,13 @@ fn license_server(
 
     let Some(license) = license else {
         let reason = "the license server rejected the last heartbeat: register this server again";
-        left.push((NAME.to_owned(), reason.to_owned()));
+        remaining.push((NAME.to_owned(), reason.to_owned()));
         return None;
     };
     let license = cipher.reencrypt(license).ok();
     let join = license.and_then(|license| reencrypt_registration(stored, license, key).ok());
-    Some(propose(NAME, Kind::JoinLicenseServer(or_remaining(NAME, join, left)?)))
+    let join = note_if_unreadable(NAME, join, remaining)?;
+    Some(proposal(NAME, Kind::JoinLicenseServer(join)))
 }
 
 fn uses_other_license_server(state: &State) -> bool {
@@ -174,14 +183,18 @@ fn needs_reencryption(key: &DataKey, envelope: &[u8]) -> bool {
     key.encrypted_with(envelope) != EncryptedWith::Current
 }
 
-fn propose(name: &str, kind: Kind) -> ReencryptionStep {
+fn proposal(name: &str, kind: Kind) -> ReencryptionStep {
     ReencryptionStep::Propose(vec![name.to_owned()], Box::new(kind))
 }
 
-/// Adds the secret to `left` if it could not be decrypted.
-fn or_remaining<T>(name: &str, encrypted: Option<T>, left: &mut RemainingSecrets) -> Option<T> {
+/// Returns `encrypted` unchanged. If it is `None`, the secret is added to `remaining`.
+fn note_if_unreadable<T>(
+    name: &str,
+    encrypted: Option<T>,
+    remaining: &mut RemainingSecrets,
+) -> Option<T> {
     if encrypted.is_none() {
-        left.push((name.to_owned(), UNREADABLE.to_owned()));
+        remaining.push((name.to_owned(), UNREADABLE.to_owned()));
     }
     encrypted
 }
@@ -190,7 +203,7 @@ fn or_remaining<T>(name: &str, encrypted: Option<T>, left: &mut RemainingSecrets
 fn oidc_client_secret(
     state: &State,
     key: &DataKey,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     const NAME: &str = "client secret of the login";
     let stored = state.auth().configuration()?;
@@ -199,18 +212,19 @@ fn oidc_client_secret(
     {
         return None;
     }
-    let opened = DecryptedOidcConfig::decrypt(stored, Some(key)).ok();
-    let encrypted =
-        opened.and_then(|DecryptedOidcConfig(opened)| encrypt_oidc_config(opened, Some(key)).ok());
-    let client_secret_sealed = or_remaining(NAME, encrypted, left)?.client_secret_sealed;
+
+    let decrypted = DecryptedOidcConfig::decrypt(stored, Some(key)).ok();
+    let encrypted = decrypted
+        .and_then(|DecryptedOidcConfig(decrypted)| encrypt_oidc_config(decrypted, Some(key)).ok());
+    let client_secret_sealed = note_if_unreadable(NAME, encrypted, remaining)?.client_secret_sealed;
     let configuration = Some(OidcConfig { client_secret_sealed, ..stored.clone() });
-    Some(propose(NAME, Kind::ConfigureAuth(ConfigureAuth { configuration })))
+    Some(proposal(NAME, Kind::ConfigureAuth(ConfigureAuth { configuration })))
 }
 
 fn connector(
     state: &State,
     key: &DataKey,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     let due = state
         .identity()
@@ -219,41 +233,53 @@ fn connector(
         .filter(|it| needs_reencryption(key, &it.config_sealed));
     for stored in due {
         let name = format!("connector:{}", stored.id);
-        let opened = decrypt_connector_config(stored, key).ok();
+        let decrypted = decrypt_connector_config(stored, key).ok();
         let encrypted =
-            opened.and_then(|text| encrypt_connector_config(&stored.id, &text, Some(key)).ok());
-        let Some(config_sealed) = or_remaining(&name, encrypted, left) else { continue };
+            decrypted.and_then(|text| encrypt_connector_config(&stored.id, &text, Some(key)).ok());
+        let Some(config_sealed) = note_if_unreadable(&name, encrypted, remaining) else { continue };
         let version = stored.version.wrapping_add(1);
         let connector = Some(Connector { version, config_sealed, ..stored.clone() });
-        return Some(propose(&name, Kind::UpdateConnector(UpdateConnector { connector })));
+        return Some(proposal(&name, Kind::UpdateConnector(UpdateConnector { connector })));
     }
     None
 }
 
-/// Several clients per entry, as there may be one for each cluster.
-fn clients(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+/// The secrets of OIDC clients. There may be a client for each cluster, so this uses
+/// `BootstrapIdentity`, which stores many clients in one log entry.
+fn clients(
+    state: &State,
+    key: &DataKey,
+    remaining: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
     let due =
         state.identity().clients().iter().filter(|it| needs_reencryption(key, &it.secret_sealed));
     let encrypted = due.filter_map(|stored| {
         let name = format!("client:{}", stored.id);
-        let opened = decrypt_client_secret(stored, key).ok();
+        let decrypted = decrypt_client_secret(stored, key).ok();
         let encrypted =
-            opened.and_then(|text| encrypt_client_secret(&stored.id, &text, Some(key)).ok());
-        let secret_sealed = or_remaining(&name, encrypted, left)?;
+            decrypted.and_then(|text| encrypt_client_secret(&stored.id, &text, Some(key)).ok());
+        let secret_sealed = note_if_unreadable(&name, encrypted, remaining)?;
         let previous_secret_sealed = decrypt_previous_client_secret(stored, key)
             .and_then(|text| encrypt_client_secret(&stored.id, &text, Some(key)).ok())
             .unwrap_or_default();
         let client = Some(OidcClient { secret_sealed, previous_secret_sealed, ..stored.clone() });
         Some((name, CreateClient { client, secret_generated: false }))
     });
+
     let (names, clients): (Vec<_>, Vec<_>) = encrypted.take(CLIENTS_PER_ENTRY).unzip();
+    if names.is_empty() {
+        return None;
+    }
     let command = BootstrapIdentity { clients, ..BootstrapIdentity::default() };
-    (!names.is_empty())
-        .then(|| ReencryptionStep::Propose(names, Box::new(Kind::BootstrapIdentity(command))))
+    Some(ReencryptionStep::Propose(names, Box::new(Kind::BootstrapIdentity(command))))
 }
 
 /// The secrets of a receiver of notifications.
-fn webhook(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+fn webhook(
+    state: &State,
+    key: &DataKey,
+    remaining: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
     for receiver in state.receivers().iter() {
         let mut secrets = [&receiver.secret_sealed, &receiver.previous_secret_sealed].into_iter();
         if !secrets.any(|it| !it.is_empty() && needs_reencryption(key, it)) {
@@ -261,8 +287,8 @@ fn webhook(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<
         }
         let name = format!("notification receiver:{}", name_of(receiver));
         let command = reencrypt_webhook_secrets(receiver, key);
-        let Some(command) = or_remaining(&name, command, left) else { continue };
-        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+        let Some(command) = note_if_unreadable(&name, command, remaining) else { continue };
+        return Some(proposal(&name, Kind::ReencryptReceiver(command)));
     }
     None
 }
@@ -270,7 +296,7 @@ fn webhook(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<
 fn receiver_urls(
     state: &State,
     key: &DataKey,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     if !state.has(Feature::EncryptedReceiverUrls) {
         return None;
@@ -282,8 +308,8 @@ fn receiver_urls(
         }
         let name = format!("URLs of notification receiver:{}", name_of(receiver));
         let command = receiver_url::reencrypt(receiver, key);
-        let Some(command) = or_remaining(&name, command, left) else { continue };
-        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+        let Some(command) = note_if_unreadable(&name, command, remaining) else { continue };
+        return Some(proposal(&name, Kind::ReencryptReceiver(command)));
     }
     None
 }
@@ -291,7 +317,7 @@ fn receiver_urls(
 fn receiver_credentials(
     state: &State,
     key: &DataKey,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     for receiver in state.receivers().iter() {
         let sealed = &receiver.credentials_sealed;
@@ -300,18 +326,18 @@ fn receiver_credentials(
         }
         let name = format!("credentials of notification receiver:{}", name_of(receiver));
         let command = credentials::reencrypt(receiver, key);
-        let Some(command) = or_remaining(&name, command, left) else { continue };
-        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+        let Some(command) = note_if_unreadable(&name, command, remaining) else { continue };
+        return Some(proposal(&name, Kind::ReencryptReceiver(command)));
     }
     None
 }
 
-/// The current and the next signing key. Retired keys stay published, so tokens that they signed
-/// remain valid.
+/// The current and the next signing key are replaced instead of re-encrypted. Retired keys stay
+/// published, so tokens that they signed remain valid.
 fn signing_key(
     state: &State,
     key: &DataKey,
-    left: &mut RemainingSecrets,
+    remaining: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     for key_use in KeyUse::ALL {
         let keys = state.identity().keys(key_use);
@@ -321,18 +347,19 @@ fn signing_key(
             return Some(ReencryptionStep::RotateSigningKey(key_use, current.kid.clone()));
         }
     }
+
     for retired in
         state.identity().all_keys().filter(|it| needs_reencryption(key, &it.private_sealed))
     {
         let reason = "it signs no new tokens and is deleted when its last token has expired: no \
                       action is needed";
-        left.push((format!("signing key:{}", retired.kid), reason.to_owned()));
+        remaining.push((format!("signing key:{}", retired.kid), reason.to_owned()));
     }
     None
 }
 
 /// Applications hold the refresh tokens, so these can be re-encrypted only when they are used.
-fn refresh_tokens(state: &State, key: &DataKey, left: &mut RemainingSecrets) {
+fn note_refresh_tokens(state: &State, key: &DataKey, remaining: &mut RemainingSecrets) {
     let sealed = state.identity().refresh_tokens().iter().filter_map(|it| {
         let person = it.grant.as_ref()?.person.as_ref()?;
         let sealed: &[u8] = person.memory_sealed.as_ref();
@@ -342,6 +369,6 @@ fn refresh_tokens(state: &State, key: &DataKey, left: &mut RemainingSecrets) {
     if count > 0 {
         let reason = "each one is re-encrypted at its next use; if the previous data key is \
                       removed before that, its user must sign in again";
-        left.push((format!("refresh tokens ({count})"), reason.to_owned()));
+        remaining.push((format!("refresh tokens ({count})"), reason.to_owned()));
     }
 }

@@ -20,12 +20,15 @@ impl LicenseReport {
         let state = server.reader.local();
         let now = server.now();
         let status = LicenseExpiryStatus::of(&state, now);
-        for one in LicenseExpiryStatus::ALL {
-            let gauge = metrics::gauge!("muster_license_state", "state" => one.name());
-            gauge.set(if one == status { 1.0 } else { 0.0 });
+
+        for candidate in LicenseExpiryStatus::ALL {
+            let gauge = metrics::gauge!("muster_license_state", "state" => candidate.name());
+            gauge.set(if candidate == status { 1.0 } else { 0.0 });
         }
-        self.check_code(server.replica.code_cipher().is_undecryptable(&state));
-        if self.last_status.replace(status) == Some(status) {
+        self.report_decryption(server.replica.code_cipher().is_undecryptable(&state));
+
+        let previous = self.last_status.replace(status);
+        if previous == Some(status) {
             return;
         }
         match status {
@@ -40,9 +43,9 @@ impl LicenseReport {
         }
     }
 
-    /// Reports if this replica cannot decrypt the activation code, because it has no data key or
-    /// another one than the replica that stored it.
-    fn check_code(&mut self, is_undecryptable: bool) {
+    /// Reports whether the activation code is undecryptable, which the metric calls "closed". That
+    /// happens if this replica lacks the data key with which the code was encrypted.
+    fn report_decryption(&mut self, is_undecryptable: bool) {
         metrics::gauge!("muster_license_code_closed").set(if is_undecryptable { 1.0 } else { 0.0 });
         if is_undecryptable && !self.code_undecryptable {
             tracing::error!(
@@ -76,11 +79,12 @@ impl LicenseExpiryStatus {
         if is_in_grace(license, now) {
             return LicenseExpiryStatus::Grace;
         }
-        match state.license_state(now) {
-            LicenseState::Expired => LicenseExpiryStatus::Expired,
-            LicenseState::None | LicenseState::Active | LicenseState::HeartbeatFailed => {
-                LicenseExpiryStatus::Active
-            }
+
+        // A license exists, so its state is either expired or active.
+        if state.license_state(now) == LicenseState::Expired {
+            LicenseExpiryStatus::Expired
+        } else {
+            LicenseExpiryStatus::Active
         }
     }
 

@@ -3,6 +3,8 @@
 //!
 //! Heartbeats to another license server are sent by the leader, or by any replica on request. The
 //! response is stored in the log, so that all replicas have the same enterprise state.
+//!
+//! The log calls the registration with another license server a *tie*.
 
 use std::time::Duration;
 
@@ -39,16 +41,17 @@ const INVALID_ID_OR_SECRET: &str = "cluster ID or secret is not valid";
 /// The timeout for a regular heartbeat, including the connection.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// How often the leader checks whether a heartbeat is due.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After a regular heartbeat that failed.
+/// The pause after a regular heartbeat that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Activates the enterprise features of this server with a registration at a license server.
 pub struct RegisterServer {
     /// The address as the caller has written it.
     pub license_server: String,
-    /// `None`: this server itself. Another one must accept a heartbeat first.
+    /// The address of another license server, or `None` if this server is its own license server.
     pub remote: Option<Address>,
     pub id: String,
     pub secret: String,
@@ -65,6 +68,7 @@ pub(super) struct SendHeartbeatIfDue;
 /// A registration with another license server.
 struct LicenseServerRegistration {
     address: Address,
+    /// The address as the caller has written it.
     license_server: String,
     id: String,
     secret: String,
@@ -95,14 +99,16 @@ impl Handler<SendHeartbeatIfDue> for LicenseActor {
 
     fn handle(&mut self, _: SendHeartbeatIfDue, _: &mut Self::Context) -> Self::Result {
         let pause = RETRY_INTERVAL.min(self.server.config.own_heartbeat_interval);
-        let is_paused = self.heartbeat_failed.is_some_and(|at| at.elapsed() < pause);
+        let is_paused = self.heartbeat_failed_at.is_some_and(|at| at.elapsed() < pause);
         if is_paused || !is_heartbeat_due(self.server) {
             return Box::pin(actix::fut::ready(()));
         }
+
         let call = Call::internal(Internal::EnterpriseService, Instant::now() + HEARTBEAT_TIMEOUT);
         Box::pin(send_heartbeat(self.server, call).into_actor(self).map(|result, this, _| {
-            // After a rejected heartbeat, the next one is still due.
-            this.heartbeat_failed = is_heartbeat_due(this.server).then(Instant::now);
+            // A rejected heartbeat also returns `Ok`. So the sign of any failure is that a
+            // heartbeat is still due.
+            this.heartbeat_failed_at = is_heartbeat_due(this.server).then(Instant::now);
             match result {
                 Ok(LicenseState::HeartbeatFailed) => tracing::error!(
                     "heartbeat rejected by the license server, enterprise features are disabled: \
@@ -129,16 +135,27 @@ async fn register(
             Some(Beat { secret_digest: digest(&id, &secret), id, version, ..Beat::default() });
         return server.proposer().execute(call, ActivateEnterprise { license_server, beat }).await;
     };
+
+    let registration = LicenseServerRegistration { address, license_server, id, secret };
+    register_remotely(server, call, &registration).await
+}
+
+/// Stores the registration with another license server, if that server accepts a heartbeat.
+async fn register_remotely(
+    server: &ServerContext,
+    call: Call,
+    registration: &LicenseServerRegistration,
+) -> Result<(), CallError> {
     let key = server.data_key().ok_or(CallError::Encryption(
         "the secret for another license server is only stored encrypted: give every replica the \
          same --data-key-file",
     ))?;
     let encrypted = key
-        .encrypt(PURPOSE, &secret)
+        .encrypt(PURPOSE, &registration.secret)
         .map_err(|_| CallError::Encryption("cannot encrypt the secret for the license server"))?;
-    let registration = LicenseServerRegistration { address, license_server, id, secret };
+
     let license =
-        request_license(server, &registration, &server.reader.local(), call.deadline).await?;
+        request_license(server, registration, &server.reader.local(), call.deadline).await?;
     let command = JoinLicenseServer {
         tie: Some(registration.to_message()),
         license: Some(license),
@@ -149,17 +166,20 @@ async fn register(
 
 async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseState, CallError> {
     let state = server.reader.read_linearizable(call.deadline).await?;
-    let own = HeartbeatEnterprise { version: server.config.compat_version.to_string() };
+    let heartbeat = HeartbeatEnterprise { version: server.config.compat_version.to_string() };
     let Some(stored) = state.enterprise().registration().filter(|it| it.is_remote()) else {
-        return Ok(server.proposer().execute(call, own).await?.state());
+        return Ok(server.proposer().execute(call, heartbeat).await?.state());
     };
 
-    let rule = access_rule(&command::Kind::HeartbeatEnterprise(own));
+    // `HeartbeatEnterprise` is not proposed in this case, but the caller needs the same permission
+    // before the other server is contacted.
+    let rule = access_rule(&command::Kind::HeartbeatEnterprise(heartbeat));
     state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
 
     let registration = decrypt_registration(server, stored)?;
     let license = match request_license(server, &registration, &state, call.deadline).await {
         Ok(license) => Some(license),
+        // An answer without a license records the rejection, which disables enterprise features.
         Err(CallError::Rejected(it)) if it.kind() == RejectionKind::IdOrSecretInvalid => None,
         Err(error) => return Err(error),
     };
@@ -168,10 +188,11 @@ async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseSta
 }
 
 /// Whether the last successful heartbeat is an interval old. If this server's registration in its
-/// own fleet was deleted, no heartbeats are sent (D-15).
+/// own fleet was deleted, no heartbeats are sent, so that such a mistake locks no users out.
 fn is_heartbeat_due(server: &ServerContext) -> bool {
     let state = server.reader.local();
     let Some(stored) = state.enterprise().registration() else { return false };
+    // A drill is a copy for a test, and must have no outside effect.
     if server.config.drill && stored.is_remote() {
         return false;
     }
@@ -195,6 +216,7 @@ fn decrypt_registration(
              another data key",
         )
     })?;
+
     let address = stored
         .license_server
         .parse()
@@ -207,10 +229,10 @@ fn decrypt_registration(
     })
 }
 
-/// Sends a heartbeat over a new connection (D-23).
+/// Sends a heartbeat over a connection of its own, and returns the license from the response.
 async fn request_license(
     server: &ServerContext,
-    to: &LicenseServerRegistration,
+    registration: &LicenseServerRegistration,
     state: &State,
     deadline: Instant,
 ) -> Result<LogLicense, CallError> {
@@ -218,8 +240,8 @@ async fn request_license(
     let configuration = if auth.is_on() { auth.configuration() } else { None };
     let client_id = configuration.map(|it| it.client_id.clone());
     let request = HeartbeatRequest {
-        id: to.id.clone(),
-        secret: to.secret.clone(),
+        id: registration.id.clone(),
+        secret: registration.secret.clone(),
         version: server.config.compat_version.to_string(),
         auth_enabled: auth.is_on(),
         client_id: client_id.unwrap_or_default(),
@@ -227,11 +249,11 @@ async fn request_license(
 
     let attempt = async {
         let limit = deadline.saturating_duration_since(Instant::now()).min(DIAL_TIMEOUT);
-        let channel = dial::connect_outbound(&to.address, limit)
+        let channel = dial::connect_outbound(&registration.address, limit)
             .await
             .map_err(|error| CallError::LicenseServer(error.reason().to_owned()))?;
         let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        client.heartbeat(request).await.map_err(|status| heartbeat_error(&to.id, &status))
+        client.heartbeat(request).await.map_err(|status| heartbeat_error(&registration.id, &status))
     };
     let response = tokio::time::timeout_at(deadline, attempt)
         .await
@@ -257,13 +279,13 @@ pub fn reencrypt_registration(
     key: &DataKey,
 ) -> Result<JoinLicenseServer, EncryptionError> {
     let secret = key.decrypt(PURPOSE, stored.secret_sealed())?;
-    let registration = tie(&stored.license_server, &stored.id, &secret);
+    let registration = registration_message(&stored.license_server, &stored.id, &secret);
     let secret_sealed = key.encrypt(PURPOSE, &secret)?.into();
     Ok(JoinLicenseServer { tie: Some(registration), license: Some(license), secret_sealed })
 }
 
 /// A registration as the log stores it.
-fn tie(license_server: &str, id: &str, secret: &str) -> LicenseServerTie {
+fn registration_message(license_server: &str, id: &str, secret: &str) -> LicenseServerTie {
     let license_server = license_server.to_owned();
     let secret_digest = digest(id, secret);
     LicenseServerTie { license_server, id: id.to_owned(), secret_digest }
@@ -271,12 +293,12 @@ fn tie(license_server: &str, id: &str, secret: &str) -> LicenseServerTie {
 
 impl LicenseServerRegistration {
     fn to_message(&self) -> LicenseServerTie {
-        tie(&self.license_server, &self.id, &self.secret)
+        registration_message(&self.license_server, &self.id, &self.secret)
     }
 }
 
-/// Only this text means that the id or secret is invalid; all other errors are temporary. The other
-/// server's message is not passed on, as it could contain a text that clients match.
+/// Only [`INVALID_ID_OR_SECRET`] is a rejection; all other errors are temporary. The other server's
+/// message is not passed on, as it could contain a text that clients match.
 fn heartbeat_error(id: &str, status: &Status) -> CallError {
     if status.message().contains(INVALID_ID_OR_SECRET) {
         let rejection: Rejection = rejection::with_subject(RejectionKind::IdOrSecretInvalid, id);

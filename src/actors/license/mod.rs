@@ -40,20 +40,20 @@ pub struct LicenseActor {
     trust_roots: Arc<TrustRoots>,
     report: LicenseReport,
     /// When the server's own last heartbeat failed.
-    heartbeat_failed: Option<Instant>,
+    heartbeat_failed_at: Option<Instant>,
 }
 
 /// Verifies an activation code and stores it as the license. The reply is its expiry.
 pub struct ActivateCode {
     pub code: String,
-    /// Can only shorten the license.
+    /// An expiry that applies only if it is earlier than the code's own.
     pub ends: Option<Timestamp>,
 }
 
 /// Registers a cluster. The reply is its secret, of which only a digest is stored.
 pub struct RegisterCluster(pub ClusterRegistration);
 
-/// Changes the fields of a registration that are not empty.
+/// Changes the registration of a cluster. Empty fields keep their stored values.
 pub struct ChangeCluster(pub ClusterRegistration);
 
 /// Sets the license and the server's own registration in one command, from the environment. Accepts
@@ -73,15 +73,15 @@ struct CheckLicense;
 #[derive(Clone, Default)]
 pub struct ClusterRegistration {
     pub id: String,
-    /// The address for this server.
+    /// The address at which this server reaches the cluster.
     pub address: String,
     pub user_address: String,
     pub deployment_id: String,
     /// Whether the cluster is an enterprise server.
     pub enterprise_server: bool,
-    /// Generated if empty.
+    /// If this is empty, a new registration gets a generated secret.
     pub secret: String,
-    /// The secret is that of `muster agent`, and does not replace the cluster's own.
+    /// The secret belongs to `muster agent`, and does not replace the cluster's own.
     pub by_agent: bool,
 }
 
@@ -104,9 +104,9 @@ impl ReplicaActor for LicenseActor {
 
     fn start_timers(&self, context: &mut Self::Context) {
         let server = self.server;
-        server.license.every((CHECK_INTERVAL, On::AllReplicas), CheckLicense, server, context);
+        server.license.every(CHECK_INTERVAL, On::AllReplicas, CheckLicense, server, context);
         let interval = link::CHECK_INTERVAL.min(server.config.own_heartbeat_interval);
-        server.license.every((interval, On::Leader), link::SendHeartbeatIfDue, server, context);
+        server.license.every(interval, On::Leader, link::SendHeartbeatIfDue, server, context);
     }
 }
 
@@ -140,7 +140,7 @@ impl Handler<Request<RegisterCluster, String>> for LicenseActor {
         let server = self.server;
         let RegisterCluster(cluster) = request.message;
         Box::pin(async move {
-            check_secret(&cluster.secret)?;
+            check_secret_length(&cluster.secret)?;
             let (secret, command) = add_cluster_command(server, cluster);
             server.proposer().execute(request.call, command).await?;
             Ok(secret)
@@ -155,8 +155,9 @@ impl Handler<Request<ChangeCluster>> for LicenseActor {
         let server = self.server;
         let ChangeCluster(cluster) = request.message;
         Box::pin(async move {
-            check_secret(&cluster.secret)?;
-            if cluster.by_agent && !has_agent_secrets(server) {
+            check_secret_length(&cluster.secret)?;
+            // An older replica would ignore `by_agent`, and replace the cluster's own secret.
+            if cluster.by_agent && !supports_agent_secrets(server) {
                 return Err(CallError::Rejected(rejection::new(RejectionKind::CommandIncomplete)));
             }
 
@@ -186,10 +187,13 @@ impl Handler<Request<Bootstrap>> for LicenseActor {
         let Bootstrap { code, cluster } = request.message;
         let license = self.license_of(code, None, TrustRoots::verify_even_if_expired);
         Box::pin(async move {
+            let license = license.await?;
+            let license_server = cluster.address.clone();
+            let (_secret, add_cluster) = add_cluster_command(server, cluster);
             let command = BootstrapEnterprise {
-                license: Some(license.await?),
-                license_server: cluster.address.clone(),
-                cluster: Some(add_cluster_command(server, cluster).1),
+                license: Some(license),
+                license_server,
+                cluster: Some(add_cluster),
                 version: server.config.compat_version.to_string(),
             };
             server.proposer().execute(request.call, command).await
@@ -214,11 +218,11 @@ impl LicenseActor {
             server,
             trust_roots,
             report: LicenseReport::default(),
-            heartbeat_failed: None,
+            heartbeat_failed_at: None,
         }
     }
 
-    /// The license of a code as it is stored. The signature is verified on a blocking thread.
+    /// Verifies a code on a blocking thread, and returns its license in the form that is stored.
     fn license_of(
         &self,
         code: String,
@@ -247,7 +251,7 @@ impl LicenseActor {
     }
 }
 
-fn has_agent_secrets(server: &ServerContext) -> bool {
+fn supports_agent_secrets(server: &ServerContext) -> bool {
     server.reader.with_local(|state| state.has(Feature::AgentBesidePachd))
 }
 
@@ -261,7 +265,7 @@ fn add_cluster_command(
     let command = AddCluster {
         secret_digest: digest(&cluster.id, &secret),
         secret_generated,
-        by_agent: cluster.by_agent && !secret_generated && has_agent_secrets(server),
+        by_agent: cluster.by_agent && !secret_generated && supports_agent_secrets(server),
         id: cluster.id,
         address: cluster.address,
         user_address: cluster.user_address,
@@ -272,7 +276,7 @@ fn add_cluster_command(
 }
 
 /// The actor checks the length, because the state gets only the digest of the secret.
-fn check_secret(secret: &str) -> Result<(), CallError> {
+fn check_secret_length(secret: &str) -> Result<(), CallError> {
     if secret.len() <= limits::SECRET_BYTES_MAX {
         return Ok(());
     }

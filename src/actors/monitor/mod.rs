@@ -3,9 +3,11 @@
 //!
 //! Messages: [`BackupWritten`], and the commands that set attributes, start and end maintenance, declare
 //! an outage and acknowledge incidents.
-//! Timers: the checks of this replica's health and state; on the leader, the incidents about replicas, and
-//! the evaluation of the clusters that are due,
-//! which also reports that the group is available, and starts and ends maintenance windows.
+//! Timers: on all replicas, the checks of their own health and state; on the leader, the incidents
+//! about replicas, and the evaluation of the clusters that are due. An evaluation also reports that
+//! the group is available, and starts and ends maintenance windows.
+//!
+//! The *grace period* is the least time without heartbeats before a cluster is LATE.
 
 mod member_reports;
 mod replica_health;
@@ -32,8 +34,8 @@ use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 
 const TICK: Duration = Duration::from_millis(500);
-/// Between two reports that the group is available, unless the grace period is very short. The state
-/// takes a longer gap for an outage.
+/// The time between two reports that the group is available, unless the grace period is very short.
+/// The state treats a long gap between these reports as an outage of the group.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct MonitorActor {
@@ -49,8 +51,7 @@ struct Leadership {
     term: u64,
     schedule: EvaluationSchedule,
     members: MemberReports,
-    /// When the group was last reported as available.
-    reported: Option<Instant>,
+    availability_reported_at: Option<Instant>,
 }
 
 accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents);
@@ -79,11 +80,11 @@ impl ReplicaActor for MonitorActor {
 
     fn start_timers(&self, context: &mut Self::Context) {
         // `Evaluate` runs on all replicas, because a former leader must free its schedule.
-        self.server.monitor.every((TICK, On::AllReplicas), Evaluate, self.server, context);
-        self.server.monitor.every((TICK, On::AllReplicas), WriteEvents, self.server, context);
-        self.server.monitor.every((TICK, On::AllReplicas), WatchHealth, self.server, context);
-        self.server.monitor.every((TICK, On::AllReplicas), UpdateIncidents, self.server, context);
-        self.server.monitor.every((TICK, On::AllReplicas), Compare, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, Evaluate, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, WriteEvents, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, WatchHealth, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, UpdateIncidents, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, Compare, self.server, context);
     }
 }
 
@@ -94,14 +95,14 @@ impl Handler<Evaluate> for MonitorActor {
         let server = self.server;
         let grace = *server.heartbeat_grace.borrow();
         let term = server.replica.group().status().term;
-        let known = self.leadership.take().filter(|it| it.term == term);
+        let ongoing = self.leadership.take().filter(|it| it.term == term);
         if !server.replica.is_leader() {
             return Box::pin(actix::fut::ready(()));
         }
 
         let run = async move {
-            let leadership = match known {
-                Some(known) => known,
+            let leadership = match ongoing {
+                Some(ongoing) => ongoing,
                 None => Leadership::begin(server, term).await?,
             };
             Some(leadership.evaluate(server, grace).await)
@@ -115,7 +116,12 @@ impl Leadership {
     async fn begin(server: &ServerContext, term: u64) -> Option<Leadership> {
         server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
         let members = MemberReports::new(Instant::now());
-        Some(Leadership { term, schedule: EvaluationSchedule::default(), members, reported: None })
+        Some(Leadership {
+            term,
+            schedule: EvaluationSchedule::default(),
+            members,
+            availability_reported_at: None,
+        })
     }
 
     async fn evaluate(mut self, server: &ServerContext, grace: Duration) -> Leadership {
@@ -123,19 +129,22 @@ impl Leadership {
         let now = server.now();
         let state = server.reader.local();
         let monitoring = state.fleet().monitoring();
-        if !monitoring.is_enabled() || !has_work(&state) {
+        if !monitoring.is_enabled() || !has_anything_to_monitor(&state) {
             return self;
         }
 
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        if monitoring.grace() != grace_ms.saturating_mul(1000) {
+        let grace_us = grace_ms.saturating_mul(1000);
+        // The group uses the leader's setting, which is stored before anything is evaluated.
+        if monitoring.grace() != grace_us {
             propose(server, ConfigureMonitoring { grace_ms }).await;
             return self;
         }
 
         let status = server.replica.group().status();
-        let members = self.members.changed(status, monitoring.members(), Instant::now());
+        let members = self.members.due_report(status, monitoring.members(), Instant::now());
         let has_due_window = monitoring.maintenance().is_due(now);
+        // `self` moves to a blocking thread, and comes back as `this`.
         let evaluation = move || {
             let clusters = self.schedule.take_due(&state, term, now);
             let occurrences = next_occurrences(&state, now);
@@ -143,26 +152,33 @@ impl Leadership {
         };
         let (clusters, occurrences, mut this) = supervisor::blocking(evaluation).await;
 
-        let is_reported =
-            this.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL.min(grace / 4));
+        let is_recently_reported = this
+            .availability_reported_at
+            .is_some_and(|at| at.elapsed() < REPORT_INTERVAL.min(grace / 4));
         let has_news = !clusters.is_empty() || !members.is_empty() || !occurrences.is_empty();
-        let is_due = has_news || has_due_window || !is_reported;
-        if is_due && propose(server, EvaluateFleet { term, clusters, members, occurrences }).await {
-            this.reported = Some(Instant::now());
+        let is_due = has_news || has_due_window || !is_recently_reported;
+        if !is_due {
+            return this;
+        }
+
+        let command = EvaluateFleet { term, clusters, members, occurrences };
+        let is_applied = propose(server, command).await;
+        if is_applied {
+            this.availability_reported_at = Some(Instant::now());
         }
         this
     }
 }
 
 /// Whether the state has a cluster, a receiver, a maintenance window or an open incident.
-fn has_work(state: &State) -> bool {
+fn has_anything_to_monitor(state: &State) -> bool {
     !state.fleet().is_empty()
         || !state.receivers().is_empty()
         || state.fleet().monitoring().maintenance().iter().next().is_some()
         || state.incidents().open().next().is_some()
 }
 
-/// Returns whether the command was applied.
+/// Returns whether the command is known to be applied.
 async fn propose(server: &ServerContext, command: impl Command<Reply = ()>) -> bool {
     match server.proposer().execute(own_call(Internal::LicenseServer), command).await {
         Ok(()) => true,

@@ -1,4 +1,7 @@
-//! Runs the checks of this replica's health, and proposes what the leader concludes from all of them.
+//! Checks this replica's health. The leader also turns the problems of all replicas into incidents.
+//!
+//! In a *comparison*, every replica hashes its state at the same log index. Different digests show
+//! that the states have diverged.
 
 use actix::{Handler, Message, ResponseFuture};
 use muster_base::runtime::supervisor;
@@ -11,15 +14,19 @@ use tokio::time::Instant;
 use super::{MonitorActor, propose};
 use crate::context::ServerContext;
 
-/// It waits for nothing, so that it also runs while the log is stuck.
+/// Checks this replica's health. The handler waits for nothing, so that it also runs while the log
+/// is stuck.
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct WatchHealth;
 
+/// Opens and ends the incidents about the problems of replicas.
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct UpdateIncidents;
 
+/// Hashes the state if a comparison of the replicas asks for that. On the leader, it also starts
+/// the next comparison.
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Compare;
@@ -52,7 +59,8 @@ impl Handler<UpdateIncidents> for MonitorActor {
             return Box::pin(async {});
         }
 
-        // Followers run the timers too, so that a change of the leader delays no incident.
+        // Followers also track how long each problem has lasted, so that a change of the leader
+        // delays no incident.
         let state = server.reader.local();
         let changes = incidents.changes(members, &state, server.delays(), Instant::now());
         Box::pin(async move {
@@ -75,7 +83,7 @@ impl Handler<Compare> for MonitorActor {
             && hashed_index != Some(state.index())
         {
             self.health.last_comparison = Some(Instant::now());
-            return Box::pin(supervisor::blocking(move || hash(server, &state)));
+            return Box::pin(supervisor::blocking(move || publish_digest(server, &state)));
         }
 
         let is_due = may_propose(server) && self.health.is_comparison_due(server);
@@ -90,8 +98,8 @@ impl Handler<Compare> for MonitorActor {
 impl ReplicaHealth {
     fn is_comparison_due(&self, server: &ServerContext) -> bool {
         let delays = server.delays();
-        let has_newcomer = self.members.iter().any(MemberHealth::awaits_comparison);
-        let interval = if has_newcomer { 2 * delays.retry() } else { delays.comparison() };
+        let is_digest_missing = self.members.iter().any(MemberHealth::awaits_comparison);
+        let interval = if is_digest_missing { 2 * delays.retry() } else { delays.comparison() };
         self.members.len() > 1 && self.last_comparison.is_none_or(|at| at.elapsed() >= interval)
     }
 }
@@ -102,7 +110,7 @@ fn may_propose(server: &ServerContext) -> bool {
         && server.reader.with_local(|state| state.has(Feature::ReplicaProblems))
 }
 
-fn hash(server: &ServerContext, state: &State) {
+fn publish_digest(server: &ServerContext, state: &State) {
     let started = Instant::now();
     server.replica.set_state_digest(StateDigest {
         index: state.index(),

@@ -1,4 +1,5 @@
-//! Proposes the events that have types of their own: about backups, the audit file and certificates.
+//! Proposes the events about this replica's backups, audit file and certificates. Its other
+//! problems become incidents in `replica_health`.
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
@@ -19,7 +20,7 @@ use crate::own_call;
 #[rtype(result = "()")]
 pub struct BackupWritten(pub String);
 
-/// Why this replica cannot write a backup; empty if only its log tells.
+/// Why this replica cannot write a backup; empty if the cause is only in its log messages.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct BackupFailed(pub &'static str);
@@ -32,7 +33,8 @@ pub(super) struct WriteEvents;
 pub(super) struct ServerEvents {
     last_backup: Option<String>,
     backup_failure: &'static str,
-    /// The current events that the log has. Without an incident, the state does not show that.
+    /// The current events that need no further proposal. An event that opens no incident would
+    /// otherwise be repeated at each tick.
     recorded: Vec<RecordServerEvent>,
 }
 
@@ -70,7 +72,7 @@ impl Handler<WriteEvents> for MonitorActor {
 }
 
 impl ServerEvents {
-    /// An event without a severity ends its incident.
+    /// The events that describe this replica now. An event without a severity ends its incident.
     fn current(&self, replica: &Replica, state: &State) -> Vec<RecordServerEvent> {
         let mut events = Vec::new();
         let mut add = |kind: FleetEventKind, name: &str, severity: Severity| {
@@ -85,7 +87,7 @@ impl ServerEvents {
         if let Some(name) = &self.last_backup {
             add(FleetEventKind::BackupSucceeded, name, Severity::None);
         }
-        // The group's backups work if those of its leader do.
+        // The group's backups count as working if the leader can write them.
         if replica.is_leader()
             && let Some(is_failing) = replica.is_failing(Check::Backups)
         {
@@ -99,13 +101,19 @@ impl ServerEvents {
 
         let certificates = replica.certificate_expiries();
         for certificate in &certificates {
-            add(FleetEventKind::CertificateExpiring, certificate.name, urgency(certificate));
+            add(
+                FleetEventKind::CertificateExpiring,
+                certificate.name,
+                expiry_severity(certificate),
+            );
         }
+        // The incident of a certificate ends when this replica no longer uses the certificate.
         for incident in state.incidents().open_of(IncidentKind::Certificate) {
             let problem = incident.problem();
-            let is_in_use = certificates.iter().any(|used| used.name == problem.current);
+            let certificate_name = &problem.current;
+            let is_in_use = certificates.iter().any(|used| used.name == *certificate_name);
             if problem.subject == replica.name() && !is_in_use {
-                add(FleetEventKind::CertificateExpiring, &problem.current, Severity::None);
+                add(FleetEventKind::CertificateExpiring, certificate_name, Severity::None);
             }
         }
         events
@@ -116,19 +124,22 @@ impl ServerEvents {
         if !state.has(Feature::FleetMonitoring) {
             return false;
         }
+
         let is_recorded = self.recorded.contains(event);
         match server_incident(event) {
+            // An event that concerns no incident is recorded once.
             None => !is_recorded,
             Some((kind, subject)) if state.has(Feature::Incidents) => {
                 let open = state.incidents().find_open(kind, &subject);
                 open.map_or(Severity::None, |open| open.severity()) != event.severity()
             }
+            // This feature level has no incidents, so only the start of a problem is recorded.
             Some(_) => !is_recorded && event.severity() != Severity::None,
         }
     }
 }
 
-fn urgency(certificate: &Expiry) -> Severity {
+fn expiry_severity(certificate: &Expiry) -> Severity {
     if certificate.seconds_left <= certificate.critical_seconds() {
         Severity::Critical
     } else if certificate.seconds_left <= certificate.warning_seconds() {
@@ -138,7 +149,7 @@ fn urgency(certificate: &Expiry) -> Severity {
     }
 }
 
-/// Returns the events that need no repetition.
+/// Proposes the events in order. Returns the ones that were applied or have failed permanently.
 async fn write(server: &ServerContext, events: Vec<RecordServerEvent>) -> Vec<RecordServerEvent> {
     let mut written = Vec::new();
     for event in events {

@@ -1,4 +1,9 @@
 //! The task that sends the messages of one receiver, and records the results.
+//!
+//! The dispatcher makes a *plan*, which lists the *deliveries* that are due. A delivery consists of
+//! messages. Each message goes to all URLs of the receiver, in one *attempt* for each URL, and is
+//! delivered once any URL accepts it. Results are first *noted* in memory, and then *recorded* in
+//! the Raft log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +29,10 @@ const TICK: Duration = Duration::from_millis(250);
 /// After this time, the rest of a plan is made again, so that a new critical incident comes first.
 const PLAN_TIME: Duration = Duration::from_secs(3);
 /// A delivery that takes longer no longer holds back those to other recipients.
-const TURN_TIME: Duration = Duration::from_secs(10);
+const PERMIT_TIME_MAX: Duration = Duration::from_secs(10);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Requests that still wait for a URL after another one has accepted their message. With more, the
-/// URL is left out until they have ended; it catches up with the next repetition of all alerts.
+/// The limit for unfinished requests to one URL, which pile up while other URLs accept messages
+/// faster. At the limit the URL is skipped; it catches up with the next repetition of all alerts.
 const SLOW_REQUESTS_MAX: usize = 32;
 
 /// A finished request that sent one message to one URL.
@@ -43,7 +48,9 @@ struct Attempt {
 pub(super) struct Target {
     /// The name of the receiver.
     pub(super) name: String,
+    /// Distinguishes the receiver from a removed one with the same name.
     pub(super) id: u64,
+    /// The position among the receiver's addresses, or `None` for the whole receiver.
     pub(super) recipient: Option<u32>,
     /// The term in which this replica leads.
     pub(super) term: u64,
@@ -61,7 +68,7 @@ pub(super) struct DeliveryTask {
     message_number: u64,
     requests: JoinSet<Attempt>,
     /// The URL of each entry in `requests`.
-    requested: Vec<String>,
+    pending_urls: Vec<String>,
     /// The results that are not recorded yet, at most one for each URL.
     results: Vec<DeliveryResult>,
 }
@@ -80,7 +87,7 @@ impl DeliveryTask {
             recorded_index: 0,
             message_number: 0,
             requests: JoinSet::new(),
-            requested: Vec::new(),
+            pending_urls: Vec::new(),
             results: Vec::new(),
         }
     }
@@ -96,7 +103,13 @@ impl DeliveryTask {
 
             // A plan from a state without the last record would repeat its messages.
             let is_behind = state.index() < self.recorded_index;
-            if is_behind || !self.deliver(state, receiver).await {
+            if is_behind {
+                tokio::time::sleep(TICK).await;
+                continue;
+            }
+
+            let may_have_more = self.deliver(state, receiver).await;
+            if !may_have_more {
                 tokio::time::sleep(TICK).await;
             }
         }
@@ -120,12 +133,12 @@ impl DeliveryTask {
         for delivery in &deliveries {
             let connections = Arc::clone(&self.connections);
             let sending = self.send_all(&state, &receiver, delivery);
-            let Some(result) = in_turn(&connections, sending).await else {
+            let Some(result) = with_permit(&connections, sending).await else {
                 return false;
             };
 
             let now = self.server.now();
-            let record = self.dispatcher.finish((&state, &receiver), delivery, &result, now);
+            let record = self.dispatcher.finish(&state, &receiver, delivery, &result, now);
             self.record(&receiver, Some(record)).await;
             self.server.notifier.notify(Attempted { target: self.target.clone(), result });
 
@@ -145,7 +158,7 @@ impl DeliveryTask {
     ) -> Option<Result<(), SendError>> {
         for message in &delivery.messages {
             let confirmed = confirm_leadership(self.server, self.target.term).await?;
-            if !self.dispatcher.may_send((state, receiver), &confirmed, delivery) {
+            if !self.dispatcher.may_send(state, receiver, &confirmed, delivery) {
                 return None;
             }
             if let Err(error) = self.send(state, receiver, message).await {
@@ -166,7 +179,7 @@ impl DeliveryTask {
 
         let mut running = 0;
         for url in urls_of(receiver) {
-            let unfinished = self.requested.iter().filter(|it| *it == url).count();
+            let unfinished = self.pending_urls.iter().filter(|it| *it == url).count();
             if unfinished < SLOW_REQUESTS_MAX {
                 self.start_request(state, receiver, url.clone(), message.clone());
                 running += 1;
@@ -190,11 +203,11 @@ impl DeliveryTask {
         let state = Arc::clone(state);
         let receiver = Arc::clone(receiver);
 
-        self.requested.push(url.clone());
+        self.pending_urls.push(url.clone());
         self.requests.spawn(async move {
             let is_leader = Box::pin(async { confirm_leadership(server, term).await.is_some() });
             let result =
-                server.notifications.send((&state, &receiver), &url, &message, is_leader).await;
+                server.notifications.send(&state, &receiver, &url, &message, is_leader).await;
             Attempt { message_number, url, result }
         });
     }
@@ -205,11 +218,12 @@ impl DeliveryTask {
         receiver: &ReceiverRecord,
         mut running: usize,
     ) -> Result<(), SendError> {
+        // This error remains if every URL was skipped.
         let mut result = Err(SendError::unavailable("earlier requests have not ended"));
         while running > 0 && result.is_err() {
             let Some(attempt) = self.requests.join_next().await else { break };
             let attempt = attempt.map_err(SendError::unavailable)?;
-            self.note(receiver, &attempt);
+            self.note_attempt(receiver, &attempt);
 
             if attempt.message_number == self.message_number {
                 running -= 1;
@@ -223,16 +237,16 @@ impl DeliveryTask {
     fn note_late_attempts(&mut self, receiver: &ReceiverRecord) {
         while let Some(attempt) = self.requests.try_join_next() {
             if let Ok(attempt) = attempt {
-                self.note(receiver, &attempt);
+                self.note_attempt(receiver, &attempt);
             }
         }
     }
 
     /// Counts an attempt, logs a new error, and keeps the result for the next record.
-    fn note(&mut self, receiver: &ReceiverRecord, attempt: &Attempt) {
+    fn note_attempt(&mut self, receiver: &ReceiverRecord, attempt: &Attempt) {
         let Attempt { url, result, .. } = attempt;
-        if let Some(at) = self.requested.iter().position(|it| it == url) {
-            self.requested.swap_remove(at);
+        if let Some(at) = self.pending_urls.iter().position(|it| it == url) {
+            self.pending_urls.swap_remove(at);
         }
         count_attempt(receiver, attempt);
 
@@ -248,6 +262,7 @@ impl DeliveryTask {
         }
 
         self.results.retain(|it| it.url != *url);
+        // The state sets the time when it applies the result.
         self.results.push(DeliveryResult { url: url.clone(), time_us: 0, error: error.to_owned() });
     }
 
@@ -274,18 +289,19 @@ fn count_attempt(receiver: &ReceiverRecord, attempt: &Attempt) {
         .increment(1);
 }
 
-/// Waits for a permit, and holds it during the `work`, but at most for [`TURN_TIME`].
-async fn in_turn<T>(permits: &Semaphore, work: impl Future<Output = T>) -> T {
+/// Waits for a permit, and holds it during the `work`, but at most for [`PERMIT_TIME_MAX`].
+async fn with_permit<T>(permits: &Semaphore, work: impl Future<Output = T>) -> T {
     let permit = permits.acquire().await;
     let mut work = Box::pin(work);
-    if let Ok(result) = tokio::time::timeout(TURN_TIME, &mut work).await {
+    if let Ok(result) = tokio::time::timeout(PERMIT_TIME_MAX, &mut work).await {
         return result;
     }
     drop(permit);
     work.await
 }
 
-/// Retries until the actor aborts the task. Returns the log index.
+/// Retries until the command is committed or the actor aborts the task. Returns the log index, or 0
+/// if the command was rejected.
 async fn propose(server: &ServerContext, record: RecordDeliveries) -> u64 {
     loop {
         let kind = Kind::RecordDeliveries(record.clone());

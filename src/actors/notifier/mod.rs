@@ -62,9 +62,9 @@ impl ReplicaActor for NotifierActor {
             return;
         }
 
-        // On all replicas, because a former leader must stop its deliveries.
-        self.server.notifier.every((TICK, On::AllReplicas), UpdateDeliveries, self.server, context);
-        self.server.notifier.every((TICK, On::AllReplicas), CheckReceivers, self.server, context);
+        // The timers run on all replicas, because a former leader must stop its deliveries.
+        self.server.notifier.every(TICK, On::AllReplicas, UpdateDeliveries, self.server, context);
+        self.server.notifier.every(TICK, On::AllReplicas, CheckReceivers, self.server, context);
     }
 }
 
@@ -74,15 +74,16 @@ impl Handler<UpdateDeliveries> for NotifierActor {
     fn handle(&mut self, _: UpdateDeliveries, _: &mut Self::Context) -> Self::Result {
         let server = self.server;
         let status = self.server.replica.group().status();
-        let term = (status.role == RaftRole::Leader).then_some(status.term);
-        let is_new = term != self.term;
-        if is_new {
+        let leader_term = (status.role == RaftRole::Leader).then_some(status.term);
+        let has_term_changed = leader_term != self.term;
+        if has_term_changed {
             self.deliveries.clear();
         }
 
         let prepare = async move {
-            let term = term?;
-            if is_new {
+            let term = leader_term?;
+            if has_term_changed {
+                // Without the previous leader's records, its messages would be sent again.
                 server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
             }
             encrypt_plaintext_urls(server).await;
@@ -107,7 +108,7 @@ impl NotifierActor {
         }
     }
 
-    /// Starts the tasks of new receivers, and stops those of removed ones.
+    /// Starts the tasks of new receivers. The tasks of removed receivers are aborted by dropping them.
     fn start_deliveries(&mut self, term: u64) {
         let server = self.server;
         let state = self.server.reader.local();
@@ -158,7 +159,7 @@ async fn encrypt_plaintext_urls(server: &ServerContext) {
         urls_of(receiver).iter().any(|url| !url.starts_with(ENCRYPTED_URL_PREFIX))
     };
     let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
-    // With a wrong key, the URLs would be lost when the operator corrects it.
+    // With a wrong key, the URLs would become unreadable when the operator corrects the key.
     if due.is_empty() || !state.has(Feature::EncryptedReceiverUrls) || !is_key_of_group(&state, key)
     {
         return;

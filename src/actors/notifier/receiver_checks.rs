@@ -1,8 +1,11 @@
 //! Finds out whether this replica is the reason why a receiver gets nothing.
 //!
-//! Only the leader delivers. If it cannot connect to a receiver, all replicas probe that receiver
-//! until they reach it. Any other failure stays with a replica until some leader has delivered, so
-//! each voter leads at most once during an outage of the receiver.
+//! Only the leader delivers, and a leader with one of these problems yields to a voter without it:
+//!
+//! - *Unreachable*: a *probe*, which tests the connection to the receiver, has failed. If one
+//!   replica has this problem, all replicas probe the receiver until they reach it.
+//! - *Failing*: deliveries fail for another reason. A replica keeps this problem until some leader
+//!   has delivered, so each voter leads at most once during an outage of the receiver.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +46,7 @@ struct Findings {
     /// A delivery since the last probe has found the receiver unavailable.
     was_unavailable: bool,
     is_unreachable: bool,
-    probed: Option<Instant>,
+    probed_at: Option<Instant>,
 }
 
 impl Handler<Attempted> for NotifierActor {
@@ -52,13 +55,16 @@ impl Handler<Attempted> for NotifierActor {
     fn handle(&mut self, Attempted { target, result }: Attempted, _: &mut Self::Context) {
         let findings = self.checks.0.entry(target.name).or_default();
         match result {
-            // A receiver that asks for a pause, or for no more messages, tells every replica so.
+            // A receiver that asks for a pause, or for no more messages, would ask the same of
+            // every replica. So this replica is not at fault.
             Ok(()) | Err(SendError::Gone | SendError::Unavailable(_, Some(_))) => {
                 findings.failing_since.remove(&target.recipient);
             }
             Err(error) => {
                 findings.failing_since.entry(target.recipient).or_insert_with(Instant::now);
-                findings.was_unavailable |= !error.is_rejection();
+                if matches!(error, SendError::Unavailable(..)) {
+                    findings.was_unavailable = true;
+                }
             }
         }
     }
@@ -75,7 +81,7 @@ impl Handler<CheckReceivers> for NotifierActor {
         });
         Box::pin(join_all(probes).into_actor(self).map(move |results, this, _| {
             for (receiver, is_reached) in results {
-                this.checks.of(&receiver).is_unreachable = !is_reached;
+                this.checks.findings_mut(&receiver).is_unreachable = !is_reached;
             }
             server.replica.report(Check::Receivers, this.checks.problems(server));
         }))
@@ -83,13 +89,13 @@ impl Handler<CheckReceivers> for NotifierActor {
 }
 
 impl ReceiverChecks {
-    fn of(&mut self, receiver: &ReceiverRecord) -> &mut Findings {
+    fn findings_mut(&mut self, receiver: &ReceiverRecord) -> &mut Findings {
         self.0.entry(name_of(receiver).to_owned()).or_default()
     }
 
     fn due_probes(&mut self, server: &ServerContext) -> Vec<Arc<ReceiverRecord>> {
         let peers = server.replica.peers();
-        // Nobody could take over, and the receiver has its own incident.
+        // No other replica could take over, and the receiver has its own incident.
         if peers.is_empty() {
             self.0.clear();
             return Vec::new();
@@ -97,17 +103,17 @@ impl ReceiverChecks {
 
         let mut due = Vec::new();
         for receiver in server.reader.local().receivers().iter() {
-            let problem = unreachable(receiver);
-            let findings = self.of(receiver);
+            let problem = unreachable_problem(receiver);
+            let findings = self.findings_mut(receiver);
             let is_suspect = findings.was_unavailable
                 || findings.is_unreachable
                 || peers.iter().any(|peer| peer.has(&problem))
                 || server.replica.has_incident(&problem);
             let has_waited =
-                findings.probed.is_none_or(|at| at.elapsed() >= server.delays().retry());
+                findings.probed_at.is_none_or(|at| at.elapsed() >= server.delays().retry());
             if is_suspect && has_waited {
                 findings.was_unavailable = false;
-                findings.probed = Some(Instant::now());
+                findings.probed_at = Some(Instant::now());
                 due.push(Arc::clone(receiver));
             }
         }
@@ -120,35 +126,37 @@ impl ReceiverChecks {
 
         let mut problems = Vec::new();
         for receiver in state.receivers().iter() {
-            let findings = self.of(receiver);
-            if receiver.failing_since_us == 0 && receiver.skipped_us == 0 {
+            let findings = self.findings_mut(receiver);
+            let deliveries_work = receiver.failing_since_us == 0 && receiver.skipped_us == 0;
+            if deliveries_work {
                 findings.failing_since.clear();
             }
-            // One full mailbox says nothing about this replica.
+            // A failure for only some recipients, such as a full inbox, is not due to this replica.
             let fails_for_all = recipients_of(receiver, &state).iter().all(|recipient| {
                 let since = findings.failing_since.get(recipient);
                 since.is_some_and(|since| since.elapsed() >= server.delays().retry())
             });
 
             if findings.is_unreachable {
-                // A voter that reaches the receiver must get its turn, so this explains the failures.
+                // The missing connection explains the failures. They are cleared, so that this
+                // replica may lead again once it reaches the receiver.
                 findings.failing_since.clear();
-                problems.push(unreachable(receiver));
+                problems.push(unreachable_problem(receiver));
             } else if fails_for_all {
-                problems.push(failing(receiver));
+                problems.push(failing_problem(receiver));
             }
         }
         problems
     }
 }
 
-fn unreachable(receiver: &ReceiverRecord) -> Problem {
+fn unreachable_problem(receiver: &ReceiverRecord) -> Problem {
     Problem::about(ProblemKind::ReceiverUnreachable, name_of(receiver), |name| {
         format!("cannot reach the receiver {name}: check the firewall, proxy, DNS and issuer-ca")
     })
 }
 
-fn failing(receiver: &ReceiverRecord) -> Problem {
+fn failing_problem(receiver: &ReceiverRecord) -> Problem {
     Problem::about(ProblemKind::DeliveriesFailing, name_of(receiver), |name| {
         format!("deliveries to the receiver {name} have failed: see muster notification list")
     })

@@ -1,4 +1,7 @@
 //! The requests of a managing agent to Muster and to pachd.
+//!
+//! [`Connection`] implements both [`Server`], for Muster, and [`Cluster`], for pachd. Those traits
+//! document the requests. A managing agent has one connection of each kind.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -22,16 +25,16 @@ use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Binding, Cluster, Server, WAIT};
-use crate::pachd::{Pachd, is_database_error, no_database, shows_active_auth};
+use super::{Binding, Cluster, SYNC_WAIT, Server};
+use crate::pachd::{Pachd, database_problem, is_database_error, shows_active_auth};
 use crate::server_dialer::ServerDialer;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// For a request, in addition to the time that it asks the server to wait.
+/// The timeout for a request, in addition to the time for which it asks the server to wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Opened on demand, and again after a failure.
+/// A connection that is opened on demand, and again after a failure.
 pub(super) struct Connection {
     address: String,
     peer: Peer,
@@ -62,17 +65,17 @@ impl Connection {
         let channel = match &self.peer {
             Peer::Muster(dialer) => dialer.connect(&self.address, TIMEOUT).await?,
             Peer::Pachd(pachd) => {
-                let channel =
-                    dial::connect(&pachd.address, &pachd.roots, DIAL_TIMEOUT, |_| {}).await;
-                ServerChannel::fixed(
-                    channel.map_err(|error| Status::unavailable(error.to_string()))?,
-                )
+                let channel = dial::connect(&pachd.address, &pachd.roots, DIAL_TIMEOUT, |_| {})
+                    .await
+                    .map_err(|error| Status::unavailable(error.to_string()))?;
+                ServerChannel::fixed(channel)
             }
         };
         *self.channel.lock() = Some(channel.clone());
         Ok(channel)
     }
 
+    /// Adds the agent's token to a request for pachd.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Peer::Pachd(Pachd { token: Some(token), .. }) = &self.peer {
@@ -81,7 +84,7 @@ impl Connection {
         request
     }
 
-    async fn auth(&self) -> Result<AuthClient<ServerChannel>, Status> {
+    async fn auth_client(&self) -> Result<AuthClient<ServerChannel>, Status> {
         Ok(AuthClient::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
@@ -92,7 +95,8 @@ impl Connection {
         self.call_within(TIMEOUT, call).await
     }
 
-    /// An error with the code `Unknown` is always a response of the other side.
+    /// Waits for the response for at most `limit`. Timeouts and transport errors become
+    /// `Unavailable`, so an error with the code `Unknown` is always a response of the other side.
     async fn call_within<T>(
         &self,
         limit: Duration,
@@ -103,11 +107,16 @@ impl Connection {
         };
         let status = match tokio::time::timeout(limit, call).await {
             Ok(Ok(response)) => return Ok(response.into_inner()),
+            // A status with a source was made here from a transport error.
             Ok(Err(status)) if status.source().is_some() => no_response(status.message()),
             Ok(Err(status)) => status,
             Err(_) => no_response("timeout"),
         };
-        if ![Code::Unknown, Code::Unimplemented].contains(&status.code()) {
+
+        // These two codes are ordinary responses of pachd, so the connection works. After any other
+        // error, the next request opens a new connection.
+        let keeps_connection = matches!(status.code(), Code::Unknown | Code::Unimplemented);
+        if !keeps_connection {
             *self.channel.lock() = None;
         }
         Err(status)
@@ -117,17 +126,19 @@ impl Connection {
 #[async_trait]
 impl Server for Connection {
     async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status> {
-        let limit = if request.wait.is_some() { WAIT + TIMEOUT } else { TIMEOUT };
+        let limit = if request.wait.is_some() { SYNC_WAIT + TIMEOUT } else { TIMEOUT };
         let client = AgentClient::new(self.channel().await?);
         let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
         self.call_within(limit, client.sync(request)).await
     }
 
     async fn submit_secrets(&self, request: SubmitSecretsRequest) -> Result<(), Status> {
-        self.call(AgentClient::new(self.channel().await?).submit_secrets(request)).await.map(drop)
+        let mut client = AgentClient::new(self.channel().await?);
+        self.call(client.submit_secrets(request)).await.map(drop)
     }
 }
 
+/// An empty `project` stands for the whole cluster.
 fn resource(project: &str) -> Resource {
     let kind = if project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
     Resource { r#type: kind.into(), name: project.to_owned() }
@@ -137,57 +148,70 @@ fn resource(project: &str) -> Resource {
 impl Cluster for Connection {
     async fn deployment_id(&self) -> Result<String, Status> {
         let mut client = AdminClient::new(self.channel().await?);
-        Ok(self
-            .call(client.inspect_cluster(self.request(InspectClusterRequest::default())))
-            .await?
-            .deployment_id)
+        let request = self.request(InspectClusterRequest::default());
+        let info = self.call(client.inspect_cluster(request)).await?;
+        Ok(info.deployment_id)
     }
 
+    /// Uses `Authorize`, because pachd starts a transaction for it before it checks the token.
     async fn check_database(&self) -> Result<(), Status> {
         let request = self.request(auth::AuthorizeRequest {
             resource: Some(resource("")),
             permissions: Vec::new(),
         });
-        match self.call(self.auth().await?.authorize(request)).await {
+        let mut client = self.auth_client().await?;
+
+        match self.call(client.authorize(request)).await {
             Err(status) if is_database_error(&status) => {
-                Err(Status::unavailable(no_database(status.message())))
+                Err(Status::unavailable(database_problem(status.message())))
             }
             Err(status) if shows_active_auth(&status).is_none() => Err(status),
+            // An error about the token, or about auth being off, is no problem of the database.
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
     async fn users(&self) -> Result<Vec<String>, Status> {
         let request = self.request(auth::GetUsersRequest::default());
-        Ok(self.call(self.auth().await?.get_users(request)).await?.usernames)
+        let mut client = self.auth_client().await?;
+        let response = self.call(client.get_users(request)).await?;
+        Ok(response.usernames)
     }
 
     async fn revoke_tokens(&self, user: &str) -> Result<bool, Status> {
         let request =
             self.request(auth::RevokeAuthTokensForUserRequest { username: user.to_owned() });
-        Ok(self.call(self.auth().await?.revoke_auth_tokens_for_user(request)).await?.number > 0)
+        let mut client = self.auth_client().await?;
+        let response = self.call(client.revoke_auth_tokens_for_user(request)).await?;
+        Ok(response.number > 0)
     }
 
     async fn groups(&self, user: &str) -> Result<Vec<String>, Status> {
         let request =
             self.request(auth::GetGroupsForPrincipalRequest { principal: user.to_owned() });
-        Ok(self.call(self.auth().await?.get_groups_for_principal(request)).await?.groups)
+        let mut client = self.auth_client().await?;
+        let response = self.call(client.get_groups_for_principal(request)).await?;
+        Ok(response.groups)
     }
 
     async fn set_groups(&self, user: &str, groups: Vec<String>) -> Result<(), Status> {
         let request =
             self.request(auth::SetGroupsForUserRequest { username: user.to_owned(), groups });
-        self.call(self.auth().await?.set_groups_for_user(request)).await.map(drop)
+        let mut client = self.auth_client().await?;
+        self.call(client.set_groups_for_user(request)).await.map(drop)
     }
 
     async fn binding(&self, project: &str) -> Result<Binding, Status> {
         let request =
             self.request(auth::GetRoleBindingRequest { resource: Some(resource(project)) });
-        let response = self.call(self.auth().await?.get_role_binding(request)).await?;
-        let entries = response.binding.unwrap_or_default().entries.into_iter();
-        Ok(entries
-            .map(|(principal, roles)| (principal, roles.roles.into_keys().collect()))
-            .collect())
+        let mut client = self.auth_client().await?;
+        let response = self.call(client.get_role_binding(request)).await?;
+
+        let mut binding = Binding::new();
+        for (principal, entry) in response.binding.unwrap_or_default().entries {
+            binding.insert(principal, entry.roles.into_keys().collect());
+        }
+        Ok(binding)
     }
 
     async fn set_roles(
@@ -199,23 +223,27 @@ impl Cluster for Connection {
         let resource = Some(resource(project));
         let principal = principal.to_owned();
         let request = self.request(auth::ModifyRoleBindingRequest { resource, principal, roles });
-        self.call(self.auth().await?.modify_role_binding(request)).await.map(drop)
+        let mut client = self.auth_client().await?;
+        self.call(client.modify_role_binding(request)).await.map(drop)
     }
 
     async fn login_config(&self) -> Result<OidcConfig, Status> {
         let request = self.request(auth::GetConfigurationRequest {});
-        let response = self.call(self.auth().await?.get_configuration(request)).await?;
+        let mut client = self.auth_client().await?;
+        let response = self.call(client.get_configuration(request)).await?;
         Ok(response.configuration.unwrap_or_default())
     }
 
     async fn start_login(&self) -> Result<(), Status> {
         let request = self.request(auth::GetOidcLoginRequest {});
-        self.call(self.auth().await?.get_oidc_login(request)).await.map(drop)
+        let mut client = self.auth_client().await?;
+        self.call(client.get_oidc_login(request)).await.map(drop)
     }
 
     async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status> {
         let request = self.request(auth::SetConfigurationRequest { configuration: Some(config) });
-        self.call(self.auth().await?.set_configuration(request)).await.map(drop)
+        let mut client = self.auth_client().await?;
+        self.call(client.set_configuration(request)).await.map(drop)
     }
 
     async fn license(&self) -> Result<Option<GetStateResponse>, Status> {

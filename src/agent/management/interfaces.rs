@@ -8,14 +8,17 @@ use tonic::Status;
 
 use super::{Binding, ManagementRecord};
 
-/// Muster.
+/// The requests to Muster.
 #[async_trait]
 pub trait Server: Send + Sync {
+    /// Sends the agent's report, and returns what is new for the cluster.
     async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status>;
+    /// Sends the new secrets of a rotation.
     async fn submit_secrets(&self, request: SubmitSecretsRequest) -> Result<(), Status>;
 }
 
-/// pachd, as its administrator. An empty `project` is the cluster.
+/// The requests to pachd, which the agent sends as an administrator. An empty `project` stands for
+/// the whole cluster.
 #[async_trait]
 pub trait Cluster: Send + Sync {
     async fn deployment_id(&self) -> Result<String, Status>;
@@ -23,11 +26,12 @@ pub trait Cluster: Send + Sync {
     async fn check_database(&self) -> Result<(), Status>;
     /// Everyone who has signed in.
     async fn users(&self) -> Result<Vec<String>, Status>;
-    /// Returns whether there were any, which early versions do not tell.
+    /// Returns whether the user had any tokens. With early versions of pachd, this is always `false`.
     async fn revoke_tokens(&self, user: &str) -> Result<bool, Status>;
     async fn groups(&self, user: &str) -> Result<Vec<String>, Status>;
     async fn set_groups(&self, user: &str, groups: Vec<String>) -> Result<(), Status>;
     async fn binding(&self, project: &str) -> Result<Binding, Status>;
+    /// Replaces all roles that the principal has on the project.
     async fn set_roles(
         &self,
         project: &str,
@@ -38,9 +42,11 @@ pub trait Cluster: Send + Sync {
     /// Begins a login that nobody finishes. For that, pachd fetches its issuer's discovery document.
     async fn start_login(&self) -> Result<(), Status>;
     async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status>;
-    /// None from 2.12 on, which needs no license.
+    /// Returns `None` for pachd 2.12 and later, which need no license.
     async fn license(&self) -> Result<Option<GetStateResponse>, Status>;
+    /// Gives pachd its license server, with the ID and the secret for heartbeats.
     async fn register(&self, request: ActivateRequest) -> Result<(), Status>;
+    /// Makes pachd send a heartbeat to its license server.
     async fn send_heartbeat(&self) -> Result<(), Status>;
 }
 

@@ -1,4 +1,15 @@
 //! Decides whose tokens must be revoked. No IO.
+//!
+//! A *lock* keeps a user out of the cluster. One revocation is not enough, because the user can
+//! exchange an earlier ID token for a new token of pachd. So the revocation is repeated until all
+//! ID tokens have expired. After that, only the *sweep* checks the locked users, a few in each
+//! round.
+//!
+//! A *round* is one pass of the loop of locks, by default every 5 seconds. While nothing changes,
+//! only one round every 2 minutes sweeps (see `pace`), and the [`Sweep`] counts only those rounds.
+//!
+//! A restore gives Muster's group of replicas a new ID. A lock from the previous group is
+//! *inherited* until the new group sends it too. Inherited locks stay in force.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,24 +28,29 @@ const MARGIN_US: u64 = 5 * 60 * 1_000_000;
 /// does not sign that user out.
 const RETENTION_US: u64 = 90 * 24 * 3600 * 1_000_000;
 
-/// Users with an older lock whose tokens one round revokes. pachd needs about 5 ms for each.
+/// How many users the sweep checks in one round. pachd needs about 5 ms for each revocation.
 const SWEPT_PER_ROUND: usize = 20;
 
 /// For how many rounds a token of a locked user is reported.
-const SUSPECT_ROUNDS: u32 = 12;
+const FOUND_TOKEN_REPORT_ROUNDS: u32 = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Progress {
+    /// No revocation has succeeded yet.
     New,
+    /// The revocation is repeated until `repeat_until_us`.
     Repeating,
-    /// Only the [`Sweep`] revokes, until the user is unlocked.
+    /// The repetitions are over. While the user stays locked, the [`Sweep`] still revokes.
     Finished,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lock {
-    /// Distinguishes a repeated lock from the one that is just being applied.
+    /// The revision of the response that contained the lock. If the same lock arrives again during
+    /// a revocation, its new revision makes it differ from the copy that is being applied. So
+    /// [`Locks::mark_revoked`] skips the lock, and the next round revokes again.
     revision: u64,
+    /// The user's other spellings and addresses that the server has seen.
     spellings: Vec<String>,
     /// By the server's clock.
     locked_at_us: u64,
@@ -42,7 +58,6 @@ struct Lock {
     repeat_until_us: u64,
     is_unlocked: bool,
     progress: Progress,
-    /// The lock is from another group than the current one, such as before a restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_inherited: bool,
 }
@@ -62,14 +77,17 @@ fn micros(time: Option<prost_types::Timestamp>) -> Option<u64> {
     time.as_ref().and_then(clock::from_message).map(|time| time.0)
 }
 
-/// When pachd has stopped accepting the ID tokens that expire at `expiry`, by the agent's clock.
+/// The time, by the agent's clock, after which pachd accepts no ID token that expires at `expiry`.
+/// A clock that is behind the server's is not corrected, because it only prolongs the repetitions.
 pub(super) fn repeat_until_us(
     expiry: Option<prost_types::Timestamp>,
     server_time: Option<prost_types::Timestamp>,
     now: Timestamp,
 ) -> u64 {
-    let ahead = now.0.saturating_sub(micros(server_time).unwrap_or(now.0));
-    micros(expiry).unwrap_or_default().saturating_add(ahead).saturating_add(MARGIN_US)
+    let server_now_us = micros(server_time).unwrap_or(now.0);
+    let clock_ahead_us = now.0.saturating_sub(server_now_us);
+    let expiry_us = micros(expiry).unwrap_or_default();
+    expiry_us.saturating_add(clock_ahead_us).saturating_add(MARGIN_US)
 }
 
 impl Locks {
@@ -109,11 +127,16 @@ impl Locks {
         self.0.insert(change.user, lock);
     }
 
-    /// Ends the locks from before an unlock, also those that a restore of the server has lost.
-    pub(super) fn lift(&mut self, unlocked: &str, time: prost_types::Timestamp) {
+    /// Unlocks a user who was locked before `time`. Unlike a [`LockChange`], this also reaches a
+    /// lock that a restore of the server has discarded.
+    ///
+    /// The progress stays as it is. An ordinary unlock also arrives as a [`LockChange`], for which
+    /// [`Locks::receive`] schedules the last revocation. A lock that only this method ends gets a
+    /// last revocation only if it is still new or repeating.
+    pub(super) fn unlock(&mut self, unlocked_user: &str, time: prost_types::Timestamp) {
+        let Some(unlocked_at_us) = micros(Some(time)) else { return };
         for (user, lock) in &mut self.0 {
-            let is_earlier = Some(lock.locked_at_us) < micros(Some(time));
-            if is_earlier && case::is_same(user, unlocked) {
+            if lock.locked_at_us < unlocked_at_us && case::is_same(user, unlocked_user) {
                 lock.is_unlocked = true;
             }
         }
@@ -125,7 +148,8 @@ impl Locks {
         });
     }
 
-    /// The locks to apply now. New ones do not wait for the repetition of all others.
+    /// The locks to apply now: the new ones if there are any, and otherwise the repeating ones. So
+    /// a new lock does not wait for the repetitions.
     pub(super) fn due(&self) -> Locks {
         let has_new = self.0.values().any(|lock| lock.progress == Progress::New);
         let progress = if has_new { Progress::New } else { Progress::Repeating };
@@ -133,13 +157,12 @@ impl Locks {
         Locks(due.map(|(user, lock)| (user.clone(), lock.clone())).collect())
     }
 
-    /// Marks all locks as inherited, before another group sends its own.
-    pub(super) fn inherit(&mut self) {
+    pub(super) fn mark_all_inherited(&mut self) {
         self.0.values_mut().for_each(|lock| lock.is_inherited = true);
     }
 
-    /// The locked users whom the current group has not sent, newest lock first.
-    pub(super) fn inherited(&self) -> impl Iterator<Item = String> {
+    /// The locked users whose lock is inherited, newest lock first.
+    pub(super) fn inherited_users(&self) -> impl Iterator<Item = String> {
         let mut locked: Vec<_> =
             self.0.iter().filter(|(_, lock)| lock.is_inherited && !lock.is_unlocked).collect();
         locked.sort_by_key(|(_, lock)| Reverse(lock.locked_at_us));
@@ -151,27 +174,34 @@ impl Locks {
         self.0.values().any(|lock| lock.progress != Progress::Finished)
     }
 
-    /// Whether there is nothing to revoke.
-    pub(super) fn is_idle(&self) -> bool {
+    /// Whether there is nothing to revoke, not even for the sweep.
+    pub(super) fn have_all_ended(&self) -> bool {
         self.0.values().all(Lock::has_ended)
     }
 
-    /// Each lock with the names to revoke, the most urgent first: users whom the cluster knows, and
-    /// of those the newest lock. Only the first revocation includes names that it does not know.
+    /// Each locked user with the names to revoke, the most urgent first: users whom the cluster
+    /// knows come first, and then newer locks before older ones. Only the first revocation of a
+    /// lock includes names that the cluster does not know.
     pub(super) fn revocations(&self, users_of_cluster: &[String]) -> Vec<(&str, BTreeSet<String>)> {
-        let mut known: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut by_folded_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for user in users_of_cluster {
-            known.entry(case::fold(user)).or_default().push(user.clone());
+            by_folded_name.entry(case::fold(user)).or_default().push(user.clone());
         }
 
         let mut by_urgency = BTreeMap::new();
         for (user, lock) in &self.0 {
-            let of_server = lock.spellings.iter().chain([user]);
-            let of_cluster = of_server.clone().filter_map(|name| known.get(&case::fold(name)));
-            let mut names: BTreeSet<String> = of_cluster.flatten().cloned().collect();
-            let urgency = (names.is_empty(), Reverse((lock.revision, lock.locked_at_us)), user);
+            let server_names = lock.spellings.iter().chain([user]);
+            let cluster_names =
+                server_names.clone().filter_map(|name| by_folded_name.get(&case::fold(name)));
+            let mut names: BTreeSet<String> = cluster_names.flatten().cloned().collect();
+
+            // `false` sorts before `true`. The user's name makes the key unique.
+            let is_unknown_to_cluster = names.is_empty();
+            let newest_first = Reverse((lock.revision, lock.locked_at_us));
+            let urgency = (is_unknown_to_cluster, newest_first, user);
+
             if lock.progress == Progress::New {
-                names.extend(of_server.cloned());
+                names.extend(server_names.cloned());
             }
             by_urgency.insert(urgency, (user.as_str(), names));
         }
@@ -190,80 +220,94 @@ impl Locks {
 
     /// The locks of these users.
     pub(super) fn only(&self, users: &[&str]) -> Locks {
-        Locks(
-            users
-                .iter()
-                .filter_map(|user| Some(((*user).to_owned(), self.0.get(*user)?.clone())))
-                .collect(),
-        )
+        let mut selected = BTreeMap::new();
+        for &user in users {
+            if let Some(lock) = self.0.get(user) {
+                selected.insert(user.to_owned(), lock.clone());
+            }
+        }
+        Locks(selected)
     }
 
-    /// The revocation for `applied`, which began at `started`, has succeeded.
-    pub(super) fn revoked(&mut self, applied: &Locks, started: Timestamp) {
+    /// Notes that a round, which began at `started`, has revoked the tokens for the `applied` locks.
+    /// A lock that has changed since then keeps its progress, and so is applied again.
+    pub(super) fn mark_revoked(&mut self, applied: &Locks, started: Timestamp) {
         for (user, applied) in &applied.0 {
             if let Some(lock) = self.0.get_mut(user)
                 && *lock == *applied
             {
-                let is_last = lock.is_unlocked || started.0 > lock.repeat_until_us;
-                lock.progress = if is_last { Progress::Finished } else { Progress::Repeating };
+                let was_last_revocation = lock.is_unlocked || started.0 > lock.repeat_until_us;
+                lock.progress =
+                    if was_last_revocation { Progress::Finished } else { Progress::Repeating };
             }
         }
     }
 }
 
-/// Takes users in turn, to show that a token or a group has not come back.
+/// Selects a few users for each round, in the order of their names. The agent checks that their
+/// revoked tokens or removed groups have not come back, as by a restore of the cluster's database.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    last: String,
-    last_member: String,
-    /// The last user who had a token, and for how many further rounds that is reported.
-    intruder: String,
-    suspect_rounds: u32,
+    /// The name whose tokens were revoked last.
+    last_revoked: String,
+    /// The user whose groups were checked last.
+    last_group_check: String,
+    /// The last locked user who had a token.
+    user_with_token: String,
+    /// For how many further rounds `user_with_token` is reported.
+    report_rounds_left: u32,
 }
 
 impl Sweep {
-    /// The names to revoke. If the last round has found a token, there are probably more.
+    /// Returns the names whose tokens this round revokes. If the last round has found a token, there
+    /// are probably more, so this round takes all locked users.
     pub(super) fn start_round(
         &mut self,
         locks: &Locks,
         users_of_cluster: &[String],
     ) -> Vec<String> {
-        let has_just_found_token = self.suspect_rounds == SUSPECT_ROUNDS;
+        let has_just_found_token = self.report_rounds_left == FOUND_TOKEN_REPORT_ROUNDS;
         let count = if has_just_found_token { usize::MAX } else { SWEPT_PER_ROUND };
-        self.suspect_rounds = self.suspect_rounds.saturating_sub(1);
+        self.report_rounds_left = self.report_rounds_left.saturating_sub(1);
 
         let locked = locks.swept_names();
         let mut names: Vec<&String> =
             users_of_cluster.iter().filter(|name| locked.contains(&case::fold(name))).collect();
-        // The round continues after the last revoked name, and then wraps around.
-        names.sort_by_key(|name| (**name <= self.last, *name));
+        names.sort_by_key(|&name| round_robin_key(name, &self.last_revoked));
         names.into_iter().take(count).cloned().collect()
     }
 
     /// The users whose groups this round checks.
-    pub(super) fn next_members<'a, T>(
+    pub(super) fn next_group_checks<'a, T>(
         &mut self,
         mut users: Vec<(&'a String, T)>,
     ) -> Vec<(&'a String, T)> {
-        users.sort_by_key(|(name, _)| (**name <= self.last_member, *name));
+        users.sort_by_key(|&(name, _)| round_robin_key(name, &self.last_group_check));
         users.truncate(SWEPT_PER_ROUND);
         if let Some((name, _)) = users.last() {
-            self.last_member.clone_from(name);
+            self.last_group_check.clone_from(name);
         }
         users
     }
 
-    pub(super) fn revoked(&mut self, name: String, had_token: bool) {
+    pub(super) fn mark_revoked(&mut self, name: String, had_token: bool) {
         if had_token {
-            self.intruder.clone_from(&name);
-            self.suspect_rounds = SUSPECT_ROUNDS;
+            self.user_with_token.clone_from(&name);
+            self.report_rounds_left = FOUND_TOKEN_REPORT_ROUNDS;
         }
-        self.last = name;
+        self.last_revoked = name;
     }
 
-    pub(super) fn intruder(&self) -> Option<&str> {
-        (self.suspect_rounds > 0).then_some(&self.intruder)
+    /// The locked user who had a token in one of the recent rounds.
+    pub(super) fn user_with_token(&self) -> Option<&str> {
+        (self.report_rounds_left > 0).then_some(&self.user_with_token)
     }
+}
+
+/// A sort key that starts with the first name after `last_checked`, and then wraps around.
+fn round_robin_key<'a>(name: &'a str, last_checked: &str) -> (bool, &'a str) {
+    let has_had_its_turn = name <= last_checked;
+    (has_had_its_turn, name)
 }
 
 #[cfg(test)]
@@ -291,7 +335,7 @@ mod tests {
     /// Whether there was something to revoke.
     fn apply(locks: &mut Locks, hour: u64) -> bool {
         let due = locks.due();
-        locks.revoked(&due, Timestamp(hour * HOUR));
+        locks.mark_revoked(&due, Timestamp(hour * HOUR));
         !due.0.is_empty()
     }
 
@@ -317,7 +361,7 @@ mod tests {
         assert!(apply(&mut locks, 6));
         receive(&mut locks, 4, true, 0);
         assert!(!apply(&mut locks, 7), "a repeated message has signed the user out");
-        assert!(locks.is_idle());
+        assert!(locks.have_all_ended());
     }
 
     #[test]
@@ -340,9 +384,9 @@ mod tests {
     fn an_unlock_ends_only_an_earlier_lock() {
         let mut locks = Locks::default();
         receive(&mut locks, 4, false, 0);
-        locks.lift("user:ann@x", time(3));
+        locks.unlock("user:ann@x", time(3));
         assert!(!locks.0["user:ann@x"].is_unlocked);
-        locks.lift("user:ann@x", time(5));
+        locks.unlock("user:ann@x", time(5));
         assert_eq!([5, 6].map(|hour| apply(&mut locks, hour)), [true, false]);
     }
 
@@ -353,8 +397,8 @@ mod tests {
         locks.forget_old(Timestamp(9000 * HOUR));
         assert!(apply(&mut locks, 9000));
         locks.forget_old(Timestamp(9000 * HOUR));
-        assert!(!locks.is_idle());
-        locks.lift("user:ann@x", time(2));
+        assert!(!locks.have_all_ended());
+        locks.unlock("user:ann@x", time(2));
         locks.forget_old(Timestamp(9000 * HOUR));
         assert!(locks.0.is_empty());
     }
@@ -375,9 +419,9 @@ mod tests {
         let mut round = |with_token: &str| {
             let names = sweep.start_round(&locks, &users[..45]);
             for name in &names {
-                sweep.revoked(name.clone(), name == with_token);
+                sweep.mark_revoked(name.clone(), name == with_token);
             }
-            (names, sweep.intruder().is_some())
+            (names, sweep.user_with_token().is_some())
         };
         assert_eq!(round(""), (users[..20].to_vec(), false));
         assert_eq!(round(""), (users[20..40].to_vec(), false));
@@ -390,7 +434,7 @@ mod tests {
     fn the_groups_of_all_users_are_checked_in_turn() {
         let (users, mut sweep): (Vec<_>, _) =
             ((10..55).map(|n| n.to_string()).collect(), Sweep::default());
-        let rounds = (0..3).flat_map(|_| sweep.next_members(users.iter().zip(0..).collect()));
+        let rounds = (0..3).flat_map(|_| sweep.next_group_checks(users.iter().zip(0..).collect()));
         assert!(rounds.map(|(_, number)| number).eq((0..45).chain(0..15)));
     }
 

@@ -1,8 +1,13 @@
 //! The managing part of the agent: fetches policies, locks, groups and requests from Muster, stores
 //! them, applies them to its cluster, and reports the result.
 //!
-//! Three loops share only the record. So a slow pachd does not delay a report, many roles do not
-//! delay a lock, and everything stays in force while Muster is away.
+//! The *record* is what the agent keeps on disk. Three loops work on it independently: one syncs
+//! with Muster, one applies locks, and one applies the *settings*, which are everything else. So a
+//! slow pachd does not delay a report, many roles do not delay a lock, and everything stays in
+//! force while Muster is away. One pass of a loop is a *round*.
+//!
+//! A *lock* keeps a user out of the cluster. The *observation* is what the agent has last read from
+//! pachd, and is a part of each report.
 
 mod apply;
 mod grpc;
@@ -40,10 +45,10 @@ use super::record::RecordFile;
 use super::server_dialer::ServerDialer;
 use super::{AgentCredentials, Pachd, RecordError};
 
-/// The longest wait that the server allows.
-const WAIT: Duration = Duration::from_secs(25);
+/// How long a sync asks the server to wait for a change. The server allows no more.
+const SYNC_WAIT: Duration = Duration::from_secs(25);
 
-/// What can fail; the first problem is reported.
+/// The work that can fail. If several tasks fail, the report names the first one in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Store,
@@ -57,8 +62,8 @@ enum Task {
 }
 
 impl Task {
-    /// Describes a failure of this task. A known problem of pachd explains a refused token, because
-    /// pachd refuses every token while it has no database.
+    /// Describes a failure of this task. pachd refuses every token while it has no database, so a
+    /// refused token is blamed on `pachd_problem`, unless that is empty.
     fn problem(self, status: &Status, pachd_problem: &str) -> String {
         let is_token_refused =
             [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
@@ -86,18 +91,21 @@ impl Task {
     }
 }
 
+/// What the loops share in memory, and watch for changes.
 #[derive(Default)]
 struct Shared {
-    /// As on disk.
+    /// The record as it is on disk.
     record: Arc<ManagementRecord>,
     problems: BTreeMap<Task, String>,
     /// The last report that the server has certainly stored.
     acknowledged: Option<SyncReport>,
     /// None until the first round.
     observation: Option<ClusterObservation>,
+    /// The server asks for a heartbeat of pachd, because pachd may use another license server.
     wants_heartbeat: bool,
     /// pachd has sent a heartbeat since the server began to want one.
     has_sent_heartbeat: bool,
+    /// The server asks to move pachd's login to a new issuer.
     issuer_change: Option<IssuerChange>,
     /// Why the last call to Muster has failed.
     sync_problem: Option<String>,
@@ -105,13 +113,13 @@ struct Shared {
 
 impl Shared {
     fn report(&self) -> SyncReport {
-        let first = |tasks: &[Task]| {
+        let first_problem = |tasks: &[Task]| {
             tasks.iter().find_map(|task| self.problems.get(task)).cloned().unwrap_or_default()
         };
-        let observation = self.observation.clone().map(|seen| ClusterObservation {
-            locks_problem: first(&[Task::Store, Task::Locks, Task::Sweep]),
-            policies_problem: first(&[Task::Store, Task::Policies, Task::Groups]),
-            ..seen
+        let observation = self.observation.clone().map(|observation| ClusterObservation {
+            locks_problem: first_problem(&[Task::Store, Task::Locks, Task::Sweep]),
+            policies_problem: first_problem(&[Task::Store, Task::Policies, Task::Groups]),
+            ..observation
         });
         let problem = self.problems.values().next().cloned().unwrap_or_default();
         SyncReport { problem, observation, ..self.record.report() }
@@ -121,8 +129,8 @@ impl Shared {
 pub struct Manager {
     /// Differs for each start, so that Muster notices two agents with the same credentials.
     instance: String,
-    /// When a login last began at pachd without a problem.
-    login_started: parking_lot::Mutex<Option<tokio::time::Instant>>,
+    /// When a test login at pachd last showed no problem with the issuer.
+    last_good_login_check: parking_lot::Mutex<Option<tokio::time::Instant>>,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -138,28 +146,30 @@ impl Manager {
     pub fn new(
         credentials: AgentCredentials,
         record: ManagementRecord,
-        (server, cluster, store): (Box<dyn Server>, Box<dyn Cluster>, Box<dyn RecordStore>),
+        server: Box<dyn Server>,
+        cluster: Box<dyn Cluster>,
+        store: Box<dyn RecordStore>,
         clock: Arc<dyn Clock>,
     ) -> Manager {
         let record = record.for_enrollment(hex::encode(Sha256::digest(&credentials.secret)));
         let shared = Shared { record: Arc::new(record), ..Shared::default() };
-        let shared = watch::Sender::new(shared);
-        let change_lock = Mutex::new(());
+
         Manager {
             instance: String::new(),
-            login_started: parking_lot::Mutex::default(),
+            last_good_login_check: parking_lot::Mutex::default(),
             credentials,
             server,
             cluster,
             store,
             clock,
-            shared,
-            change_lock,
+            shared: watch::Sender::new(shared),
+            change_lock: Mutex::new(()),
             sweep: Mutex::default(),
         }
     }
 
-    /// The management record has its own file, so earlier releases can still read the license record.
+    /// Reads the record from a file beside `license_record`. The files are separate, so that earlier
+    /// releases can still read the license record.
     pub(super) fn open(
         credentials: AgentCredentials,
         license_record: &Path,
@@ -174,42 +184,46 @@ impl Manager {
         let manager = Manager::new(
             credentials,
             record,
-            (Box::new(server), Box::new(cluster), Box::new(file)),
+            Box::new(server),
+            Box::new(cluster),
+            Box::new(file),
             clock,
         );
         Ok(Manager { instance: entropy::uuid(), ..manager })
     }
 
     /// Sends the report, and stores what is new. If the server has that report already, waits for a
-    /// change on either side. A new report is never cancelled: it could overtake the next one.
+    /// change on either side. A request with a new report is never cancelled, because it could
+    /// still reach the server after the next report.
     ///
-    /// Returns whether the agent has policies or locks that a restore has lost; `None` without a
-    /// response.
+    /// Returns whether the agent has policies or locks that a restore has discarded. Returns `None`
+    /// if the wait was cancelled because the report has changed.
     pub async fn sync(&self) -> Result<Option<bool>, Status> {
         if self.shared.borrow().observation.is_none() {
             self.observe().await;
         }
 
         let mut changes = self.shared.subscribe();
-        let (report, received, is_known) = {
+        let (report, received, is_acknowledged) = {
             let shared = changes.borrow();
             let report = shared.report();
-            let is_known = shared.acknowledged.as_ref() == Some(&report);
-            (report, shared.record.received, is_known)
+            let is_acknowledged = shared.acknowledged.as_ref() == Some(&report);
+            (report, shared.record.received, is_acknowledged)
         };
         let request = SyncRequest {
             id: self.credentials.id.clone(),
             secret: self.credentials.secret.clone(),
             received: Some(received.into()),
             report: Some(report.clone()),
-            wait: if is_known { WAIT.try_into().ok() } else { None },
+            wait: if is_acknowledged { SYNC_WAIT.try_into().ok() } else { None },
         };
 
-        let changed = async { changes.wait_for(|shared| shared.report() != report).await.is_ok() };
+        let report_changed =
+            async { changes.wait_for(|shared| shared.report() != report).await.is_ok() };
         let response = tokio::select! {
             biased;
             response = self.server.sync(request) => response,
-            _ = changed, if is_known => return Ok(None),
+            _ = report_changed, if is_acknowledged => return Ok(None),
         };
         self.shared.send_modify(|shared| {
             shared.acknowledged = response.is_ok().then_some(report);
@@ -227,17 +241,19 @@ impl Manager {
         self.shared.send_modify(|shared| {
             shared.issuer_change.clone_from(&response.issuer_change);
             shared.wants_heartbeat = response.wants_heartbeat;
-            shared.has_sent_heartbeat &= response.wants_heartbeat;
+            if !response.wants_heartbeat {
+                shared.has_sent_heartbeat = false;
+            }
         });
 
         let now = self.clock.now();
-        let users: Vec<_> =
+        let lock_changes: Vec<_> =
             response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
         let stored = self.change(|record| record.receive(response, now)).await;
-        self.note(Task::Store, &stored);
+        self.note_result(Task::Store, &stored);
         stored?;
 
-        for (user, unlocked) in users {
+        for (user, unlocked) in lock_changes {
             info!(user, unlocked, "lock received");
         }
         Ok(())
@@ -246,7 +262,7 @@ impl Manager {
     /// Observes the cluster, and revokes the tokens of locked users. Returns whether it succeeded.
     pub async fn apply_locks(&self) -> bool {
         self.observe().await;
-        self.note(Task::Locks, &self.revoke_tokens().await)
+        self.note_result(Task::Locks, &self.revoke_tokens().await)
     }
 
     /// Applies everything but locks. Returns whether all of it is finished.
@@ -255,17 +271,19 @@ impl Manager {
     }
 
     async fn apply_settings_with(&self, check: GroupCheck) -> bool {
-        let results = [
-            self.note(Task::Groups, &self.set_groups(check).await),
-            self.note(Task::License, &self.fetch_license().await),
-            self.note(Task::Issuer, &self.follow_issuer().await),
-            self.note(Task::Rotation, &self.rotate_secrets().await),
+        let successes = [
+            self.note_result(Task::Groups, &self.set_groups(check).await),
+            self.note_result(Task::License, &self.fetch_license().await),
+            self.note_result(Task::Issuer, &self.follow_issuer().await),
+            self.note_result(Task::Rotation, &self.rotate_secrets().await),
             // Binding roles comes last, because it can take long.
-            self.note(Task::Policies, &self.bind_roles().await),
+            self.note_result(Task::Policies, &self.bind_roles().await),
         ];
+
+        // A rotation needs a further round for its confirmation.
         let record = self.record();
         let is_rotating = record.rotating_clients.is_some() && record.new_secrets.is_some();
-        !results.contains(&false) && !is_rotating
+        !successes.contains(&false) && !is_rotating
     }
 
     fn record(&self) -> Arc<ManagementRecord> {
@@ -274,7 +292,7 @@ impl Manager {
 
     /// Saves a change to disk, and then in memory.
     async fn change(&self, change: impl FnOnce(&mut ManagementRecord)) -> Result<(), Status> {
-        let _turn = self.change_lock.lock().await;
+        let _guard = self.change_lock.lock().await;
         let before = self.record();
         let mut record = ManagementRecord::clone(&before);
         change(&mut record);
@@ -285,8 +303,9 @@ impl Manager {
         Ok(())
     }
 
-    /// Keeps the problem of a task for the report, and logs when it changes.
-    fn note(&self, task: Task, result: &Result<(), Status>) -> bool {
+    /// Keeps the problem of a task for the report, and logs when it changes. Returns whether the
+    /// task has succeeded.
+    fn note_result(&self, task: Task, result: &Result<(), Status>) -> bool {
         let pachd_problem =
             self.shared.borrow().observation.clone().unwrap_or_default().pachd_problem;
         let problem = result.as_ref().err().map(|status| task.problem(status, &pachd_problem));

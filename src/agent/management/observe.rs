@@ -1,4 +1,5 @@
-//! Reads the facts from which Muster derives the conditions of the cluster.
+//! Reads the facts from which Muster derives the conditions of the cluster. Together they are
+//! the *observation*, which is a part of each report.
 
 use std::time::Duration;
 
@@ -10,10 +11,11 @@ use tonic::Status;
 use super::Manager;
 use crate::pachd::{AUTH_NOT_ACTIVATED, PROBLEM_BYTES_MAX, limit_text, shows_active_auth};
 
-/// Bytes of an ID or a URL, so that a report always fits into a request.
+/// An ID or a URL is cut to this length, so that a report always fits into a request.
 const NAME_BYTES_MAX: usize = 2 << 10;
 
-/// pachd stores each login that has begun for some minutes, so the agent begins one only rarely.
+/// The agent checks the login by starting one. pachd stores each such login for some minutes, so a
+/// check that has passed is repeated only after this time.
 const LOGIN_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// pachd names this path in every error about the connection to its issuer.
@@ -21,53 +23,73 @@ const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 impl Manager {
     pub(super) async fn observe(&self) {
-        let mut seen = self.read_facts().await.unwrap_or_else(|status| {
+        let mut observation = self.read_observation().await.unwrap_or_else(|status| {
             let problem = format!("the agent cannot use pachd: {}", status.message());
             ClusterObservation {
                 pachd_problem: limit_text(&problem, PROBLEM_BYTES_MAX),
                 ..ClusterObservation::default()
             }
         });
-        seen.agent_instance.clone_from(&self.instance);
-        self.shared
-            .send_if_modified(|shared| shared.observation.replace(seen) != shared.observation);
+        observation.agent_instance.clone_from(&self.instance);
+
+        self.shared.send_if_modified(|shared| {
+            let previous = shared.observation.replace(observation);
+            previous != shared.observation
+        });
     }
 
-    async fn read_facts(&self) -> Result<ClusterObservation, Status> {
+    async fn read_observation(&self) -> Result<ClusterObservation, Status> {
         let deployment_id = limit_text(&self.cluster.deployment_id().await?, NAME_BYTES_MAX);
-        let mut seen = ClusterObservation { deployment_id, ..ClusterObservation::default() };
+        let mut observation = ClusterObservation { deployment_id, ..ClusterObservation::default() };
+
+        self.read_license(&mut observation).await?;
+        self.read_login_config(&mut observation).await?;
+        if !observation.issuer.is_empty() {
+            observation.login_problem = self.login_problem().await.unwrap_or_default();
+        }
+        Ok(observation)
+    }
+
+    async fn read_license(&self, observation: &mut ClusterObservation) -> Result<(), Status> {
         if let Some(license) = self.cluster.license().await? {
-            seen.license_server = limit_text(self.credentials.address_for_pachd(), NAME_BYTES_MAX);
-            license.state().as_str_name().clone_into(&mut seen.license_state);
-            seen.license_expires =
+            observation.license_server =
+                limit_text(self.credentials.address_for_pachd(), NAME_BYTES_MAX);
+            license.state().as_str_name().clone_into(&mut observation.license_state);
+            observation.license_expires =
                 license.info.and_then(|info| info.expires).map_or(0, |end| end.seconds);
         }
+        Ok(())
+    }
+
+    /// Also finds out whether auth is active, and whether pachd accepts the agent's token.
+    async fn read_login_config(&self, observation: &mut ClusterObservation) -> Result<(), Status> {
         match self.cluster.login_config().await {
             Ok(login) => {
-                seen.issuer = limit_text(&login.issuer, NAME_BYTES_MAX);
-                seen.client_id = limit_text(&login.client_id, NAME_BYTES_MAX);
-                seen.has_local_issuer = login.localhost_issuer;
-                seen.redirect_uri = limit_text(&login.redirect_uri, NAME_BYTES_MAX);
+                observation.issuer = limit_text(&login.issuer, NAME_BYTES_MAX);
+                observation.client_id = limit_text(&login.client_id, NAME_BYTES_MAX);
+                observation.has_local_issuer = login.localhost_issuer;
+                observation.redirect_uri = limit_text(&login.redirect_uri, NAME_BYTES_MAX);
                 let secret = login.client_secret.trim_end_matches(['\r', '\n']);
-                seen.client_secret_digest = Sha256::digest(secret).to_vec();
+                observation.client_secret_digest = Sha256::digest(secret).to_vec();
             }
-            Err(status) if status.message().contains(AUTH_NOT_ACTIVATED) => seen.is_auth_off = true,
+            Err(status) if status.message().contains(AUTH_NOT_ACTIVATED) => {
+                observation.is_auth_off = true;
+            }
             Err(status) if shows_active_auth(&status) == Some(true) => {
-                // Without its database, pachd takes every token for a bad one.
+                // pachd has refused the token. Without its database it refuses every token, so the
+                // token is blamed only if the database works.
                 self.cluster.check_database().await?;
-                seen.is_token_refused = true;
+                observation.is_token_refused = true;
             }
             Err(status) => return Err(status),
         }
-        if !seen.issuer.is_empty() {
-            seen.login_problem = self.login_problem().await.unwrap_or_default();
-        }
-        Ok(seen)
+        Ok(())
     }
 
-    /// Notices a pachd that has lost Muster's CA, or its route to the issuer.
+    /// Notices a pachd that no longer trusts Muster's CA, or cannot reach the issuer. Other errors
+    /// of the login are ignored.
     async fn login_problem(&self) -> Option<String> {
-        let last_success = *self.login_started.lock();
+        let last_success = *self.last_good_login_check.lock();
         if last_success.is_some_and(|time| time.elapsed() < LOGIN_CHECK_INTERVAL) {
             return None;
         }
@@ -77,7 +99,7 @@ impl Manager {
         {
             return Some(limit_text(status.message(), PROBLEM_BYTES_MAX));
         }
-        *self.login_started.lock() = Some(Instant::now());
+        *self.last_good_login_check.lock() = Some(Instant::now());
         None
     }
 }

@@ -1,4 +1,12 @@
 //! Decides which roles to bind and to remove, and tracks which ones the agent has bound. No IO.
+//!
+//! - A *grant* is one role of one principal, on the cluster or on a project. It has nothing to do
+//!   with the OAuth grants of Muster's identity provider.
+//! - The *origin* of a grant says who has bound the role. The agent removes only what it has bound
+//!   itself, or what a policy with `take_over` has contained.
+//! - A grant is *withdrawn* when no policy contains it any more. The agent then *watches* it for a
+//!   while, and reports the role if it exists.
+//! - *Drift* is a difference between the policies and the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +17,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::ROBOT;
 
-const ADMIN: &str = "clusterAdmin";
+const CLUSTER_ADMIN: &str = "clusterAdmin";
 
-/// The server stores no more for a cluster.
+/// The server stores at most this many drifts for a cluster.
 const DRIFT_MAX: usize = 20;
 
-/// A repair is reported for a day, so that operators can see it.
+/// A repair binds a role again that was removed in the cluster. It is reported as drift for a day,
+/// so that operators can see it.
 const REPAIR_SHOWN_US: u64 = 24 * 3600 * 1_000_000;
 
 /// For how long a withdrawn role is watched: a restore of the cluster can bring it back.
-const WATCHED_US: u64 = 90 * 24 * 3600 * 1_000_000;
+const WATCH_PERIOD_US: u64 = 90 * 24 * 3600 * 1_000_000;
 
 /// The roles of each principal on one resource.
 pub type Binding = BTreeMap<String, BTreeSet<String>>;
@@ -33,10 +42,13 @@ pub(super) struct Grant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Origin {
-    /// Someone else has bound it, so the agent never removes it.
+    /// Someone else has bound the role, so the agent never removes it.
     Found,
-    /// Stored before the agent binds it: if it exists, it is the agent's.
+    /// If the role exists, it counts as bound by the agent. The agent stores a claim before it
+    /// binds a role, so that it recognizes the role after a crash. It also claims the roles of a
+    /// policy with `take_over`, and the roles that a previous agent has bound.
     Claimed,
+    /// The agent has claimed the role, and has then seen it in the cluster.
     Bound,
 }
 
@@ -48,33 +60,44 @@ struct Drift {
     since_us: u64,
 }
 
-/// A grant that a policy contains, or has contained.
+/// What the agent knows about a grant that a policy contains, or has contained.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tracked {
-    /// The first policy that contains the grant.
+    /// The name of the first policy that contains the grant; `None` if the grant is withdrawn.
     policy: Option<String>,
+    /// `None` until the role is found or claimed, and again once it is removed or refused.
     pub(super) origin: Option<Origin>,
     drift: Option<Drift>,
-    /// When its last policy ended.
+    /// The start of the watch period, which matters only while `policy` is `None`. Grants that are
+    /// still in a policy can have it too, because [`Policies::replace`] first withdraws them all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     withdrawn_us: Option<u64>,
 }
 
+/// What the agent must do about one grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    /// A policy contains the grant, and the role is missing.
     Add,
+    /// A policy contains the grant, and the role exists with this origin.
+    Keep(Origin),
+    /// The grant is withdrawn, and the agent has bound the role.
     Remove,
-    /// No policy grants it any more, but someone else may have bound it.
-    Leave,
-    /// The cluster is as it should be, and this is the origin of the role.
-    Settle(Option<Origin>),
+    /// The grant is withdrawn, but someone else may have bound the role. It is only reported.
+    LeaveBehind,
+    /// The grant is withdrawn, and the role does not exist.
+    AlreadyGone,
+    /// The grant is withdrawn, but the agent needs this role to administer the cluster.
+    KeepForAgent,
 }
 
 impl Tracked {
-    fn is_bound(&self) -> bool {
+    /// Whether the report lists the role as bound by the agent.
+    fn counts_as_bound(&self) -> bool {
         match self.origin {
             Some(Origin::Bound) => true,
-            // A role that pachd keeps refusing is claimed in each round.
+            // pachd may have bound a claimed role already. But a role that pachd keeps refusing is
+            // also claimed in each round, so a claim with drift does not count.
             Some(Origin::Claimed) => self.drift.is_none(),
             Some(Origin::Found) | None => false,
         }
@@ -82,55 +105,78 @@ impl Tracked {
 
     pub(super) fn step(&self, grant: &Grant, binding: &Binding) -> Step {
         let exists = binding.get(&grant.principal).is_some_and(|roles| roles.contains(&grant.role));
-        let is_own = matches!(self.origin, Some(Origin::Claimed | Origin::Bound));
+        let is_bound_by_agent = matches!(self.origin, Some(Origin::Claimed | Origin::Bound));
 
         if self.policy.is_some() {
             if !exists {
                 return Step::Add;
             }
-            let origin = if is_own { Origin::Bound } else { Origin::Found };
-            return Step::Settle(Some(origin));
+            let origin = if is_bound_by_agent { Origin::Bound } else { Origin::Found };
+            return Step::Keep(origin);
         }
 
         // No policy grants the role any more.
-        if !exists || is_role_of_agent(grant) {
-            Step::Settle(None)
-        } else if is_own {
+        if !exists {
+            Step::AlreadyGone
+        } else if is_role_of_agent(grant) {
+            Step::KeepForAgent
+        } else if is_bound_by_agent {
             Step::Remove
         } else {
-            Step::Leave
+            Step::LeaveBehind
         }
     }
 
-    /// Ends all drift but a recent repair.
-    pub(super) fn settle(&mut self, origin: Option<Origin>, now: Timestamp) {
-        self.origin = origin;
-        self.drift.take_if(|drift| {
-            origin.is_none()
-                || drift.kind != i32::from(DriftKind::Repaired)
-                || now.0.saturating_sub(drift.since_us) > REPAIR_SHOWN_US
+    /// Notes that the role exists, as a policy demands. Any drift ends, except for a recent repair.
+    pub(super) fn mark_present(&mut self, origin: Origin, now: Timestamp) {
+        self.origin = Some(origin);
+
+        let is_recent_repair = self.drift.as_ref().is_some_and(|drift| {
+            drift.kind == i32::from(DriftKind::Repaired)
+                && now.0.saturating_sub(drift.since_us) <= REPAIR_SHOWN_US
         });
+        if !is_recent_repair {
+            self.drift = None;
+        }
     }
 
-    pub(super) fn leave(&mut self, now: Timestamp) {
+    /// Notes that a withdrawn grant leaves nothing to remove or to report.
+    pub(super) fn finish_withdrawal(&mut self) {
+        self.origin = None;
+        self.drift = None;
+    }
+
+    pub(super) fn mark_left_behind(&mut self, now: Timestamp) {
         let detail = "it was also bound in the cluster itself, or came back with a restore";
-        self.drifted(DriftKind::LeftBehind, detail.to_owned(), now);
+        self.set_drift(DriftKind::LeftBehind, detail.to_owned(), now);
     }
 
-    pub(super) fn drifted(&mut self, kind: DriftKind, detail: String, now: Timestamp) {
+    /// Drift that keeps its kind also keeps the time at which it was first seen.
+    pub(super) fn set_drift(&mut self, kind: DriftKind, detail: String, now: Timestamp) {
         let kind = kind.into();
-        let same = self.drift.as_ref().filter(|drift| drift.kind == kind);
-        let since_us = same.map_or(now.0, |drift| drift.since_us);
+        let same_kind = self.drift.as_ref().filter(|drift| drift.kind == kind);
+        let since_us = same_kind.map_or(now.0, |drift| drift.since_us);
         self.drift = Some(Drift { kind, detail, since_us });
     }
 }
 
-/// Whether this is the agent's own role, which the enrollment has bound and no policy removes.
+/// Whether this role makes the agent an administrator of the cluster. The enrollment has bound it.
 fn is_role_of_agent(grant: &Grant) -> bool {
-    grant.project.is_empty() && grant.principal == ROBOT && grant.role == ADMIN
+    grant.project.is_empty() && grant.principal == ROBOT && grant.role == CLUSTER_ADMIN
 }
 
-/// A list in the file, because keys in JSON must be text.
+/// The position of a [`DriftKind`] in the report. More serious kinds have lower ranks.
+fn report_rank(kind: i32) -> u8 {
+    match DriftKind::try_from(kind) {
+        Ok(DriftKind::Refused | DriftKind::Kept | DriftKind::Unspecified) | Err(_) => 0,
+        Ok(DriftKind::LeftBehind) => 1,
+        Ok(DriftKind::MissingProject) => 2,
+        Ok(DriftKind::Repaired) => 3,
+    }
+}
+
+/// The policies of the cluster, split into their grants, together with the withdrawn grants. The
+/// record stores them as a list, because keys in JSON must be text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<(Grant, Tracked)>", into = "Vec<(Grant, Tracked)>")]
 pub(super) struct Policies(BTreeMap<Grant, Tracked>);
@@ -148,6 +194,7 @@ impl From<Policies> for Vec<(Grant, Tracked)> {
 }
 
 impl Policies {
+    /// Withdraws all grants, and then tracks the grants of `policies`. Origins and drift carry over.
     pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>, now: Timestamp) {
         self.withdraw_all(now);
         for policy in policies {
@@ -156,13 +203,16 @@ impl Policies {
         self.forget_unused();
     }
 
-    /// Detaches every grant from its policy. The policies that still exist are tracked again.
+    /// Detaches every grant from its policy. Also ends the watch periods that have run out.
     fn withdraw_all(&mut self, now: Timestamp) {
         for tracked in self.0.values_mut() {
-            tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCHED_US);
-            if tracked.policy.take().is_some() && tracked.origin.is_some() {
+            tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCH_PERIOD_US);
+
+            // A role without an origin is neither found nor claimed, so it need not be watched.
+            if tracked.policy.is_some() && tracked.origin.is_some() {
                 tracked.withdrawn_us = Some(now.0);
             }
+            tracked.policy = None;
         }
     }
 
@@ -174,6 +224,7 @@ impl Policies {
                 let grant = Grant { project: project.clone(), principal: principal.clone(), role };
                 let tracked = self.0.entry(grant).or_default();
                 tracked.policy.get_or_insert_with(|| name.clone());
+                // With `take_over`, a role that was bound by hand also ends with the policy.
                 if take_over && tracked.origin != Some(Origin::Bound) {
                     tracked.origin = Some(Origin::Claimed);
                 }
@@ -181,6 +232,7 @@ impl Policies {
         }
     }
 
+    /// Deletes the grants that have no policy, no origin and no drift, and are not watched.
     fn forget_unused(&mut self) {
         self.0.retain(|_, tracked| *tracked != Tracked::default());
     }
@@ -198,35 +250,52 @@ impl Policies {
         }
     }
 
-    /// Takes over the roles of an agent whose record is lost.
-    pub(super) fn adopt(&mut self, bound: Vec<BoundRole>, left: Vec<BoundRole>, now: Timestamp) {
+    /// Continues from the report of a previous agent, whose record no longer exists. `reported` is
+    /// its [`Policies::roles_for_successor`], and `left_behind` its drift of that kind. Grants that
+    /// are tracked already stay as they are.
+    pub(super) fn adopt(
+        &mut self,
+        reported: Vec<BoundRole>,
+        left_behind: Vec<BoundRole>,
+        now: Timestamp,
+    ) {
         let watched = Tracked { withdrawn_us: Some(now.0), ..Tracked::default() };
         // A claimed role is also watched, because its policy may have ended in the meantime.
         let claimed = Tracked { origin: Some(Origin::Claimed), ..watched.clone() };
-        let mut foreign = watched.clone();
-        foreign.leave(now);
+        let mut watched_with_drift = watched.clone();
+        watched_with_drift.mark_left_behind(now);
 
-        for (roles, withdrawn) in [(left, foreign), (bound, watched)] {
-            for BoundRole { project, principal, role, is_withdrawn } in roles {
-                let tracked = if is_withdrawn { &withdrawn } else { &claimed };
-                self.0.entry(Grant { project, principal, role }).or_insert_with(|| tracked.clone());
-            }
+        // These roles come first, so that a role in both lists keeps its drift.
+        for role in left_behind {
+            let tracked = if role.is_withdrawn { &watched_with_drift } else { &claimed };
+            self.insert_if_new(role, tracked);
+        }
+        for role in reported {
+            let tracked = if role.is_withdrawn { &watched } else { &claimed };
+            self.insert_if_new(role, tracked);
         }
     }
 
-    /// What a successor without this record must know, the most important first.
-    pub(super) fn bound(&self) -> impl Iterator<Item = BoundRole> {
-        let own = self.0.iter().filter(|(_, tracked)| tracked.is_bound());
+    fn insert_if_new(&mut self, role: BoundRole, tracked: &Tracked) {
+        let BoundRole { project, principal, role, .. } = role;
+        self.0.entry(Grant { project, principal, role }).or_insert_with(|| tracked.clone());
+    }
+
+    /// The roles that the server keeps for a later agent without this record. The report may cut
+    /// the list, so the roles that the agent has bound come before the ones that it only watches.
+    pub(super) fn roles_for_successor(&self) -> impl Iterator<Item = BoundRole> {
+        let bound = self.0.iter().filter(|(_, tracked)| tracked.counts_as_bound());
         let withdrawn = self.0.iter().filter(|(_, tracked)| {
-            !tracked.is_bound() && tracked.policy.is_none() && tracked.withdrawn_us.is_some()
+            !tracked.counts_as_bound() && tracked.policy.is_none() && tracked.withdrawn_us.is_some()
         });
-        own.chain(withdrawn).map(|(grant, tracked)| {
+        bound.chain(withdrawn).map(|(grant, tracked)| {
             let Grant { project, principal, role } = grant.clone();
-            BoundRole { project, principal, role, is_withdrawn: !tracked.is_bound() }
+            BoundRole { project, principal, role, is_withdrawn: !tracked.counts_as_bound() }
         })
     }
 
-    /// Takes over origin and drift. The policies may have been replaced in the meantime.
+    /// Writes back the copies from [`Policies::grants`]. Only origin and drift are written, because
+    /// the policies may have been replaced in the meantime.
     pub(super) fn update(&mut self, grants: Vec<(Grant, Tracked)>) {
         for (grant, Tracked { origin, drift, .. }) in grants {
             let tracked = self.0.entry(grant).or_default();
@@ -238,16 +307,13 @@ impl Policies {
 
     /// The drift to report, the most serious first.
     pub(super) fn drift(&self) -> Vec<PolicyDrift> {
-        let drifted = self
-            .0
-            .iter()
-            .filter_map(|(grant, tracked)| Some((grant, tracked, tracked.drift.as_ref()?)));
-        let mut drifted: Vec<_> = drifted.collect();
-
-        // Kinds that are not listed have no position, and so come first.
-        let lesser =
-            [DriftKind::LeftBehind, DriftKind::MissingProject, DriftKind::Repaired].map(i32::from);
-        drifted.sort_by_key(|(_, _, drift)| lesser.iter().position(|kind| *kind == drift.kind));
+        let mut drifted = Vec::new();
+        for (grant, tracked) in &self.0 {
+            if let Some(drift) = &tracked.drift {
+                drifted.push((grant, tracked, drift));
+            }
+        }
+        drifted.sort_by_key(|(_, _, drift)| report_rank(drift.kind));
 
         let messages = drifted.into_iter().map(|(grant, tracked, drift)| PolicyDrift {
             kind: drift.kind,
@@ -269,14 +335,14 @@ mod tests {
     #[test]
     fn a_withdrawn_role_is_removed_also_from_the_last_administrator() {
         let step = |principal: &str, origin| {
-            let binding = [(principal.to_owned(), [ADMIN.to_owned()].into())].into();
-            let (principal, role) = (principal.to_owned(), ADMIN.to_owned());
+            let binding = [(principal.to_owned(), [CLUSTER_ADMIN.to_owned()].into())].into();
+            let (principal, role) = (principal.to_owned(), CLUSTER_ADMIN.to_owned());
             let tracked = Tracked { origin: Some(origin), ..Tracked::default() };
             tracked.step(&Grant { project: String::new(), principal, role }, &binding)
         };
         assert_eq!(step("group:ops", Origin::Bound), Step::Remove);
-        assert_eq!(step("group:ops", Origin::Found), Step::Leave);
-        assert_eq!(step(ROBOT, Origin::Bound), Step::Settle(None));
+        assert_eq!(step("group:ops", Origin::Found), Step::LeaveBehind);
+        assert_eq!(step(ROBOT, Origin::Bound), Step::KeepForAgent);
     }
 
     #[test]
@@ -293,8 +359,11 @@ mod tests {
         policies.replace(Vec::new(), Timestamp(0));
         assert_eq!(policies.0.keys().collect::<Vec<_>>(), [&grant]);
         policies.update(vec![(grant, unclaimed)]);
-        assert_eq!(policies.bound().map(|role| role.is_withdrawn).collect::<Vec<_>>(), [true]);
-        policies.replace(Vec::new(), Timestamp(WATCHED_US + 1));
+        assert_eq!(
+            policies.roles_for_successor().map(|role| role.is_withdrawn).collect::<Vec<_>>(),
+            [true]
+        );
+        policies.replace(Vec::new(), Timestamp(WATCH_PERIOD_US + 1));
         assert_eq!(policies, Policies::default());
     }
 
@@ -302,8 +371,8 @@ mod tests {
     fn a_repair_is_reported_for_a_day_and_other_drift_while_it_lasts() {
         let is_reported = |kind, after| {
             let mut tracked = Tracked::default();
-            tracked.drifted(kind, String::new(), Timestamp(5));
-            tracked.settle(Some(Origin::Bound), Timestamp(5 + after));
+            tracked.set_drift(kind, String::new(), Timestamp(5));
+            tracked.mark_present(Origin::Bound, Timestamp(5 + after));
             tracked.drift.is_some()
         };
         assert!(is_reported(DriftKind::Repaired, REPAIR_SHOWN_US));

@@ -1,4 +1,5 @@
-//! When a managing agent has finished its first complete round, and what keeps it from that.
+//! When a managing agent becomes ready: it has applied the policies and locks that it has received,
+//! and Muster has acknowledged that. An *obstacle* is a problem that prevents readiness.
 
 use tracing::warn;
 
@@ -6,17 +7,17 @@ use super::{Manager, Shared};
 
 impl Manager {
     /// Returns when Muster knows that the cluster has all policies and locks. Logs each obstacle.
-    pub(crate) async fn first_complete_round(&self) {
+    pub(crate) async fn wait_until_ready(&self) {
         let mut changes = self.shared.subscribe();
-        let mut logged = None;
+        let mut logged_obstacle = None;
         loop {
             let obstacle = changes.borrow_and_update().obstacle();
             if obstacle.is_none() && self.shared.borrow().has_reported_everything() {
                 return;
             }
-            if obstacle.is_some() && obstacle != logged {
+            if obstacle.is_some() && obstacle != logged_obstacle {
                 warn!(cause = obstacle, "agent is not ready");
-                logged = obstacle;
+                logged_obstacle = obstacle;
             }
             // This cannot fail, because `self` owns the sender.
             let _ = changes.changed().await;
@@ -30,14 +31,14 @@ impl Shared {
             return Some(format!("cannot sync with Muster: {problem}"));
         }
 
-        let seen = self.observation.as_ref()?;
-        if !seen.pachd_problem.is_empty() {
-            return Some(seen.pachd_problem.clone());
+        let observation = self.observation.as_ref()?;
+        if !observation.pachd_problem.is_empty() {
+            return Some(observation.pachd_problem.clone());
         }
-        if seen.is_auth_off {
+        if observation.is_auth_off {
             return Some("auth is off at pachd: enroll the cluster again".to_owned());
         }
-        if seen.is_token_refused {
+        if observation.is_token_refused {
             return Some("pachd does not accept the agent: enroll the cluster again".to_owned());
         }
         self.problems.values().next().cloned()
@@ -46,7 +47,8 @@ impl Shared {
     fn has_reported_everything(&self) -> bool {
         let Some(reported) = &self.acknowledged else { return false };
         let received = self.record.received;
-        received.policies != 0
+        let has_received_policies = received.policies != 0;
+        has_received_policies
             && reported.policies == received.policies
             && reported.locks == received.locks
     }

@@ -1,6 +1,13 @@
 //! What a managing agent keeps on disk: the desired state, and how much of it the cluster has.
 //!
-//! The checksum is that of the serialized record, so a new field must be left out while it is empty.
+//! Each part of the desired state has a *revision*. The record holds the revisions that were
+//! *received* from Muster, and the ones that are *applied* to the cluster.
+//!
+//! *Groups* are the groups of a user. The *server's group* is something else: the replicas of
+//! Muster. A restore gives it a new ID, and *discards* the changes since the backup.
+//!
+//! The file's checksum covers the serialized record, so a new field must be left out while it is
+//! empty.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +22,9 @@ use super::policies::Policies;
 /// [`SyncRevisions`] in the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Revisions {
+    /// A digest of the policies, which has no order; 0 before the first policies.
     pub(super) policies: u64,
+    /// The server's log time at which the agent got these policies.
     pub(super) policies_time: u64,
     pub(super) locks: u64,
     pub(super) groups: u64,
@@ -24,7 +33,7 @@ pub(super) struct Revisions {
 }
 
 impl Revisions {
-    /// All but the locks, which have a loop of their own.
+    /// The revisions of everything but the locks, which a separate loop applies.
     pub(super) fn settings(self) -> Revisions {
         Revisions { locks: 0, ..self }
     }
@@ -44,29 +53,36 @@ impl From<Revisions> for SyncRevisions {
     }
 }
 
+/// The groups that one user should have in the cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Groups {
     pub(super) names: Vec<String>,
+    /// Until this time, a login with an earlier ID token can bring back the previous groups. So
+    /// every round sets the groups again.
     pub(super) repeat_until_us: u64,
-    /// The groups were set after `repeat_until_us`, and are only checked in turn.
+    /// A round has run after `repeat_until_us`. From then on, the groups are only checked now and
+    /// then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_settled: bool,
 }
 
-/// The secrets of an unfinished rotation. Empty ones are not replaced.
+/// The secrets of an unfinished rotation. An empty secret means that the current one stays.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NewSecrets {
+    /// The revision of the rotation for which the secrets were generated.
     pub(super) rotation: u64,
+    /// The secret with which pachd sends heartbeats.
     pub(super) cluster_secret: String,
+    /// The OIDC client of pachd's login.
     pub(super) client_id: String,
     pub(super) client_secret: String,
-    /// Muster and pachd have them.
+    /// Muster and pachd have received the secrets.
     pub(super) is_delivered: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagementRecord {
-    /// A digest of the credentials with which the revisions were received.
+    /// A digest of the agent's secret, which identifies the enrollment of these revisions.
     enrollment: String,
     pub(super) received: Revisions,
     pub(super) applied: Revisions,
@@ -77,24 +93,28 @@ pub struct ManagementRecord {
     /// While a rotation is requested: the OIDC clients of the cluster.
     pub(super) rotating_clients: Option<Vec<String>>,
     pub(super) new_secrets: Option<NewSecrets>,
-    /// A restore of the server has lost some of the policies or locks.
+    /// A restore of the server has discarded some of the policies or locks.
     has_newer_state: bool,
     /// The ID of the server's group.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     group: String,
-    /// That group has further locks to send.
+    /// The server's group is new to the agent, and has not sent all of its locks yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_locks: bool,
 }
 
 impl ManagementRecord {
-    /// After a new enrollment, possibly at another server, most revisions mean nothing. Policies and
-    /// locks stay in force until the server replaces them. The version of the policies is a digest, and
-    /// its time shows a restored server that it has lost them.
+    /// Resets the record if it belongs to another enrollment, because the revisions may come from
+    /// another server. Two things are kept:
+    ///
+    /// - Policies and locks stay in force until the server replaces them.
+    /// - The revision of the policies is a digest, so it is valid at any server. Its time tells a
+    ///   restored server that the restore has discarded newer policies.
     pub(super) fn for_enrollment(self, enrollment: String) -> ManagementRecord {
         if self.enrollment == enrollment {
             return self;
         }
+
         let Revisions { policies, policies_time, .. } = self.received;
         let received = Revisions { policies, policies_time, ..Revisions::default() };
         let ManagementRecord { policies, locks, .. } = self;
@@ -113,7 +133,7 @@ impl ManagementRecord {
             self.locks.receive(change, self.received.locks, response.time, now);
         }
         for (user, time) in response.unlocks {
-            self.locks.lift(&user, time);
+            self.locks.unlock(&user, time);
         }
         self.locks.forget_old(now);
 
@@ -129,7 +149,7 @@ impl ManagementRecord {
         self.has_newer_state = response.has_newer_state;
     }
 
-    /// Takes over the revisions, and notices a server that was restored or replaced.
+    /// Stores the revisions, and notices a server that was restored or replaced.
     fn receive_revisions(&mut self, response: &SyncResponse) {
         let had_locks = self.received.locks != 0;
         self.received = response.revisions.unwrap_or_default().into();
@@ -140,7 +160,7 @@ impl ManagementRecord {
         // Earlier releases name no group, and tell only by `has_newer_state` that they were restored.
         if response.group.is_empty() {
             if response.has_newer_state {
-                self.locks.inherit();
+                self.locks.mark_all_inherited();
             }
             return;
         }
@@ -149,10 +169,12 @@ impl ManagementRecord {
         }
 
         self.group.clone_from(&response.group);
-        // A restored server may see no change in the groups of the next login.
+        // A restored server may see no change in a user's groups at the next login, and then sends
+        // none. The agent would keep enforcing outdated groups, so it drops the settled ones.
         self.groups.retain(|_, groups| !groups.is_settled);
 
-        self.locks.inherit();
+        self.locks.mark_all_inherited();
+        // `has_last_lock` shows that all locks have arrived only if the request asked for all.
         self.awaits_locks = had_locks || !response.has_last_lock;
         if had_locks {
             // The request had a revision of the previous group, so the next one asks for all locks.
@@ -163,11 +185,12 @@ impl ManagementRecord {
 
     pub(super) fn report(&self) -> SyncReport {
         let Revisions { policies, locks, license, rotation, .. } = self.applied;
-        // An inherited lock is missing on the server only after the group has sent all its locks.
-        let locked_users = if self.awaits_locks {
+        // The report names the orphaned locks, which only the agent has. It cannot tell which ones
+        // they are before the server's group has sent all of its locks.
+        let orphaned_locks = if self.awaits_locks {
             Vec::new()
         } else {
-            within(LOST_LOCKS_BYTES_MAX, self.locks.inherited())
+            within(LOST_LOCKS_BYTES_MAX, self.locks.inherited_users())
         };
 
         SyncReport {
@@ -176,8 +199,8 @@ impl ManagementRecord {
             license,
             rotation,
             drift: self.policies.drift(),
-            locked_users,
-            bound_roles: within(BOUND_ROLES_BYTES_MAX, self.policies.bound()),
+            locked_users: orphaned_locks,
+            bound_roles: within(BOUND_ROLES_BYTES_MAX, self.policies.roles_for_successor()),
             ..SyncReport::default()
         }
     }

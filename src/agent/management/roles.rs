@@ -1,4 +1,8 @@
 //! Makes the role bindings of the cluster match the policies.
+//!
+//! A *grant* is one role of one principal. Before the agent binds a role, it stores a *claim*, by
+//! which it later knows that it may remove the role. *Drift* is a reported difference between the
+//! policies and the cluster. [`super::policies`] decides what each grant needs.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +10,14 @@ use muster_types::v1::DriftKind;
 use tonic::{Code, Status};
 use tracing::info;
 
-use super::apply::verify;
+use super::apply::require_stored;
 use super::policies::{Grant, Origin, Policies, Step, Tracked};
 use super::{Binding, Manager};
 use crate::pachd::limit_text;
 
-/// Roles that are bound, and as many that are removed, between two writes of the record. Other
-/// changes wait no longer than that.
-const BATCH: usize = 50;
+/// Between two writes of the record, the agent binds at most this many roles, and removes at most
+/// as many. Other changes wait for one such batch at most.
+const BATCH_SIZE: usize = 50;
 
 /// Bytes of the detail of a drift that the server stores.
 const DETAIL_BYTES_MAX: usize = 256;
@@ -21,9 +25,10 @@ const DETAIL_BYTES_MAX: usize = 256;
 /// Parts of the errors with which pachd refuses a change of roles, all without a status code.
 const REFUSALS: [(&str, DriftKind); 5] = [
     ("no role binding exists for", DriftKind::MissingProject),
-    // Before 2.5, there are no projects.
+    // Before version 2.5, pachd has no projects.
     ("unknown resource type", DriftKind::MissingProject),
     ("unknown role", DriftKind::Refused),
+    // pachd does not accept the name of the principal.
     ("subject has", DriftKind::Refused),
     ("cannot modify cluster role bindings", DriftKind::Refused),
 ];
@@ -33,7 +38,7 @@ struct Comparison {
     missing: Vec<(Grant, Tracked)>,
     unwanted: Vec<(Grant, Tracked)>,
     /// These grants need no change in the cluster.
-    settled: Vec<(Grant, Tracked)>,
+    unchanged: Vec<(Grant, Tracked)>,
 }
 
 /// The drift that an error of pachd stands for, if pachd has refused the change.
@@ -42,40 +47,43 @@ fn refusal_kind(status: &Status) -> Option<DriftKind> {
 }
 
 impl Manager {
-    /// Stops early if something new has arrived, which starts the next round.
+    /// Binds the missing roles and removes the unwanted ones, in batches. Stops early if Muster has
+    /// sent new settings, because the next round then starts at once.
     pub(super) async fn bind_roles(&self) -> Result<(), Status> {
         let record = self.record();
-        // This call fails with a useless token, so that a server of an earlier release learns of it.
+        // This call only tests the agent's token. A server of an earlier release learns of a
+        // refused token only from the problem of a failed task.
         self.cluster.login_config().await?;
 
-        let Comparison { mut missing, mut unwanted, settled } =
+        let Comparison { mut missing, mut unwanted, unchanged } =
             self.compare_grants(&record.policies).await?;
-        self.change(|stored| stored.policies.update(settled)).await?;
+        self.change(|stored| stored.policies.update(unchanged)).await?;
 
         let mut result = Ok(());
         while !missing.is_empty() || !unwanted.is_empty() {
             // Additions first, so that nobody is without a role while one policy replaces another.
-            let mut batch: Vec<_> = missing.drain(..BATCH.min(missing.len())).collect();
+            let mut batch: Vec<_> = missing.drain(..BATCH_SIZE.min(missing.len())).collect();
             self.change(|stored| stored.policies.claim(batch.iter().map(|(grant, _)| grant)))
                 .await?;
-            batch.extend(unwanted.drain(..BATCH.min(unwanted.len())));
+            batch.extend(unwanted.drain(..BATCH_SIZE.min(unwanted.len())));
 
-            let mut failure = None;
+            let mut fatal_error = None;
             for (grant, tracked) in &mut batch {
                 match self.reconcile(grant, tracked).await {
                     Ok(()) => (),
                     // An error of pachd that concerns one role must not hold up the others.
                     Err(status) if status.code() == Code::Unknown => result = Err(status),
                     Err(status) => {
-                        failure = Some(status);
+                        fatal_error = Some(status);
                         break;
                     }
                 }
             }
 
-            // The update also gives up the claims that were not used.
+            // The grants in `batch` were copied before they were claimed, so the update also gives
+            // up the claims that were not used.
             self.change(|stored| stored.policies.update(batch)).await?;
-            if let Some(status) = failure {
+            if let Some(status) = fatal_error {
                 return Err(status);
             }
             if self.record().received.settings() != record.received.settings() {
@@ -92,7 +100,7 @@ impl Manager {
         let mut bindings = BTreeMap::<String, Binding>::new();
         let mut missing = Vec::new();
         let mut unwanted = Vec::new();
-        let mut settled = Vec::new();
+        let mut unchanged = Vec::new();
 
         for (grant, mut tracked) in policies.grants() {
             if !bindings.contains_key(&grant.project) {
@@ -102,34 +110,43 @@ impl Manager {
             match tracked.step(&grant, binding) {
                 Step::Add => missing.push((grant, tracked)),
                 Step::Remove => unwanted.push((grant, tracked)),
-                Step::Leave => {
-                    tracked.leave(self.clock.now());
-                    settled.push((grant, tracked));
+                Step::LeaveBehind => {
+                    tracked.mark_left_behind(self.clock.now());
+                    unchanged.push((grant, tracked));
                 }
-                Step::Settle(origin) => {
-                    tracked.settle(origin, self.clock.now());
-                    settled.push((grant, tracked));
+                Step::Keep(origin) => {
+                    tracked.mark_present(origin, self.clock.now());
+                    unchanged.push((grant, tracked));
+                }
+                Step::AlreadyGone | Step::KeepForAgent => {
+                    tracked.finish_withdrawal();
+                    unchanged.push((grant, tracked));
                 }
             }
         }
-        Ok(Comparison { missing, unwanted, settled })
+        Ok(Comparison { missing, unwanted, unchanged })
     }
 
-    /// pachd can only replace all roles of a principal, so they are read again just before.
+    /// Binds or removes one role. pachd can only replace all roles of a principal, so they are read
+    /// again just before. If pachd refuses the change, that is drift and not an error.
     async fn reconcile(&self, grant: &Grant, tracked: &mut Tracked) -> Result<(), Status> {
         let Grant { project, principal, role } = grant;
         let binding = self.cluster.binding(project).await?;
-        let origin = tracked.origin;
+        let previous_origin = tracked.origin;
         let now = self.clock.now();
 
         let mut roles = binding.get(principal).cloned().unwrap_or_default();
         let is_added = match tracked.step(grant, &binding) {
-            Step::Settle(origin) => {
-                tracked.settle(origin, now);
+            Step::Keep(origin) => {
+                tracked.mark_present(origin, now);
                 return Ok(());
             }
-            Step::Leave => {
-                tracked.leave(now);
+            Step::AlreadyGone | Step::KeepForAgent => {
+                tracked.finish_withdrawal();
+                return Ok(());
+            }
+            Step::LeaveBehind => {
+                tracked.mark_left_behind(now);
                 return Ok(());
             }
             Step::Add => {
@@ -150,22 +167,24 @@ impl Manager {
                 // The claim ends: if the role appears later, someone else has bound it.
                 tracked.origin = None;
             }
-            tracked.drifted(kind, limit_text(status.message(), DETAIL_BYTES_MAX), now);
+            tracked.set_drift(kind, limit_text(status.message(), DETAIL_BYTES_MAX), now);
             return Ok(());
         }
 
         let stored = self.cluster.binding(project).await?.remove(principal).unwrap_or_default();
-        verify(stored.contains(role) == is_added, &format!("the roles of {principal}"))?;
+        require_stored(stored.contains(role) == is_added, &format!("the roles of {principal}"))?;
 
-        let is_repair = is_added && matches!(origin, Some(Origin::Bound | Origin::Found));
+        // A role that has existed before was removed in the cluster.
+        let is_repair = is_added && matches!(previous_origin, Some(Origin::Bound | Origin::Found));
         if is_added {
             info!(project, principal, role, is_repair, "role bound");
+            tracked.mark_present(Origin::Bound, now);
         } else {
             info!(project, principal, role, "role removed");
+            tracked.finish_withdrawal();
         }
-        tracked.settle(is_added.then_some(Origin::Bound), now);
         if is_repair {
-            tracked.drifted(DriftKind::Repaired, String::new(), now);
+            tracked.set_drift(DriftKind::Repaired, String::new(), now);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::concurrency::{ConcurrencyLimit, RequestPermit};
 use crate::caller::RequestTimeout;
 use crate::search::Search;
 
-/// Admits the requests of one kind. The access rule of a request is that of its RPC, see
+/// Admits the requests of one kind. A request must pass the access rule of its RPC, see
 /// [`rpcs::RPCS`]; commands are authorized when they are applied.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestAdmission {
@@ -28,7 +28,7 @@ impl RequestAdmission {
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(RequestPermit, Call), Status> {
         let permit = self.concurrency.acquire()?;
         let call = self.timeout.read_metadata(request.metadata())?;
-        // Set by `audit` and the router.
+        // The middleware `audit` and the router set these extensions.
         let origin = request.extensions().get().cloned().unwrap_or_default();
         let response_index = request.extensions().get().cloned().unwrap_or_default();
         Ok((permit, Call { origin, response_index, ..call }))

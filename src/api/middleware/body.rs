@@ -65,7 +65,7 @@ struct RequestInfo<'a> {
 impl RequestInfo<'_> {
     /// The size limit of a request with more than [`REQUEST_BYTES_MAX`].
     async fn size_limit(&self) -> Result<usize, Status> {
-        // Boxed, because it is large and rare.
+        // The future is boxed, because it is large and rarely needed.
         Box::pin(limit_for_caller(self.server, self.rpc, self.headers)).await
     }
 
@@ -102,6 +102,7 @@ async fn receive(
             }
         }
     }
+
     let content = content.freeze();
     let content = match body_content(&content) {
         BodyContent::Plain => content,

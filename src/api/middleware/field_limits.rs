@@ -68,7 +68,7 @@ const TEXT_BYTES_MAX: usize = limits::REQUEST_BYTES_MAX;
 
 /// Texts with another limit in bytes. No cluster or record could match a longer search text.
 const TEXTS: &[(&str, usize)] = &[
-    // It is stored without its white space.
+    // The configuration is stored without its white space.
     (".identity_v2.IDPConnector.jsonConfig", 256 << 10),
     (".muster.v1.ClusterFilter.text", limits::TEXT_BYTES_MAX),
     (".muster.v1.ClusterFilter.version", limits::TEXT_BYTES_MAX),
@@ -108,7 +108,7 @@ struct Field {
     name: String,
     content: Content,
     is_repeated: bool,
-    /// The index of its row in [`LISTS`].
+    /// The index of the field's row in [`LISTS`].
     list: Option<usize>,
 }
 
@@ -118,7 +118,7 @@ enum Content {
     Text {
         bytes_max: usize,
     },
-    /// Its position among all messages.
+    /// The position of the field's type among all messages.
     Message(usize),
 }
 
@@ -144,6 +144,7 @@ impl FieldLimits {
         }
         let positions: BTreeMap<&str, usize> =
             all.iter().map(|(name, _)| name.as_str()).zip(0..).collect();
+
         let mut limits = FieldLimits::default();
         for (name, message) in &all {
             let fields = message
@@ -152,13 +153,14 @@ impl FieldLimits {
                 .map(|field| (field.number().unsigned_abs(), Field::new(name, field, &positions)));
             limits.messages.push(MessageFields { name: name.clone(), by_number: fields.collect() });
         }
+
         for file in &files {
             for service in &file.service {
                 for method in &service.method {
                     let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    limits
-                        .requests
-                        .extend(positions.get(method.input_type()).map(|at| (path, *at)));
+                    if let Some(position) = positions.get(method.input_type()) {
+                        limits.requests.insert(path, *position);
+                    }
                 }
             }
         }
@@ -168,13 +170,14 @@ impl FieldLimits {
     /// Checks the encoded request of the method `path`. Malformed messages pass: the decoder rejects
     /// them at the same position.
     pub(crate) fn check(&self, path: &str, message: &[u8]) -> Result<(), Status> {
-        let Some(at) = self.requests.get(path) else { return Ok(()) };
-        self.check_message(*at, message, 0, &mut ItemCounts { lists: [0; LISTS.len()], fields: 0 })
+        let Some(position) = self.requests.get(path) else { return Ok(()) };
+        let mut counts = ItemCounts { lists: [0; LISTS.len()], fields: 0 };
+        self.check_message(*position, message, 0, &mut counts)
     }
 
     fn check_message(
         &self,
-        at: usize,
+        position: usize,
         mut message: &[u8],
         depth: usize,
         counts: &mut ItemCounts,
@@ -182,14 +185,16 @@ impl FieldLimits {
         if depth > DEPTH_MAX {
             return Ok(());
         }
-        let Some(fields) = self.messages.get(at) else {
+        let Some(fields) = self.messages.get(position) else {
             return Ok(());
         };
+
         while let Some((number, bytes)) = next_field(&mut message) {
             counts.fields += 1;
             if counts.fields > FIELDS_MAX {
                 return Err(CallError::Rejected(rejection::too_many("fields", FIELDS_MAX)).into());
             }
+
             let Some(field) = fields.by_number.get(&number) else { continue };
             field.count_items(bytes, counts)?;
             match (&field.content, bytes) {
@@ -197,9 +202,9 @@ impl FieldLimits {
                     let text = format!("{} is longer than {bytes_max} bytes", field.name);
                     return Err(Status::invalid_argument(text));
                 }
-                (Content::Message(at), Some(inner)) => {
+                (Content::Message(position), Some(inner)) => {
                     let outer = counts.lists;
-                    self.check_message(*at, inner, depth + 1, counts)?;
+                    self.check_message(*position, inner, depth + 1, counts)?;
                     // Each item has lists of its own, except in a configuration, which can be nested.
                     if field.is_repeated && !fields.name.starts_with(".google.") {
                         counts.lists = outer;
@@ -257,6 +262,7 @@ impl Field {
         let Some(((_, items_max, items), count)) = row else {
             return Err(Status::internal(format!("the list {} has no limit", self.name)));
         };
+
         *count += match (&self.content, bytes) {
             // A packed list, in which each number ends with a byte below 128.
             (Content::Number, Some(packed)) => packed.iter().filter(|it| it.is_ascii()).count(),

@@ -38,58 +38,70 @@ pub(crate) fn check(
     headers: &HeaderMap,
 ) -> Result<Option<PendingCharge>, Status> {
     let ServerContext { limits, reader, .. } = server;
-    let Some(from) = client.0 else { return Ok(None) };
-    let Some(site) = limits.address_key(from) else { return Ok(None) };
+    let Some(ip) = client.0 else { return Ok(None) };
+    let Some(site) = limits.address_key(ip) else { return Ok(None) };
     let address = limits.key(site);
     let class = rpc.map_or(RateClass::General, |rpc| rpc.rate);
-    let signs_in = class == RateClass::LoginFinish;
-    if signs_in {
+
+    let is_login = class == RateClass::LoginFinish;
+    if is_login {
         limits.check(Limit::FailedLogin, address)?;
     }
     if class == RateClass::LoginStart {
         limits.take(Limit::LoginStart, address)?;
-        let network = display_network(from);
+        let network = display_network(ip);
         let unfinished = reader.with_local(|state| state.auth().logins().unfinished(&network));
         limits.check_unfinished(unfinished, LOGINS_PER_ADDRESS_MAX)?;
     }
+
     // Open methods do not check tokens: an expired token is harmless there, and a valid one
     // must not make the caller trusted.
     let is_checked = rpc.is_some_and(|rpc| rpc.access != AccessRule::Open)
         && reader.with_local(|state| state.auth().is_on());
-    let token = caller::token(headers).filter(|token| is_checked && !token.is_empty());
-    let Some(token) = token else {
-        if class == RateClass::Health {
-            limits.take(Limit::Health, address)?;
-        } else if class != RateClass::Heartbeat {
-            limits.take(Limit::Open, address)?;
-        }
-        return Ok(signs_in.then_some(PendingCharge {
-            address,
-            unknown_token: None,
-            is_login: signs_in,
-        }));
-    };
-    let digest = secret::token_digest(token);
-    let known = limits.key((Limit::Token.name(), site, digest));
-    let was_known = limits.trusted().contains(known);
-    if !was_known {
+    let mut unknown_token = None;
+    if is_checked
+        && let Some(token) = caller::token(headers)
+        && !token.is_empty()
+    {
+        unknown_token = check_token(server, site, address, secret::token_digest(token))?;
+    } else if class == RateClass::Health {
+        limits.take(Limit::Health, address)?;
+    } else if class != RateClass::Heartbeat {
+        limits.take(Limit::Open, address)?;
+    }
+
+    let may_be_charged = unknown_token.is_some() || is_login;
+    Ok(may_be_charged.then_some(PendingCharge { address, unknown_token, is_login }))
+}
+
+/// Applies the limits to a request with a token. Returns the digest if this replica does not know the
+/// token. A token that was valid at this `site` before is exempt from the limit on wrong tokens.
+fn check_token(
+    server: &ServerContext,
+    site: u128,
+    address: u64,
+    digest: Digest,
+) -> Result<Option<Digest>, Status> {
+    let ServerContext { limits, reader, .. } = server;
+    let trust_key = limits.key((Limit::Token.name(), site, digest));
+    let was_trusted = limits.trusted().contains(trust_key);
+    if !was_trusted {
         limits.check(Limit::Token, address)?;
     }
-    let subject =
+
+    let find_subject =
         |state: &State| state.auth().tokens().get(&digest).map(|token| Arc::clone(&token.subject));
-    let unknown_token = if let Some(subject) = reader.with_local(subject) {
-        if !was_known {
-            limits.trusted().insert(known);
-        }
-        limits.take(Limit::Principal, limits.key(&*subject))?;
-        None
-    } else {
-        limits.trusted().remove(known);
+    let Some(subject) = reader.with_local(find_subject) else {
+        limits.trusted().remove(trust_key);
         limits.take(Limit::Open, address)?;
-        Some(digest)
+        return Ok(Some(digest));
     };
-    let matters = unknown_token.is_some() || signs_in;
-    Ok(matters.then_some(PendingCharge { address, unknown_token, is_login: signs_in }))
+
+    if !was_trusted {
+        limits.trusted().insert(trust_key);
+    }
+    limits.take(Limit::Principal, limits.key(&*subject))?;
+    Ok(None)
 }
 
 impl PendingCharge {
@@ -97,9 +109,9 @@ impl PendingCharge {
     pub(crate) fn charge_failure(self, server: &ServerContext, response: &Response<Body>) {
         // A new token may have been applied after the request arrived.
         let ServerContext { limits, reader, .. } = server;
-        let is_stranger =
+        let is_unknown =
             |digest| reader.with_local(|state| state.auth().tokens().get(&digest).is_none());
-        if self.unknown_token.is_some_and(is_stranger) {
+        if self.unknown_token.is_some_and(is_unknown) {
             limits.charge(Limit::Token, self.address);
         }
         if self.is_login && is_failed_login(response) {

@@ -66,8 +66,11 @@ impl Api for AdminService {
 /// The configured deployment ID, or else the cluster ID, which is also the same on all replicas and
 /// never changes.
 fn deployment_id(server: &ServerInfo) -> String {
-    let configured = Some(&server.deployment_id).filter(|id| !id.is_empty());
-    configured.unwrap_or(&server.cluster_id).clone()
+    if server.deployment_id.is_empty() {
+        server.cluster_id.clone()
+    } else {
+        server.deployment_id.clone()
+    }
 }
 
 /// A warning during the grace period of an expired license, when everything still works.

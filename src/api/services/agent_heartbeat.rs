@@ -24,14 +24,14 @@ const INTERVAL_MIN: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(crate) struct AgentHeartbeat {
-    /// `None` if it is invalid, or if the group does not support reports.
+    /// `None` if the report is invalid, or if the group does not support reports.
     pub(crate) report: Option<AgentReport>,
     /// The recommended time until the next heartbeat.
     pub(crate) interval: Duration,
 }
 
 impl AgentHeartbeat {
-    /// `None` if the heartbeat has no report, like those of Pachyderm clusters. An invalid report
+    /// `None` if the heartbeat has no report; Pachyderm clusters send none. An invalid report
     /// is ignored, because a failed heartbeat could disable the cluster.
     pub(crate) async fn read(
         metadata: &MetadataMap,

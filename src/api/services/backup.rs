@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use crate::middleware::admission::RequestAdmission;
 
 const LISTED_MAX: usize = 100;
-/// A destination that does not respond is a result, too.
+/// After this time, the response reports that the destination does not respond.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
@@ -33,17 +33,17 @@ impl backup_server::Backup for BackupService {
         let Some(options) = &self.server.config.backups else {
             return Ok(Response::new(ListBackupsResponse::default()));
         };
-        let (mut backups, error) = match tokio::time::timeout(STORE_TIMEOUT, stored(options)).await
-        {
-            Ok(Ok(backups)) => (backups, String::new()),
-            Ok(Err(error)) => (Vec::new(), error.to_string()),
-            Err(_) => (Vec::new(), "the destination does not respond".to_owned()),
+
+        let (mut backups, error) = match stored_in_time(options).await {
+            Ok(backups) => (backups, String::new()),
+            Err(error) => (Vec::new(), error),
         };
         backups.retain(|it| it.name.belongs_to(self.server.replica.group_id()));
         let due = match backups.iter().rfind(|it| it.name.kind == BackupKind::Scheduled) {
             Some(newest) => options.schedule.after(newest.name.seconds),
             None => options.schedule.up_to(whole_seconds(self.server.replica.time())),
         };
+
         let time = |seconds| Timestamp { seconds, nanos: 0 };
         let files = backups.iter().rev().take(LISTED_MAX).map(|it| BackupFile {
             name: it.name.to_string(),
@@ -52,7 +52,7 @@ impl backup_server::Backup for BackupService {
             written: Some(time(whole_seconds(it.written))),
             manual: it.name.kind != BackupKind::Scheduled,
         });
-        let max_age = Some(options.retention.max_age).filter(|age| !age.is_zero());
+        let max_age = options.retention.max_age;
         Ok(Response::new(ListBackupsResponse {
             schedule: options.schedule.to_string(),
             destination: options.destination.to_string(),
@@ -60,12 +60,20 @@ impl backup_server::Backup for BackupService {
             keep_daily: u64::try_from(options.retention.daily).unwrap_or(u64::MAX),
             keep_weekly: u64::try_from(options.retention.weekly).unwrap_or(u64::MAX),
             key_id: self.server.config.backup_keys.id().unwrap_or_default(),
-            max_age: max_age.and_then(|age| age.try_into().ok()),
+            max_age: if max_age.is_zero() { None } else { max_age.try_into().ok() },
             due: if error.is_empty() { due.map(time) } else { None },
             backups: files.collect(),
             total: u64::try_from(backups.len()).unwrap_or(u64::MAX),
             error,
         }))
+    }
+}
+
+/// The error is the text for the response.
+async fn stored_in_time(options: &'static BackupOptions) -> Result<Vec<StoredBackup>, String> {
+    match tokio::time::timeout(STORE_TIMEOUT, stored(options)).await {
+        Ok(listed) => listed.map_err(|error| error.to_string()),
+        Err(_) => Err("the destination does not respond".to_owned()),
     }
 }
 

@@ -33,10 +33,12 @@ impl console_server::Console for ConsoleService {
         if !(1..=limits::CONSOLE_SESSION_SECONDS).contains(&seconds) {
             return Err(Status::invalid_argument("lifetime must be between a second and 12 hours"));
         }
+
         let config = &self.server.config;
         // Only the caller knows the port and the scheme that it has used, as a proxy may change both.
-        let own_address = request.extensions().get::<FromSharedPort>().map(|_| 0);
-        let port = match own_address.or(self.server.login_port) {
+        let is_shared_port = request.extensions().get::<FromSharedPort>().is_some();
+        let port = if is_shared_port { Some(0) } else { self.server.login_port };
+        let port = match port {
             Some(port) if config.console => port,
             _ => {
                 return Err(Status::failed_precondition(
@@ -45,6 +47,7 @@ impl console_server::Console for ConsoleService {
                 ));
             }
         };
+
         let token = request.metadata().get(TOKEN).and_then(|it| it.to_str().ok());
         let path = match token {
             Some(token) if state.auth().is_on() && state.has(Feature::SignInRecords) => {
@@ -57,6 +60,7 @@ impl console_server::Console for ConsoleService {
                 "/console".to_owned()
             }
         };
+
         Ok(Response::new(CreateConsoleLinkResponse {
             path,
             origin: config.console_url.clone().unwrap_or_default(),

@@ -113,7 +113,7 @@ impl Api for EnterpriseService {
         let (_permit, call) = self.admission.admit(&request)?;
         let state = self.server.license.send(call, SendOwnHeartbeat).await?;
         if state == LicenseState::HeartbeatFailed {
-            // The call succeeds, as in Pachyderm (D-25).
+            // The call succeeds, as in Pachyderm.
             tracing::error!(
                 "heartbeat rejected by the license server: invalid ID or secret; activate \
                  enterprise features again"

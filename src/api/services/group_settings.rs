@@ -82,7 +82,7 @@ impl GroupChange {
             }
             GroupChange::TargetVoters(voters) => group.set_target_voters(*voters, deadline).await,
             GroupChange::DeadAfter { seconds } => {
-                let silence = Some(Duration::from_secs(*seconds)).filter(|it| !it.is_zero());
+                let silence = (*seconds > 0).then_some(Duration::from_secs(*seconds));
                 group.set_dead_cleanup(silence, deadline).await
             }
             GroupChange::AcceptClock(until) => {
@@ -105,6 +105,7 @@ pub(crate) async fn apply(
     call.origin.set_action(format!("group: {}", requested.join(", ")));
     service.admission.current_state(call).await?;
     changes.iter().try_for_each(GroupChange::check)?;
+
     let mut secrets = None;
     for (position, change) in changes.iter().enumerate() {
         let done = || requested.get(..position).unwrap_or_default().join(", ");
@@ -119,6 +120,7 @@ pub(crate) async fn apply(
             }
         };
     }
+
     if let Some(ReencryptedSecrets { reencrypted: names, .. }) = &secrets {
         let reencrypted = format!("stored secrets ({}): {}", names.len(), names.join(", "));
         call.origin.set_action(match requested.split_last() {
@@ -134,7 +136,7 @@ fn fixed_timeouts(timeouts: v1::RaftTimeouts) -> Option<Timeouts> {
         election_us: timeouts.election_ms.saturating_mul(1000),
         heartbeat_us: timeouts.heartbeat_ms.saturating_mul(1000),
     };
-    Some(timeouts).filter(|it| *it != Timeouts::default())
+    if timeouts == Timeouts::default() { None } else { Some(timeouts) }
 }
 
 fn leader_preference(preference: &v1::LeaderPreference) -> LeaderPreference {

@@ -70,7 +70,7 @@ impl health_server::Health for HealthService {
             return Err(Status::not_found("service not registered"));
         }
         let state = *self.0.borrow();
-        Ok(Response::new(response(status(state, true))))
+        Ok(Response::new(response(status(state))))
     }
 
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
@@ -92,7 +92,7 @@ fn status_stream(
     stream::unfold((states, None), move |(mut states, last)| async move {
         loop {
             let state = *states.borrow_and_update();
-            let now = status(state, is_known);
+            let now = if is_known { status(state) } else { ServingStatus::ServiceUnknown };
             if last != Some(now) {
                 return Some((Ok(response(now)), (states, Some(now))));
             }
@@ -104,9 +104,8 @@ fn status_stream(
     })
 }
 
-fn status(state: HealthState, is_known: bool) -> ServingStatus {
+fn status(state: HealthState) -> ServingStatus {
     match state {
-        _ if !is_known => ServingStatus::ServiceUnknown,
         HealthState::Serving => ServingStatus::Serving,
         HealthState::NotServing | HealthState::Draining => ServingStatus::NotServing,
     }

@@ -32,20 +32,23 @@ const CLIENT_CONFLICT: &str = "OIDC client ID belongs to another application, wh
                                a Helm upgrade, set the values pachd.oauthClientSecret and \
                                console.config.oauthClientSecret";
 
-/// The status of a failed registration, with a warning if another cluster has the ID. It tells an
-/// agent whether it can have a secret of its own.
+/// The status of a failed registration, with a warning if another cluster has the ID. The status also
+/// tells an agent whether it can have a secret of its own.
 pub(crate) fn registration_error(
     error: CallError,
     new: &ClusterRegistration,
     state: &State,
 ) -> Status {
-    let known =
-        if is(&error, RejectionKind::ClusterIdTaken) { state.fleet().get(&new.id) } else { None };
+    let is_id_taken = is_rejection(&error, RejectionKind::ClusterIdTaken);
     let mut status = Status::from(error);
     if new.by_agent && state.has(Feature::AgentBesidePachd) {
         heartbeat_metadata::insert_agent_secret(status.metadata_mut());
     }
-    if let Some(known) = known.filter(|known| is_other_cluster(known, new)) {
+
+    if is_id_taken
+        && let Some(known) = state.fleet().get(&new.id)
+        && is_other_cluster(known, new)
+    {
         metrics::counter!("muster_id_conflicts_total", "kind" => "cluster").increment(1);
         tracing::warn!(
             id = new.id,
@@ -85,9 +88,12 @@ pub(crate) fn client_error(
     new: &OidcClient,
     known: Option<OidcClient>,
 ) -> Status {
-    let known = if is(&error, RejectionKind::IdentityIdTaken) { known } else { None };
+    let is_id_taken = is_rejection(&error, RejectionKind::IdentityIdTaken);
     let mut status = Status::from(error);
-    if let Some(known) = known.filter(|known| is_other_application(known, new)) {
+    if is_id_taken
+        && let Some(known) = known
+        && is_other_application(&known, new)
+    {
         metrics::counter!("muster_id_conflicts_total", "kind" => "client").increment(1);
         tracing::warn!(
             id = new.id,
@@ -120,12 +126,14 @@ fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bo
     if new.by_agent && known.accepts_secret(&secret, known.last_heartbeat) {
         return Some(false);
     }
+
     let is_same_place = known.address() == new.address
         && (is_unique(&new.address)
             || (known.user_address() == new.user_address && is_unique(&new.user_address)));
     if !new.by_agent && is_same_place {
         return Some(false);
     }
+
     let known = known.deployment_id();
     let new = new.deployment_id.as_str();
     (!known.is_empty() && !new.is_empty()).then_some(known != new)
@@ -143,7 +151,7 @@ fn is_unique(address: &str) -> bool {
     }
 }
 
-fn is(error: &CallError, kind: RejectionKind) -> bool {
+fn is_rejection(error: &CallError, kind: RejectionKind) -> bool {
     matches!(error, CallError::Rejected(rejection) if rejection.kind() == kind)
 }
 

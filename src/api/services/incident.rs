@@ -43,10 +43,11 @@ impl incident_server::Incident for IncidentService {
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let request = request.into_inner();
         let min_severity = min_severity(&request.min_severity)?;
+
         let now = state.time().max(self.server.now());
         let response = self.admission.search(&call, move |search| {
-            let all = request.all.then(|| state.incidents().iter()).into_iter().flatten();
-            let resolved = all.filter(|it| !it.is_open()).cloned();
+            let stored = if request.all { Some(state.incidents().iter()) } else { None };
+            let resolved = stored.into_iter().flatten().filter(|it| !it.is_open()).cloned();
             let matching = search.scan(state.open_incidents().chain(resolved)).filter(|it| {
                 let is_its_own = it.is_about_cluster() && it.subject == request.cluster;
                 it.severity() >= min_severity && (request.cluster.is_empty() || is_its_own)
@@ -113,7 +114,7 @@ pub(super) fn min_severity(name: &str) -> Result<Severity, Status> {
         .ok_or_else(|| Status::invalid_argument("min_severity must be info, warning or critical"))
 }
 
-/// Sorts as the list does, and is the token of the page that follows the incident.
+/// The key by which the list is sorted. The key is also the token of the page after the incident.
 fn position(incident: &Incident) -> String {
     let end = incident.resolution().map_or(0, |end| u64::MAX - end.time_us);
     let mut position = format!(
@@ -141,29 +142,21 @@ fn most_severe(
     let incidents = incidents.map(|it| (position(&it), it));
     let mut incidents: Vec<_> = incidents.filter(|(at, _)| *at > request.page_token).collect();
     incidents.sort_by(|(one, _), (other, _)| one.cmp(other));
+
     let mut room = if request.limit == 0 { LISTED_MAX } else { request.limit.min(LISTED_MAX) };
     let mut response = ListIncidentsResponse { time: now.to_proto(), ..Default::default() };
     for (_, incident) in &incidents {
-        let alert = Problem::of(incident.problem().kind()).alert;
-        let severity = severity_name(incident.severity());
-        let known =
-            response.counts.iter_mut().find(|it| it.alert == alert && it.severity == severity);
-        let count = if let Some(known) = known {
-            known.incidents += 1;
-            known.incidents
-        } else {
-            let alert = alert.to_owned();
-            let severity = severity.to_owned();
-            response.counts.push(IncidentCount { alert, severity, incidents: 1 });
-            1
-        };
-        if room > 0 && (request.limit_per_alert == 0 || count <= request.limit_per_alert.into()) {
+        let count = add_to_counts(&mut response.counts, incident);
+        let is_within_alert_limit =
+            request.limit_per_alert == 0 || count <= u64::from(request.limit_per_alert);
+        if room > 0 && is_within_alert_limit {
             room -= 1;
             response.incidents.push(incident_message(incident, now));
         } else {
             response.omitted += 1;
         }
     }
+
     let last = incidents.iter().take(response.incidents.len()).next_back();
     if let Some((at, _)) = last
         && response.omitted > 0
@@ -172,6 +165,23 @@ fn most_severe(
         response.next_page_token.clone_from(at);
     }
     response
+}
+
+/// Returns the new number of incidents with the same alert and severity.
+fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
+    let alert = Problem::of(incident.problem().kind()).alert;
+    let severity = severity_name(incident.severity());
+    if let Some(count) = counts.iter_mut().find(|it| it.alert == alert && it.severity == severity) {
+        count.incidents += 1;
+        return count.incidents;
+    }
+
+    counts.push(IncidentCount {
+        alert: alert.to_owned(),
+        severity: severity.to_owned(),
+        incidents: 1,
+    });
+    1
 }
 
 fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
@@ -223,8 +233,8 @@ fn delivery(incident: &Incident, receiver: &ReceiverRecord) -> Option<IncidentDe
     }
     if delivery.waiting > 0 {
         let is_own = |event: u64| incident.updates.iter().any(|it| it.event().sequence == event);
-        let own = receiver.failed.iter().filter(|it| is_own(it.event)).map(|it| &it.error);
-        let mut errors = own.chain(receiver.results.iter().map(|it| &it.error));
+        let own_errors = receiver.failed.iter().filter(|it| is_own(it.event)).map(|it| &it.error);
+        let mut errors = own_errors.chain(receiver.results.iter().map(|it| &it.error));
         delivery.error = errors.find(|it| !it.is_empty()).cloned().unwrap_or_default();
     }
     Some(delivery)

@@ -48,7 +48,7 @@ impl Api for LicenseService {
         request: Request<ActivateRequest>,
     ) -> Result<Response<ActivateResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        // Checked before the code, so that unauthorized callers cannot test codes.
+        // Access is checked before the code, so that unauthorized callers cannot test codes.
         self.admission.current_state(&call).await?;
         if self.server.config.environment.license_key.is_some() {
             return Err(Status::failed_precondition(
@@ -68,7 +68,7 @@ impl Api for LicenseService {
     ) -> Result<Response<GetActivationCodeResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         call.origin.set_secret_read("license");
-        // Linearizable: a stale state may still have a revoked token.
+        // The read is linearizable, because a stale state may still have a revoked token.
         let (state, _) = self.admission.current_state(&call).await?;
         let license = state.licensing().record();
         let response = GetActivationCodeResponse {
@@ -156,9 +156,11 @@ impl Api for LicenseService {
             secret: request.secret,
             by_agent,
         };
+
         let previous =
             self.server.reader.with_local(|state| state.fleet().get(&cluster.id).cloned());
         self.server.license.send(call, ChangeCluster(cluster.clone())).await?;
+
         let mut response = Response::new(UpdateClusterResponse {});
         if let Some(previous) = previous {
             id_conflicts::warn_if_taken_over(&previous, &cluster, response.metadata_mut());
@@ -177,6 +179,7 @@ impl Api for LicenseService {
             self.server.limits.check_heartbeat(client, &request.id).inspect_err(|_| {
                 metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
             })?;
+
         let agent =
             AgentHeartbeat::read(&metadata, &request.id, &self.server.reader, call.deadline).await;
         let interval = agent.as_ref().map(|agent| agent.interval);
@@ -188,16 +191,17 @@ impl Api for LicenseService {
             client_id: request.client_id,
             report: agent.and_then(|agent| agent.report),
         };
+
         let started = Instant::now();
-        let result = heartbeat::record(self.server, beat, &call).await.and_then(
-            |HeartbeatAck { license }| {
-                let activation_code = self.server.replica.code_cipher().decrypt(&license)?;
-                // Includes the grace period, because the cluster only knows this expiry.
-                Ok(LicenseRecord { activation_code, expires: effective_expiry(&license) })
-            },
-        );
+        let recorded = heartbeat::record(self.server, beat, &call).await;
+        let result = recorded.and_then(|HeartbeatAck { license }| {
+            let activation_code = self.server.replica.code_cipher().decrypt(&license)?;
+            // The expiry includes the grace period, because the cluster knows no other time.
+            Ok(LicenseRecord { activation_code, expires: effective_expiry(&license) })
+        });
         record_metrics(result.as_ref().err(), started);
         attempt.finish(attempt_outcome(result.as_ref().err()));
+
         let mut response = Response::new(HeartbeatResponse { license: Some(result?) });
         if let Some(interval) = interval {
             heartbeat_metadata::insert_interval(response.metadata_mut(), interval);

@@ -41,15 +41,15 @@ const REPLICA_NAMES_MAX: usize = 8;
 impl MembershipService {
     /// The resource of an audit record about these replicas.
     fn replica_names(&self, ids: &[String], force: bool) -> String {
-        let mut named: Vec<String> = ids
+        let mut names: Vec<String> = ids
             .iter()
             .take(REPLICA_NAMES_MAX)
             .map(|id| display_name(&self.server.replica, id))
             .collect();
         if ids.len() > REPLICA_NAMES_MAX {
-            named.push(format!("{} more", ids.len() - REPLICA_NAMES_MAX));
+            names.push(format!("{} more", ids.len() - REPLICA_NAMES_MAX));
         }
-        format!("replica {}{}", named.join(", "), if force { ", forced" } else { "" })
+        format!("replica {}{}", names.join(", "), if force { ", forced" } else { "" })
     }
 
     /// Applies one change. Only authorized callers get the error of an incomplete request.
@@ -71,8 +71,8 @@ impl MembershipService {
     /// Records the removal of this replica before it starts, because the replica may stop before it
     /// can record the result.
     async fn record_own_removal(&self, leaving: &[String], call: &Call) {
-        let own = self.server.replica.group().status().me.to_string();
-        if !leaving.contains(&own) {
+        let own_id = self.server.replica.group().status().me.to_string();
+        if !leaving.contains(&own_id) {
             return;
         }
         let Some(act) = call.origin.action() else { return };
@@ -112,7 +112,8 @@ impl membership_server::Membership for MembershipService {
         let (_permit, call) = self.admission.admit(&request)?;
         let request = request.into_inner();
         let JoinRequest { token, name, peer_address, zone, .. } = &request;
-        call.origin.set_action(format!("replica {} at {}", request.name, request.peer_address));
+        call.origin.set_action(format!("replica {name} at {peer_address}"));
+
         if self.auto_join_key.as_ref().is_some_and(|key| key.authorizes(&request)) {
             let prepared =
                 auto_join::prepare(self.server.replica.group(), &request, call.deadline).await;
@@ -122,10 +123,10 @@ impl membership_server::Membership for MembershipService {
         let joined =
             self.server.replica.group().join(digest, name, peer_address, zone, call.deadline).await;
         let admission = joined.map_err(membership_error)?;
+
         let id = admission.replica.to_string();
         let admission = admission.encode().to_vec();
-        call.origin
-            .set_action(format!("replica {} ({id}) at {}", request.name, request.peer_address));
+        call.origin.set_action(format!("replica {name} ({id}) at {peer_address}"));
         let (epoch, groups_before) = self.server.replica.lineage();
         tracing::info!(
             name = request.name,
@@ -159,6 +160,7 @@ impl membership_server::Membership for MembershipService {
         call.origin.set_action(self.replica_names(&request.ids, request.force));
         self.admission.current_state(&call).await?;
         self.record_own_removal(&request.ids, &call).await;
+
         let ids = parse_ids(&request.ids)?;
         let force = request.force;
         let command = MembershipCommand::Remove { ids: ids.clone(), force };
@@ -180,6 +182,7 @@ impl membership_server::Membership for MembershipService {
         );
         self.admission.current_state(&call).await?;
         self.record_own_removal(std::slice::from_ref(&request.old), &call).await;
+
         let old = parse_id(&request.old)?;
         let new = parse_id(&request.new)?;
         let force = request.force;

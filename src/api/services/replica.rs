@@ -76,15 +76,13 @@ impl ReplicaService {
         Ok(ReencryptedSecrets { reencrypted: names, left: left.collect() })
     }
 
-    /// The status of all members, requested from each of them now.
-    async fn group_status(&self) -> GroupStatus {
-        let own = self.server.replica.info();
-        let group = self.server.replica.group();
-        let reports = group.request_peer_status(PEER_STATUS_TIMEOUT).await;
-        let replicas = own.members.iter().map(|it| {
+    /// The reports of all members, ordered by name. Each peer is asked now.
+    async fn member_reports(&self, local: &ReplicaInfo) -> Vec<Report> {
+        let reports = self.server.replica.group().request_peer_status(PEER_STATUS_TIMEOUT).await;
+        let replicas = local.members.iter().map(|it| {
             let id = it.member.id.to_string();
-            let result = if id == own.id {
-                Ok(replica_status(own.clone()))
+            let result = if id == local.id {
+                Ok(replica_status(local.clone()))
             } else {
                 let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
                 decode_report(peer.map(|peer| &peer.status), &id)
@@ -105,13 +103,22 @@ impl ReplicaService {
                 silence,
             }
         });
+
         let mut replicas: Vec<Report> = replicas.collect();
         replicas.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
+        replicas
+    }
+
+    async fn group_status(&self) -> GroupStatus {
+        let local = self.server.replica.info();
+        let replicas = self.member_reports(&local).await;
+
+        let group = self.server.replica.group();
         let record = group.record();
         let status = group.status();
         let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
         let report = GroupStatus {
-            group: own.group.clone(),
+            group: local.group,
             replicas,
             change: change.unwrap_or_default(),
             removed: u64::try_from(record.tombstones.len()).unwrap_or(u64::MAX),
@@ -129,10 +136,14 @@ impl ReplicaService {
         GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
     }
 
-    /// Transfers leadership to the replica `to`, or to the most up-to-date one.
-    async fn transfer_leadership(&self, to: Option<&str>, deadline: Instant) -> Result<(), Status> {
-        let to = to.map(parse_id).transpose()?;
-        let transferred = self.server.replica.group().transfer_leader(to, deadline).await;
+    /// Transfers leadership to the replica `target`, or to the most up-to-date one.
+    async fn transfer_leadership(
+        &self,
+        target: Option<&str>,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        let target = target.map(parse_id).transpose()?;
+        let transferred = self.server.replica.group().transfer_leader(target, deadline).await;
         transferred.map_err(|error| {
             Status::failed_precondition(format!("leadership transfer failed: {error}"))
         })
@@ -326,16 +337,16 @@ impl replica_server::Replica for ReplicaService {
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let to = request.into_inner().to;
-        let target = if to.is_empty() {
-            "any replica".to_owned()
-        } else {
-            display_name(&self.server.replica, &to)
+        let id = request.into_inner().to;
+        let target = (!id.is_empty()).then_some(id.as_str());
+        let target_name = match target {
+            Some(id) => display_name(&self.server.replica, id),
+            None => "any replica".to_owned(),
         };
-        call.origin.set_action(format!("leadership to {target}"));
+        call.origin.set_action(format!("leadership to {target_name}"));
         self.admission.current_state(&call).await?;
-        let to = Some(to.as_str()).filter(|to| !to.is_empty());
-        self.transfer_leadership(to, call.deadline).await?;
+
+        self.transfer_leadership(target, call.deadline).await?;
         let leader = self.server.replica.group().status().leader;
         let leader = leader.map(|leader| leader.to_string()).unwrap_or_default();
         Ok(Response::new(TransferLeaderResponse { leader }))

@@ -57,7 +57,7 @@ struct TlsServer {
 }
 
 enum Accepted {
-    /// Boxed, because the task of a connection has room for several copies of it.
+    /// The stream is boxed, because the task of a connection reserves space for several copies.
     Encrypted(Box<TlsStream<TcpStream>>),
     Plaintext(TcpStream),
 }
@@ -77,13 +77,14 @@ impl Listener {
                 plaintext: self.without_tls.clone().map(http),
             })
         });
+
         let open = TaskTracker::new();
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let mut warnings = LogThrottle::default();
         while let Some((stream, connection)) = self.next_connection(&mut warnings, &stop).await {
             if let Some(tls) = &tls {
                 let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { break };
-                // In a task, so that slow handshakes do not delay other connections.
+                // The handshake runs in the task, so that a slow one does not delay other connections.
                 open.spawn(Arc::clone(tls).serve(stream, connection, permit));
             } else {
                 let server = Arc::clone(&server);
@@ -91,6 +92,7 @@ impl Listener {
                 open.spawn(async move { server.serve(stream, info, connection).await });
             }
         }
+
         drop(self);
         open.close();
         open.wait().await;

@@ -1,5 +1,5 @@
-//! Client connections with a timeout for their preface: that of HTTP/2, or the first request of
-//! HTTP/1.1 without its body.
+//! Client connections with a timeout for their *preface*. In HTTP/2, this is the client preface. In
+//! HTTP/1.1, it is the first request without its body.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -110,6 +110,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for ClientConnection<IO> {
             buffer.put_slice(&self.unread.split_to(bytes));
             return Poll::Ready(Ok(()));
         }
+
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.io).poll_read(context, buffer);
         let Some(preface) = &mut self.preface else { return read };

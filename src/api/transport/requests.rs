@@ -29,12 +29,12 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Requests {
 }
 
 impl Requests {
-    /// Runs the connection with its requests. Those that remain at its end are cancelled.
+    /// Runs the connection with its requests. Requests that remain at its end are cancelled.
     pub(crate) async fn drive<T>(self, connection: impl Future<Output = T>) -> T {
         let mut connection = pin!(connection);
         let mut running = FuturesUnordered::new();
         poll_fn(|context| {
-            // First, so that the connection finds their responses.
+            // The requests run first, so that the connection finds their responses.
             poll_all(&mut running, context);
             let served = connection.as_mut().poll(context);
             let new = std::mem::take(&mut *self.0.lock());
@@ -49,8 +49,8 @@ impl Requests {
 }
 
 fn poll_all(running: &mut FuturesUnordered<RequestFuture>, context: &mut Context<'_>) {
-    // Tokio's budget is that of one task: a batch of responses would use it up before the socket's
-    // turn.
+    // Tokio has one budget for the whole task. A batch of responses would use it up before the
+    // socket is polled.
     while tokio::task::unconstrained(running.next()).poll_unpin(context) == Poll::Ready(Some(())) {}
 }
 

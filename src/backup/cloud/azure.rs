@@ -27,12 +27,20 @@ pub(super) fn builder(
     for (key, value) in variables.options("")? {
         builder = builder.with_config(key, value);
     }
+
     variables.require_https("AZURE_AUTHORITY_HOST")?;
+    check_complete(&builder)?;
+    Ok(builder.with_container_name(container))
+}
+
+/// Fails if the account, or a part of the credentials of an application, is missing.
+fn check_complete(builder: &MicrosoftAzureBuilder) -> Result<(), String> {
     let has = |key| builder.get_config_value(&key).is_some();
     if !has(Key::AccountName) {
         return Err("AZURE_STORAGE_ACCOUNT must name the storage account".to_owned());
     }
-    // `object_store` would use the identity of the machine instead.
+
+    // With incomplete credentials, `object_store` would use the identity of the machine instead.
     let is_application = has(Key::ClientSecret) || has(Key::FederatedTokenFile);
     let has_other = has(Key::AccessKey) || has(Key::SasKey) || has(Key::Token);
     if is_application && !has_other && !(has(Key::ClientId) && has(Key::AuthorityId)) {
@@ -42,7 +50,7 @@ pub(super) fn builder(
                 .to_owned(),
         );
     }
-    Ok(builder.with_container_name(container))
+    Ok(())
 }
 
 fn with_connection_string(
@@ -53,21 +61,22 @@ fn with_connection_string(
         let mut fields = text.split(';').filter_map(|field| field.split_once('='));
         fields.find(|it| it.0.trim().eq_ignore_ascii_case(name)).map(|it| it.1.trim())
     };
+
     // A string with a shared access signature names the account only in its endpoint.
     let host = field("BlobEndpoint").and_then(|url| url.split_once("://")?.1.split('.').next());
     let Some(account) = field("AccountName").or(host) else {
         return Err(format!("{CONNECTION_STRING} has neither AccountName nor BlobEndpoint"));
     };
-    let url = field("BlobEndpoint").map_or_else(
-        || {
-            let scheme = field("DefaultEndpointsProtocol").unwrap_or("https");
-            let suffix = field("EndpointSuffix").unwrap_or("core.windows.net");
-            format!("{scheme}://{account}.blob.{suffix}")
-        },
-        str::to_owned,
-    );
+    let url = if let Some(url) = field("BlobEndpoint") {
+        url.to_owned()
+    } else {
+        let scheme = field("DefaultEndpointsProtocol").unwrap_or("https");
+        let suffix = field("EndpointSuffix").unwrap_or("core.windows.net");
+        format!("{scheme}://{account}.blob.{suffix}")
+    };
     let url = endpoint(&format!("the endpoint in {CONNECTION_STRING}"), &url)?;
     let account = url_part(&format!("the account in {CONNECTION_STRING}"), account)?;
+
     for (key, name) in [(Key::AccessKey, "AccountKey"), (Key::SasKey, "SharedAccessSignature")] {
         if let Some(value) = field(name) {
             builder = builder.with_config(key, value);

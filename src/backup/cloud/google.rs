@@ -21,6 +21,7 @@ pub(super) fn builder(
         builder = builder.with_config(Key::BaseUrl, endpoint(EMULATOR, &url)?);
         return Ok(builder.with_bearer_token("emulator").with_bucket_name(bucket));
     }
+
     if let Some(key) = variables.get(KEY) {
         credential_type(KEY, key)?;
         builder = builder.with_service_account_key(key);
@@ -35,6 +36,7 @@ pub(super) fn builder(
             builder = builder.with_service_account_key(text);
         }
     }
+
     for (key, value) in variables.options(KEY)? {
         builder = builder.with_config(key, value);
     }

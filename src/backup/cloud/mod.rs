@@ -63,6 +63,7 @@ impl Cloud {
             retry_timeout: RETRY_TIMEOUT,
             ..RetryConfig::default()
         };
+
         // The connector relies on the default options, which variables could have changed.
         macro_rules! build {
             ($builder:expr) => {

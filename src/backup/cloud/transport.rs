@@ -112,8 +112,10 @@ impl HttpService for Transport {
             let unknown = || HttpError::new_boxed(HttpErrorKind::Decode, NO_LISTING.into());
             body = backups.ok_or_else(unknown)?.into();
         }
+
         let mut response = HttpResponse::new(body);
-        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
         Ok(response)
     }
 }
@@ -138,6 +140,7 @@ impl Transport {
                 frame
             }))
         };
+
         let request = self.http.request(parts.method, parts.uri.to_string());
         let limit = SILENCE_TIMEOUT
             + Duration::from_secs(total.min(BUFFERED_BYTES_MAX) / BYTES_PER_SECOND_MIN);

@@ -39,8 +39,8 @@ impl Zone {
         Some(local.to_rfc3339_opts(SecondsFormat::Secs, true))
     }
 
-    /// When the clocks of this zone show what those of UTC show at `local`. For a repeated time that is
-    /// the first one, and for a skipped time it is the moment of the change.
+    /// The moment at which the clocks of this zone show `local`, a date and time counted as in UTC.
+    /// A repeated time resolves to its first occurrence, and a skipped one to the clock change.
     pub fn resolve(self, local: i64) -> Option<i64> {
         let local = DateTime::from_timestamp(local, 0)?.naive_utc();
         let first = self.0.from_local_datetime(&local).earliest();

@@ -13,7 +13,7 @@ pub struct Claims {
     pub expiry: Timestamp,
     /// The customer's name; may be empty.
     pub customer: String,
-    /// The maximum number of registered clusters; `None` for no limit besides that of the state.
+    /// The maximum number of registered clusters; with `None`, only the state's limit applies.
     pub max_clusters: Option<u64>,
     /// The grace period after the expiry, in days.
     pub grace_days: Option<u32>,

@@ -51,7 +51,7 @@ impl Envelope {
 }
 
 /// Reduces a code to its expiry, without the signature. The customer and other claims are only
-/// visible to users who may read the whole code (D-24). `None` for an invalid code.
+/// visible to users who may read the whole code. `None` for an invalid code.
 pub fn redact(code: &str) -> Option<String> {
     let mut envelope = Envelope::decode(code).ok()?;
     let mut claims: serde_json::Map<String, serde_json::Value> =

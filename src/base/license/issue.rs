@@ -10,7 +10,7 @@ use super::claims::Claims;
 use super::envelope::{self, CODE_BYTES_MAX, Envelope};
 use super::key::{self, KeyError};
 
-/// The default size of new keys in bits, the same as that of Pachyderm's key.
+/// The default size of new keys in bits. Pachyderm's key has the same size.
 pub const ISSUED_BITS: usize = 4096;
 
 pub struct KeyPairPem {

@@ -138,24 +138,33 @@ impl FromStr for Address {
             "unix" => return Ok(Address::Unix { text: text.to_owned() }),
             _ => return Err(AddressError::Scheme(scheme.to_owned())),
         };
-        let (rest, fragment) = rest.split_once('#').map_or((rest, false), |(rest, _)| (rest, true));
-        let (rest, query) = rest.split_once('?').map_or((rest, false), |(rest, _)| (rest, true));
-        let (authority, path) =
-            rest.split_once('/').map_or((rest, false), |(authority, _)| (authority, true));
+
+        let (rest, has_fragment) = cut_at(rest, '#');
+        let (rest, has_query) = cut_at(rest, '?');
+        let (authority, has_path) = cut_at(rest, '/');
         if authority.contains('@') {
             return Err(AddressError::Credentials);
         }
-        if query {
+        if has_query {
             return Err(AddressError::Query);
         }
-        if fragment {
+        if has_fragment {
             return Err(AddressError::Fragment);
         }
-        if path {
+        if has_path {
             return Err(AddressError::Path);
         }
+
         let (host, port) = parse_authority(authority)?;
         Ok(Address::Tcp { host: host.to_owned(), port, secured })
+    }
+}
+
+/// The text before the first `separator`, and whether there is one.
+fn cut_at(text: &str, separator: char) -> (&str, bool) {
+    match text.split_once(separator) {
+        Some((before, _)) => (before, true),
+        None => (text, false),
     }
 }
 
@@ -175,6 +184,7 @@ fn parse_authority(authority: &str) -> Result<(&str, u16), AddressError> {
             None => (authority, Some("")),
         },
     };
+
     let allowed = |c: char| c.is_alphanumeric() || "-._~%:".contains(c);
     if host.is_empty() || !host.chars().all(allowed) {
         return Err(AddressError::Malformed(format!("invalid host {host:?}")));
@@ -182,14 +192,20 @@ fn parse_authority(authority: &str) -> Result<(&str, u16), AddressError> {
     let port = port.ok_or_else(|| {
         AddressError::Malformed(format!("only a port may follow the host in {authority:?}"))
     })?;
+    Ok((host, parse_port(port)?))
+}
+
+fn parse_port(port: &str) -> Result<u16, AddressError> {
     if port.is_empty() {
-        return Ok((host, DEFAULT_PORT));
+        return Ok(DEFAULT_PORT);
     }
-    let number = port.chars().all(|c| c.is_ascii_digit()).then(|| port.parse().ok()).flatten();
-    match number {
-        Some(number) => Ok((host, number)),
-        None => Err(AddressError::Malformed(format!("invalid port {port:?}"))),
+    // `parse` alone would accept a leading `+`.
+    if port.chars().all(|c| c.is_ascii_digit())
+        && let Ok(number) = port.parse()
+    {
+        return Ok(number);
     }
+    Err(AddressError::Malformed(format!("invalid port {port:?}")))
 }
 
 #[cfg(test)]

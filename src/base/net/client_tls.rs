@@ -26,7 +26,7 @@ impl fmt::Debug for TrustedRoots {
 }
 
 impl TrustedRoots {
-    /// The operating system's certificates and those of `pem`, which may be empty.
+    /// The operating system's certificates and the certificates in `pem`, which may be empty.
     pub fn load(pem: &[u8]) -> Result<TrustedRoots, String> {
         let mut roots = RootCertStore::empty();
         // Errors are ignored: a container image without CA certificates can still use plain HTTP or
@@ -42,7 +42,7 @@ impl TrustedRoots {
             .with_pem(pem)
     }
 
-    /// These certificates and those of `pem`.
+    /// These certificates and the certificates in `pem`.
     pub fn with_pem(&self, pem: &[u8]) -> Result<TrustedRoots, String> {
         if pem.is_empty() {
             return Ok(self.clone());
@@ -82,6 +82,7 @@ impl ClientTlsOptions {
         let builder = ClientConfig::builder_with_provider(Arc::new(crypto))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?;
+
         let builder = if self.skip_verify {
             builder
                 .dangerous()
@@ -93,13 +94,14 @@ impl ClientTlsOptions {
             let verifier = ServerVerifier::new(Arc::clone(&self.roots.all), given)?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         };
+
         let Some((certificate, key)) = &self.client_certificate else {
             return Ok(builder.with_no_client_auth());
         };
         let key = pem::decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
         let key = key.map_err(|error| error.to_string())?;
-        let own = builder.with_client_auth_cert(certificates(certificate)?, key);
-        own.map_err(|error| error.to_string())
+        let config = builder.with_client_auth_cert(certificates(certificate)?, key);
+        config.map_err(|error| error.to_string())
     }
 }
 

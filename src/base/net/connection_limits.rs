@@ -113,26 +113,40 @@ impl Connections {
         let group = peer.and_then(|peer| (self.0.group)(peer.to_canonical()));
         let mut open = self.lock();
         let group_count = group.map_or(0, |group| open.by_group.get(&group).copied().unwrap_or(0));
-        let reason = if open.total >= self.0.max {
-            "listener"
-        } else if group_count >= self.max_per_group() {
-            "address"
-        } else {
-            open.total += 1;
-            if let Some(group) = group {
-                open.by_group.insert(group, group_count + 1);
-            }
-            drop(open);
-            let gauge = metrics::gauge!("muster_connections", "listener" => self.0.listener);
-            gauge.increment(1.0);
-            return Some(Connection { connections: self.clone(), group, gauge });
-        };
+        if open.total >= self.0.max {
+            self.report_rejection(open, peer, "listener", self.0.max);
+            return None;
+        }
+        if group_count >= self.max_per_group() {
+            self.report_rejection(open, peer, "address", self.max_per_group());
+            return None;
+        }
+
+        open.total += 1;
+        if let Some(group) = group {
+            open.by_group.insert(group, group_count + 1);
+        }
+        drop(open);
+
+        let gauge = metrics::gauge!("muster_connections", "listener" => self.0.listener);
+        gauge.increment(1.0);
+        Some(Connection { connections: self.clone(), group, gauge })
+    }
+
+    /// Releases the lock, then counts and logs that a connection exceeds `limit`, which is `max`.
+    fn report_rejection(
+        &self,
+        mut open: MutexGuard<'_, OpenConnections>,
+        peer: Option<IpAddr>,
+        limit: &'static str,
+        max: usize,
+    ) {
         let is_due = open.log_throttle.is_due(Instant::now());
         drop(open);
-        let labels = [("listener", self.0.listener), ("limit", reason)];
+
+        let labels = [("listener", self.0.listener), ("limit", limit)];
         metrics::counter!("muster_connections_refused_total", &labels).increment(1);
         if is_due {
-            let max = if reason == "address" { self.max_per_group() } else { self.0.max };
             let listener = self.0.listener;
             let peer = peer.map(|peer| peer.to_string());
             tracing::warn!(
@@ -142,11 +156,8 @@ impl Connections {
                 "connection rejected: too many open connections; raise the limit of open files"
             );
         }
-        None
     }
-}
 
-impl Connections {
     /// Like [`Connections::accept`], for servers that have already accepted the connection: shuts
     /// it down when a limit is reached.
     pub fn accept_or_shut_down(&self, stream: &TcpStream) -> Option<Connection> {

@@ -22,7 +22,7 @@ use super::address::{Address, DEFAULT_PORT};
 use super::outbound;
 use super::server_certificate::ServerVerifier;
 
-/// In both directions.
+/// The maximum size of a message, in both directions.
 pub const MESSAGE_BYTES_MAX: usize = 20 << 20;
 
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -115,7 +115,7 @@ pub const CLOSED_PLAINTEXT: &str =
 pub struct UsedSockets(Arc<Mutex<VecDeque<SocketAddr>>>);
 
 impl UsedSockets {
-    /// So each further connection to a host name tries another of its addresses first.
+    /// Sorts used addresses last, so that each connection to a host name tries another one first.
     fn move_to_the_end(&self, sockets: &mut [SocketAddr]) {
         let used = self.0.lock();
         sockets.sort_by_key(|socket| used.iter().rposition(|used| used == socket));
@@ -176,6 +176,7 @@ async fn connect_if(
             pause = (pause * 2).min(Duration::from_secs(1));
         }
     };
+
     match tokio::time::timeout(limit, attempts).await {
         Ok(result) => result,
         Err(_) => Err(DialError::TimedOut { address: address.clone(), reason }),
@@ -244,6 +245,7 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_INTERVAL)
         .keep_alive_while_idle(true);
+
     if let Address::Tcp { host, secured: true, .. } = address {
         let tls = ClientTlsConfig::new().domain_name(host);
         let verifier = match roots {

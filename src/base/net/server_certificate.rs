@@ -66,8 +66,8 @@ impl ServerVerifier {
     }
 }
 
-/// For such a certificate, rustls reports only that it is a CA certificate, not that its issuer is
-/// unknown.
+/// For a self-signed certificate, rustls reports only that it is a CA certificate, not that its
+/// issuer is unknown.
 fn is_self_signed(certificate: &CertificateDer<'_>) -> bool {
     parse_x509_certificate(certificate)
         .is_ok_and(|(_, parsed)| parsed.is_ca() && parsed.subject() == parsed.issuer())
@@ -106,15 +106,17 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(pinned) = &self.pinned {
-            let is_same = (pinned == end_entity).then(ServerCertVerified::assertion);
-            return is_same.ok_or_else(|| CertificateError::UnknownIssuer.into());
+            if pinned != end_entity {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+            return Ok(ServerCertVerified::assertion());
         }
         if self.trusted.iter().any(|given| given == end_entity) {
             return check_trusted(end_entity, server_name, now)
                 .map(|()| ServerCertVerified::assertion());
         }
-        let issued = &self.webpki;
-        issued
+
+        self.webpki
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
             .map_err(|error| {
                 if is_self_signed(end_entity) {

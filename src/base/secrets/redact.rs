@@ -16,9 +16,9 @@ pub fn url_credentials(text: &str) -> Cow<'_, str> {
     if !text.contains("://") {
         return Cow::Borrowed(text);
     }
-    let (Some(userinfo), Some(query)) = (&*USERINFO, &*QUERY) else {
-        return Cow::Borrowed("(secret)");
-    };
+    let Some(userinfo) = &*USERINFO else { return Cow::Borrowed("(secret)") };
+    let Some(query) = &*QUERY else { return Cow::Borrowed("(secret)") };
+
     let text = userinfo.replace_all(text, "://(secret)@");
     Cow::Owned(query.replace_all(&text, "$1?(secret)").into_owned())
 }

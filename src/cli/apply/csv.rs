@@ -45,6 +45,7 @@ impl Column {
             let is_capitalized = key.starts_with(char::is_uppercase);
             return Column::Label(if is_capitalized { key.to_lowercase() } else { key.to_owned() });
         }
+
         match title.to_lowercase().replace([' ', '-', '\u{a0}'], "_").as_str() {
             "id" | "cluster" | "cluster_id" => Column::Id,
             "region" => Column::Region,
@@ -69,7 +70,8 @@ impl Column {
                 warn(&format!("the label {key:?} has several values, and the last one counts"));
             }
         };
-        let value = Some(cell.to_owned()).filter(|text| text != NONE);
+        let value = (cell != NONE).then(|| cell.to_owned());
+
         match self {
             Column::Id | Column::Unused | Column::Unknown(_) => {}
             Column::Region => into.region = Some(value.unwrap_or_default()),
@@ -104,12 +106,14 @@ impl Column {
 fn rows(text: &str, delimiter: u8) -> Vec<(u64, Vec<String>)> {
     let mut builder = ReaderBuilder::new();
     builder.has_headers(false).flexible(true).delimiter(delimiter);
+
     // The position of a row is before the empty lines above it.
     let line = |at: &csv::Position| {
         let rest = usize::try_from(at.byte()).ok().and_then(|start| text.get(start..));
         let empty = rest.unwrap_or_default().bytes().take_while(|byte| *byte == b'\n');
         empty.fold(at.line(), |line, _| line + 1)
     };
+
     // Reading cannot fail: the text is UTF-8, and rows may have any length.
     let records = builder.from_reader(text.as_bytes()).into_records().flatten();
     let rows = records.map(|row| (row.position().map_or(1, line), row.iter().map(cell).collect()));
@@ -143,7 +147,7 @@ fn unclosed_quote(text: &str, delimiter: u8) -> Option<u64> {
     opened
 }
 
-/// Without what protects a text from being read as a formula or a number.
+/// Removes what protects a text from being read as a formula or a number.
 fn cell(text: &str) -> String {
     let text = text.trim();
     let quoted = text.strip_prefix("=\"").or_else(|| text.strip_prefix('"'));
@@ -193,20 +197,10 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
     if let Some(line) = unclosed_quote {
         return problems.add(source, line, "a cell starts with a quote that is not closed");
     }
-    for (at, column) in columns.iter().enumerate() {
-        if let Column::Unknown(title) = column {
-            output::write_stderr_line(&format!(
-                "warning: {}:{header_line}: the column {title:?} is ignored; the title of a label \
-                 is like label:team",
-                source.name
-            ));
-        } else if *column != Column::Unused
-            && columns.iter().take(at).any(|earlier| earlier == column)
-        {
-            let text = format!("column {} has the same meaning as an earlier one", at + 1);
-            return problems.add(source, header_line, &text);
-        }
+    if let Err(text) = check_columns(source, header_line, &columns) {
+        return problems.add(source, header_line, &text);
     }
+
     let section = into.clusters.get_or_insert_default();
     for (line, cells) in rows {
         let id = columns.iter().zip(&cells).find(|(column, _)| **column == Column::Id);
@@ -223,6 +217,23 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
             Err(problem) => problems.add_at(&place, &Cluster::title(id), &problem),
         }
     }
+}
+
+/// Warns of unknown columns, and fails at the first column that repeats another one.
+fn check_columns(source: &Source, header_line: u64, columns: &[Column]) -> Result<(), String> {
+    for (index, column) in columns.iter().enumerate() {
+        let is_repeated = || columns.iter().take(index).any(|earlier| earlier == column);
+        if let Column::Unknown(title) = column {
+            output::write_stderr_line(&format!(
+                "warning: {}:{header_line}: the column {title:?} is ignored; the title of a label \
+                 is like label:team",
+                source.name
+            ));
+        } else if *column != Column::Unused && is_repeated() {
+            return Err(format!("column {} has the same meaning as an earlier one", index + 1));
+        }
+    }
+    Ok(())
 }
 
 fn cluster(columns: &[Column], cells: &[String], warn: &impl Fn(&str)) -> Result<Cluster, Problem> {

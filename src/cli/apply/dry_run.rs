@@ -30,6 +30,7 @@ pub(super) async fn effects(
     let mut clusters = plan.changes.iter().filter(is_cluster).filter_map(step).peekable();
     let others: Vec<_> =
         plan.changes.iter().filter(|change| !is_cluster(change)).filter_map(step).collect();
+
     let mut sum = EffectSum::default();
     let mut after_id = String::new();
     let mut has_more = clusters.peek().is_some() || !others.is_empty();
@@ -41,6 +42,7 @@ pub(super) async fn effects(
             part.push((change, step));
         }
         has_more = clusters.peek().is_some();
+
         let last_id = match part.last() {
             Some((change, _)) if has_more => change.name.clone(),
             _ => String::new(),
@@ -51,6 +53,7 @@ pub(super) async fn effects(
             after_id: std::mem::replace(&mut after_id, last_id.clone()),
             last_id,
         };
+
         let response = match server.call(server.management().plan(request)).await {
             Ok(response) => response,
             Err(status) if is_unsupported(&status) || is_too_large(&status) => {
@@ -58,19 +61,14 @@ pub(super) async fn effects(
                 check_clusters(server, document, plan, problems).await?;
                 return Ok(Effects::default());
             }
-            Err(status) => {
-                return Err(request_failure(server, "cannot check the changes at", &status));
-            }
+            Err(status) => return Err(check_failure(server, &status)),
         };
+
         for failure in response.failures {
             let change = usize::try_from(failure.step).ok().and_then(|step| changes.get(step));
             let status = Status::new(failure.code.into(), failure.message);
-            let Some((change, place)) =
-                change.and_then(|change| Some((change, place(document, change)?)))
-            else {
-                return Err(request_failure(server, "cannot check the changes at", &status));
-            };
-            problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
+            let Some(change) = change else { return Err(check_failure(server, &status)) };
+            add_problem(server, document, change, status, problems)?;
         }
         sum.add_all(response.effects.unwrap_or_default());
     }
@@ -91,13 +89,29 @@ async fn check_clusters(
         else {
             continue;
         };
-        let place = match place(document, change) {
-            Some(place) if is_about_the_entry(&status) => place,
-            _ => return Err(request_failure(server, "cannot check the changes at", &status)),
-        };
-        problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
+        if !is_about_the_entry(&status) {
+            return Err(check_failure(server, &status));
+        }
+        add_problem(server, document, change, status, problems)?;
     }
     Ok(())
+}
+
+/// Reports a rejected change at its place in the files. Fails if the files do not define it.
+fn add_problem(
+    server: &Server,
+    document: &Document,
+    change: &Change,
+    status: Status,
+    problems: &mut Problems,
+) -> Result<(), Failure> {
+    let Some(place) = place(document, change) else { return Err(check_failure(server, &status)) };
+    problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
+    Ok(())
+}
+
+fn check_failure(server: &Server, status: &Status) -> Failure {
+    request_failure(server, "cannot check the changes at", status)
 }
 
 fn is_too_large(status: &Status) -> bool {

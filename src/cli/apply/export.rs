@@ -69,6 +69,7 @@ impl ExportArgs {
         if !is_named && !self.sections.is_empty() {
             return Ok(String::new());
         }
+
         let all = match Box::pin(K::list(server)).await {
             Ok(all) => all,
             // Without auth, the server cannot have such entries.
@@ -81,32 +82,40 @@ impl ExportArgs {
             }
             Err(status) => return Err(read_failure::<K>(server, &status)),
         };
+
         let entries = all.iter().map(|(name, stored)| (name, K::exported(stored)));
         let entries: Vec<(&String, K)> = entries.filter(|(_, entry)| !entry.is_blank()).collect();
-        if self.output == Format::Json {
-            let json =
-                serde_json::to_string_pretty(&BTreeMap::from_iter(entries)).map_err(|error| {
-                    Failure::new("cannot format the output as JSON")
-                        .caused_by(&error)
-                        .exit(Exit::Internal)
-                })?;
-            return Ok(format!("\"{}\": {json}", K::SECTION));
+        match self.output {
+            Format::Json => json_member(entries),
+            Format::Yaml => yaml_documents(&entries),
         }
-        if entries.is_empty() {
-            return Ok(format!("{}: {{}}\n", K::SECTION));
-        }
-        let documents = entries.chunks(ENTRIES_PER_DOCUMENT).map(|chunk| {
-            let entries: BTreeMap<_, _> = chunk.iter().map(|(name, entry)| (name, entry)).collect();
-            let options = serde_saphyr::ser_options! {
-                compact_list_indent: false,
-                // Long lines are not folded.
-                folded_wrap_chars: usize::MAX,
-            };
-            serde_saphyr::to_string_with_options(&BTreeMap::from([(K::SECTION, entries)]), options)
-        });
-        let documents = documents.collect::<Result<Vec<_>, _>>().map_err(|error| {
-            Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
-        })?;
-        Ok(documents.join("---\n"))
     }
+}
+
+/// A section as a member of the exported JSON object.
+fn json_member<K: Kind>(entries: Vec<(&String, K)>) -> Result<String, Failure> {
+    let json = serde_json::to_string_pretty(&BTreeMap::from_iter(entries)).map_err(|error| {
+        Failure::new("cannot format the output as JSON").caused_by(&error).exit(Exit::Internal)
+    })?;
+    Ok(format!("\"{}\": {json}", K::SECTION))
+}
+
+fn yaml_documents<K: Kind>(entries: &[(&String, K)]) -> Result<String, Failure> {
+    if entries.is_empty() {
+        return Ok(format!("{}: {{}}\n", K::SECTION));
+    }
+
+    let documents = entries.chunks(ENTRIES_PER_DOCUMENT).map(|chunk| {
+        let entries: BTreeMap<_, _> = chunk.iter().map(|(name, entry)| (name, entry)).collect();
+        let options = serde_saphyr::ser_options! {
+            compact_list_indent: false,
+            // Long lines are not folded.
+            folded_wrap_chars: usize::MAX,
+        };
+        serde_saphyr::to_string_with_options(&BTreeMap::from([(K::SECTION, entries)]), options)
+    });
+    let documents = documents.collect::<Result<Vec<_>, _>>().map_err(|error| {
+        Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
+    })?;
+    Ok(documents.join("---\n"))
 }

@@ -21,32 +21,27 @@ const SCHEMA_SUFFIX: &str = ".schema.json";
 /// Fits the export of 100,000 clusters with 10 KB of labels each.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
+/// Whether the files in the subdirectories of a given directory are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    TopLevel,
+    Recursive,
+}
+
 /// Merges all files into one document, or fails with all their problems.
-pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Failure> {
+pub(super) fn read(paths: &[PathBuf], depth: Depth) -> Result<Document, Failure> {
     let mut document = Document::default();
     let mut problems = Problems::default();
     let mut seen = BTreeSet::new();
     for path in paths {
-        for file in files_at(path, is_recursive)? {
-            if !seen.insert(fs::canonicalize(&file).unwrap_or_else(|_| file.clone())) {
-                continue;
-            }
-            let (name, text) = if file == Path::new("-") {
-                ("standard input".to_owned(), read_stream(io::stdin()))
-            } else {
-                (file_name(&file).into_owned(), read_file(&file))
-            };
-            let text = text.map_err(|error| unreadable(&name).caused_by(&error))?;
-            let source = Rc::new(Source { name, directory: Directory::of(&file) });
-            let is_csv = has_extension(&file, &CSV_EXTENSIONS)
-                || (!has_extension(&file, &YAML_EXTENSIONS) && csv::has_header(&text));
-            if is_csv {
-                csv::read(&source, &text, &mut document, &mut problems);
-            } else {
-                yaml::read(&source, &text, &mut document, &mut problems);
+        for file in files_at(path, depth)? {
+            let canonical = fs::canonicalize(&file).unwrap_or_else(|_| file.clone());
+            if seen.insert(canonical) {
+                merge_file(&file, &mut document, &mut problems)?;
             }
         }
     }
+
     problems.into_result()?;
     if document.is_empty() {
         // Probably the command that should have written them has failed.
@@ -55,6 +50,29 @@ pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Fa
             .exit(Exit::Usage));
     }
     Ok(document)
+}
+
+fn merge_file(
+    file: &Path,
+    document: &mut Document,
+    problems: &mut Problems,
+) -> Result<(), Failure> {
+    let (name, text) = if file == Path::new("-") {
+        ("standard input".to_owned(), read_stream(io::stdin()))
+    } else {
+        (file_name(file).into_owned(), read_file(file))
+    };
+    let text = text.map_err(|error| unreadable(&name).caused_by(&error))?;
+    let source = Rc::new(Source { name, directory: Directory::of(file) });
+
+    let is_csv = has_extension(file, &CSV_EXTENSIONS)
+        || (!has_extension(file, &YAML_EXTENSIONS) && csv::has_header(&text));
+    if is_csv {
+        csv::read(&source, &text, document, problems);
+    } else {
+        yaml::read(&source, &text, document, problems);
+    }
+    Ok(())
 }
 
 fn read_file(path: &Path) -> Result<String, TextError> {
@@ -78,9 +96,8 @@ fn read_stream(stream: impl Read) -> Result<String, TextError> {
 /// For `--prune` without `--recursive`, which would delete what these files define.
 pub(super) fn warn_about_subdirectories(paths: &[PathBuf]) {
     for path in paths.iter().filter(|path| path.is_dir()) {
-        let [own, all] = [false, true]
-            .map(|is_recursive| files_in(path, is_recursive).unwrap_or_default().len());
-        if all > own {
+        let file_count = |depth| files_in(path, depth).unwrap_or_default().len();
+        if file_count(Depth::TopLevel) < file_count(Depth::Recursive) {
             output::write_stderr_line(&format!(
                 "warning: the files in the subdirectories of {} are not read: add -R",
                 file_name(path)
@@ -89,12 +106,12 @@ pub(super) fn warn_about_subdirectories(paths: &[PathBuf]) {
     }
 }
 
-fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
+fn files_at(path: &Path, depth: Depth) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let failure = || unreadable(&file_name(path));
-    let files = files_in(path, is_recursive).map_err(|error| failure().caused_by(&error))?;
+    let files = files_in(path, depth).map_err(|error| failure().caused_by(&error))?;
     if files.is_empty() {
         return Err(failure().cause("it has no file that ends with .yaml, .yml, .json or .csv"));
     }
@@ -102,7 +119,8 @@ fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Ordered by name, without hidden files, the lock files of Excel, and schemas.
-fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
+fn files_in(directory: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
+    let is_recursive = depth == Depth::Recursive;
     let mut files = Vec::new();
     let mut waiting = vec![directory.to_owned()];
     let mut visited = BTreeSet::new();
@@ -111,6 +129,7 @@ fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
         if !visited.insert(fs::canonicalize(&directory)?) {
             continue;
         }
+
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let path = entry.path();
@@ -118,6 +137,7 @@ fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
             if name.starts_with(['.', '~']) || name.ends_with(SCHEMA_SUFFIX) {
                 continue;
             }
+
             if is_recursive && path.is_dir() {
                 waiting.push(path);
             } else if has_extension(&path, &YAML_EXTENSIONS)
@@ -132,13 +152,14 @@ fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
+
     files.sort();
     Ok(files)
 }
 
 fn has_extension(path: &Path, extensions: &[&str]) -> bool {
     path.extension()
-        .is_some_and(|own| extensions.iter().any(|known| own.eq_ignore_ascii_case(known)))
+        .is_some_and(|actual| extensions.iter().any(|known| actual.eq_ignore_ascii_case(known)))
 }
 
 fn unreadable(name: &str) -> Failure {

@@ -30,6 +30,7 @@ use muster_proto::v1::EffectKind;
 
 use self::document::{Document, Section};
 pub(crate) use self::export::{ExportArgs, export};
+use self::files::Depth;
 use self::plan::{Action, Plan};
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
@@ -81,10 +82,12 @@ struct Input {
 
 impl Input {
     async fn plan(&self, invocation: &Invocation) -> Result<(Server, Document, Plan), Failure> {
-        let document = files::read(&self.file, self.recursive)?;
+        let depth = if self.recursive { Depth::Recursive } else { Depth::TopLevel };
+        let document = files::read(&self.file, depth)?;
         if self.prune && !self.recursive {
             files::warn_about_subdirectories(&self.file);
         }
+
         let server = self.remote.connect_for_plan(invocation).await?;
         let plan = Box::pin(Plan::new(&server, &document, self.prune)).await?;
         Ok((server, document, plan))
@@ -104,6 +107,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     if command.dry_run || plan.changes.is_empty() {
         return Ok(());
     }
+
     if !command.yes
         && let Some(question) = question(&document, &plan)
     {
@@ -111,6 +115,7 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
         let current = Box::pin(Plan::new(&server, &document, command.input.prune));
         plan = confirm::require_yes_to(question, current, |current| plan.is_same(current)).await?;
     }
+
     Box::pin(request::send_all(&server, &plan)).await?;
     match command.input.remote.output {
         Format::Table => output::data("All changes are applied.\n"),

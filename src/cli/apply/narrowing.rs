@@ -1,7 +1,7 @@
 //! Keeps `apply` from granting roles between its steps.
 //!
 //! Clusters change before policies. So the only combination that exists neither before nor after the
-//! command is that of new labels with an earlier policy. A policy that would gain a cluster in this way
+//! command is new labels together with an earlier policy. A policy that would gain a cluster in this way
 //! is first narrowed to what both of its versions grant.
 
 use std::collections::BTreeMap;
@@ -22,18 +22,9 @@ pub(super) fn prepare(
     clusters: &BTreeMap<String, FleetCluster>,
     policies: &BTreeMap<String, AccessPolicy>,
 ) -> Vec<Change> {
-    let (of_clusters, others): (Vec<_>, Vec<_>) =
+    let (cluster_changes, others): (Vec<_>, Vec<_>) =
         changes.iter_mut().partition(|change| attributes(change).is_some());
-    let gains_cluster = |policy: &AccessPolicy| {
-        let Ok(selector) = Selector::parse(&policy.selector) else { return true };
-        let mut changed = of_clusters
-            .iter()
-            .filter_map(|change| clusters.get(&change.name).zip(attributes(change)));
-        changed.any(|(cluster, request)| {
-            !selector.matches(|key| label(cluster, key))
-                && selector.matches(|key| new_label(cluster, request, key))
-        })
-    };
+
     let mut preparation = Vec::new();
     for change in others {
         let new = match change.requests.as_slice() {
@@ -41,9 +32,11 @@ pub(super) fn prepare(
             [Request::RemovePolicy(_)] => None,
             _ => continue,
         };
-        let Some(old) = policies.get(&change.name).filter(|old| gains_cluster(old)) else {
+        let Some(old) = policies.get(&change.name) else { continue };
+        if !gains_cluster(old, &cluster_changes, clusters) {
             continue;
-        };
+        }
+
         if new.is_none() {
             change.requests.clear();
         }
@@ -67,17 +60,34 @@ pub(super) fn prepare(
     preparation
 }
 
+/// Whether new labels add a cluster to the policy. An invalid selector counts as such a gain.
+fn gains_cluster(
+    policy: &AccessPolicy,
+    cluster_changes: &[&mut Change],
+    clusters: &BTreeMap<String, FleetCluster>,
+) -> bool {
+    let Ok(selector) = Selector::parse(&policy.selector) else { return true };
+    let mut changed = cluster_changes
+        .iter()
+        .filter_map(|change| clusters.get(&change.name).zip(attributes(change)));
+    changed.any(|(cluster, request)| {
+        !selector.matches(|key| label(cluster, key))
+            && selector.matches(|key| new_label(cluster, request, key))
+    })
+}
+
 /// None if the versions share no role, or if no policy can express it.
 fn intersection(old: &AccessPolicy, new: &AccessPolicy) -> Option<AccessPolicy> {
     let mut both = old.clone();
     both.principals.retain(|principal| new.principals.contains(principal));
     both.roles.retain(|role| new.roles.contains(role));
-    if !new.selector.is_empty()
-        && !old.selector.ends_with(&format!(",{}", new.selector))
-        && new.selector != old.selector
-    {
+    let is_implied = new.selector.is_empty()
+        || old.selector.ends_with(&format!(",{}", new.selector))
+        || new.selector == old.selector;
+    if !is_implied {
         both.selector = format!("{},{}", old.selector, new.selector);
     }
+
     let shares_roles =
         old.project == new.project && !both.principals.is_empty() && !both.roles.is_empty();
     let is_valid =
@@ -85,17 +95,15 @@ fn intersection(old: &AccessPolicy, new: &AccessPolicy) -> Option<AccessPolicy> 
     (shares_roles && is_valid).then_some(both)
 }
 
-/// As policies see it: without what the agent reports.
+/// A label as policies see it: without what the agent reports.
 fn label<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
-    let value = match key {
-        REGION => {
-            Some(&cluster.region).filter(|region| !region.is_empty() && !cluster.region_reported)
-        }
-        TIER => Some(&cluster.tier).filter(|tier| !tier.is_empty()),
+    match key {
+        REGION if cluster.region_reported => None,
+        REGION => non_empty(&cluster.region),
+        TIER => non_empty(&cluster.tier),
         _ if cluster.reported_labels.iter().any(|reported| reported == key) => None,
-        _ => cluster.labels.get(key),
-    };
-    value.map(String::as_str)
+        _ => cluster.labels.get(key).map(String::as_str),
+    }
 }
 
 fn new_label<'a>(
@@ -104,12 +112,14 @@ fn new_label<'a>(
     key: &str,
 ) -> Option<&'a str> {
     match (key, request.region.as_deref(), request.tier.as_deref()) {
-        (REGION, Some(value), _) | (TIER, _, Some(value)) => {
-            Some(value).filter(|value| !value.is_empty())
-        }
+        (REGION, Some(value), _) | (TIER, _, Some(value)) => non_empty(value),
         _ if request.remove_labels.iter().any(|removed| removed == key) => None,
         _ => request.set_labels.get(key).map(String::as_str).or_else(|| label(cluster, key)),
     }
+}
+
+fn non_empty(value: &str) -> Option<&str> {
+    (!value.is_empty()).then_some(value)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::document::{Document, Section};
 use super::kinds::{Context, Kind, Target, read_failure};
-use super::problem::{Problem, Problems};
+use super::problem::{Place, Problem, Problems};
 use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
 use super::{dry_run, narrowing, restore};
@@ -25,7 +25,7 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     pub(super) skipped: Vec<Skipped>,
     pub(super) unchanged: usize,
-    /// Precedes the changes, see [`narrowing`].
+    /// These steps precede the changes, see [`narrowing`].
     pub(super) preparation: Vec<Change>,
     pub(super) effects: Effects,
 }
@@ -54,7 +54,7 @@ pub(super) struct Change {
     pub(super) action: Action,
     pub(super) fields: Vec<FieldChange>,
     pub(super) notes: Vec<String>,
-    /// They contain secrets.
+    /// The requests contain secrets, so they are never printed.
     #[serde(skip)]
     pub(super) requests: Vec<Request>,
     /// An update that removes something only because of `--prune`.
@@ -151,12 +151,14 @@ impl Plan {
         planner.section(document.connectors.as_ref()).await?;
         planner.section(document.clients.as_ref()).await?;
         let Planner { mut plan, mut problems, .. } = planner;
+
         // A replacement exists before its predecessor is deleted.
         plan.changes.sort_by_key(|change| (change.is_last, change.action == Action::Delete));
         plan.preparation = narrowing::prepare(&mut plan.changes, &clusters, &policies);
         if document.policies.is_some() {
             Box::pin(restore::add_confirmation(server, &mut plan)).await?;
         }
+
         let effects = dry_run::effects(server, document, &plan, &mut problems).await;
         problems.into_result()?;
         Ok(Plan { effects: effects?, ..plan })
@@ -164,12 +166,12 @@ impl Plan {
 
     /// Notes do not count, as they contain times and the answers of identity providers.
     pub(super) fn is_same(&self, other: &Plan) -> bool {
-        let [own, others] = [self, other].map(|plan| {
+        let [changes, other_changes] = [self, other].map(|plan| {
             plan.changes
                 .iter()
                 .map(|change| (change.kind, &change.name, change.action, &change.fields))
         });
-        own.eq(others) && effects::are_same(&self.effects, &other.effects)
+        changes.eq(other_changes) && effects::are_same(&self.effects, &other.effects)
     }
 
     fn add<K: Kind>(&mut self, name: &str, action: Action, outcome: Outcome) {
@@ -198,12 +200,24 @@ impl Planner<'_> {
         section: Option<&Section<K>>,
     ) -> Result<BTreeMap<String, K::Stored>, Failure> {
         let Some(Section(entries)) = section else { return Ok(BTreeMap::new()) };
-        let context = &self.context;
-        let failure = |status: &Status| read_failure::<K>(context.server, status);
-        let all = K::list(context.server).await.map_err(|status| failure(&status))?;
-        let mut count = all.len();
-        let mut last_new = None;
+        let server = self.context.server;
+        let all = K::list(server).await.map_err(|status| read_failure::<K>(server, &status))?;
+
         K::check_together(entries, &all, &mut self.problems);
+        self.plan_entries(entries, &all).await?;
+        if self.context.prunes {
+            self.plan_deletions(entries, &all).await?;
+        }
+        Ok(all)
+    }
+
+    /// Compares the entries of the files with `all` stored ones, and checks their total number.
+    async fn plan_entries<K: Kind>(
+        &mut self,
+        entries: &BTreeMap<String, (K, Place)>,
+        all: &BTreeMap<String, K::Stored>,
+    ) -> Result<(), Failure> {
+        let context = &self.context;
         let outcomes = stream::iter(entries).map(|(name, (entry, place))| {
             let stored = all.get(name);
             async move {
@@ -217,6 +231,9 @@ impl Planner<'_> {
             }
         });
         let mut outcomes = outcomes.buffered(PARALLEL_REQUESTS);
+
+        let mut count = all.len();
+        let mut last_new = None;
         while let Some((name, place, stored, outcome)) = outcomes.next().await {
             if stored.is_none() && matches!(outcome, Ok(Outcome::Change(_))) {
                 count += 1;
@@ -232,6 +249,7 @@ impl Planner<'_> {
                 Err(problem) => self.problems.add_at(place, &K::title(name), &problem),
             }
         }
+
         if count > K::COUNT_MAX
             && let Some((name, place)) = last_new
         {
@@ -240,21 +258,29 @@ impl Planner<'_> {
             let text = format!("{section} would have {count} entries, but the limit is {limit}");
             self.problems.add_at(place, &K::title(name), &Problem::new("", text));
         }
-        for (name, stored) in
-            all.iter().filter(|(name, _)| context.prunes && !entries.contains_key(*name))
-        {
+        Ok(())
+    }
+
+    /// Prunes the stored entries that the files do not have.
+    async fn plan_deletions<K: Kind>(
+        &mut self,
+        entries: &BTreeMap<String, (K, Place)>,
+        all: &BTreeMap<String, K::Stored>,
+    ) -> Result<(), Failure> {
+        let context = &self.context;
+        for (name, stored) in all.iter().filter(|(name, _)| !entries.contains_key(*name)) {
             let outcome = Box::pin(K::prune(context, name, stored)).await;
-            if let Some(outcome) = outcome.map_err(|status| failure(&status))? {
+            let outcome = outcome.map_err(|status| read_failure::<K>(context.server, &status))?;
+            if let Some(outcome) = outcome {
                 self.plan.add::<K>(name, Action::Delete, outcome);
             }
         }
-        drop(outcomes);
-        Ok(all)
+        Ok(())
     }
 }
 
 pub(super) fn is_about_the_entry(status: &Status) -> bool {
-    let of_the_caller = [
+    let general_codes = [
         Code::Unavailable,
         Code::DeadlineExceeded,
         Code::Cancelled,
@@ -262,5 +288,5 @@ pub(super) fn is_about_the_entry(status: &Status) -> bool {
         Code::PermissionDenied,
         Code::Unimplemented,
     ];
-    !of_the_caller.contains(&status.code()) && status.message() != "transport error"
+    !general_codes.contains(&status.code()) && status.message() != "transport error"
 }

@@ -22,19 +22,24 @@ pub(super) fn text(plan: &Plan) -> String {
     for Skipped { kind, name, reason } in &plan.skipped {
         lines.push(format!("! {kind} {name} is skipped: {reason}"));
     }
-    lines
-        .extend(muster_views::effects::lines(&plan.effects).iter().map(|line| format!("* {line}")));
+
+    let effect_lines = muster_views::effects::lines(&plan.effects);
+    lines.extend(effect_lines.iter().map(|line| format!("* {line}")));
+    lines.push(summary_line(plan));
+    output::lines(lines.iter().map(|line| escape_line(line)))
+}
+
+fn summary_line(plan: &Plan) -> String {
     let [create, update, delete] = [Action::Create, Action::Update, Action::Delete]
         .map(|action| plan.changes.iter().filter(|change| change.action == action).count());
     let unchanged = plan.unchanged;
-    lines.push(if plan.changes.is_empty() {
+    if plan.changes.is_empty() {
         format!("No changes: {unchanged} unchanged.")
     } else {
         format!(
             "Plan: {create} to create, {update} to update, {delete} to delete, {unchanged} unchanged."
         )
-    });
-    output::lines(lines.iter().map(|line| escape_line(line)))
+    }
 }
 
 fn field_line(FieldChange { field, from, to }: &FieldChange) -> String {

@@ -30,7 +30,7 @@ pub(super) enum Request {
     SetAttributes(SetAttributesRequest),
     SetPolicy(v1::SetPolicyRequest),
     RemovePolicy(v1::RemovePolicyRequest),
-    /// Until then, agents keep the policies that a restore has lost.
+    /// Until this request, agents keep the policies that a restore has discarded.
     ConfirmPolicies(v1::ConfirmPoliciesRequest),
     SetReceiver(v1::SetReceiverRequest),
     RemoveReceiver(v1::RemoveReceiverRequest),
@@ -65,13 +65,16 @@ pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(
         done.set(done.get() + batch.len());
         Ok::<(), Failure>(())
     };
+
     for change in &plan.preparation {
         send_batch(vec![change]).await?;
         done.set(0);
     }
+
     // Only the changes of clusters are independent of each other, and can be many.
-    let of_clusters = stream::iter(batches(changes)).map(send_batch);
-    of_clusters.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
+    let cluster_batches = stream::iter(batches(changes)).map(send_batch);
+    cluster_batches.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
+
     for change in changes.iter().filter(|change| attributes(change).is_none()) {
         send_batch(vec![change]).await?;
     }
@@ -107,6 +110,7 @@ async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<()
             Box::pin(server.call(server.$service().$method($request))).await.map(drop)
         };
     }
+
     match request {
         Request::SetAttributes(mut request) => {
             let ids = batch.iter().map(|change| change.name.clone()).collect();
@@ -131,16 +135,23 @@ async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<()
         Request::CreateClient(request) => call!(provider.create_client(request)),
         Request::ConfigureClient(request) => call!(provider.configure_client(request)),
         Request::UpdateClient(client) => {
-            let fields = if client.secret.is_empty() {
-                "name,redirect_uris,trusted_peers"
-            } else {
-                "name,redirect_uris,trusted_peers,secret"
-            };
-            let message = identity_v2::UpdateOidcClientRequest { client: Some(client) };
-            let mut request = tonic::Request::new(message);
-            request.metadata_mut().insert(FIELDS_KEY, MetadataValue::from_static(fields));
-            call!(identity.update_oidc_client(request))
+            call!(identity.update_oidc_client(client_update(client)))
         }
         Request::DeleteClient(request) => call!(identity.delete_oidc_client(request)),
     }
+}
+
+/// The request names the fields to replace, so that an empty secret leaves the stored one.
+fn client_update(
+    client: identity_v2::OidcClient,
+) -> tonic::Request<identity_v2::UpdateOidcClientRequest> {
+    let fields = if client.secret.is_empty() {
+        "name,redirect_uris,trusted_peers"
+    } else {
+        "name,redirect_uris,trusted_peers,secret"
+    };
+    let message = identity_v2::UpdateOidcClientRequest { client: Some(client) };
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert(FIELDS_KEY, MetadataValue::from_static(fields));
+    request
 }

@@ -16,30 +16,36 @@ pub(super) async fn add_confirmation(server: &Server, plan: &mut Plan) -> Result
     let request = ListPoliciesRequest { definitions_only: true, ..ListPoliciesRequest::default() };
     let listed = server.call(server.management().list_policies(request)).await;
     let listed = listed.map_err(|status| read_failure::<Policy>(server, &status))?;
+
     let is_policy = |change: &Change| change.kind == Policy::NOUN;
-    if listed.has_deferred_changes || (listed.unconfirmed && changes.iter().any(is_policy)) {
-        let all = preparation.iter_mut().chain(changes.iter_mut());
-        for request in all.flat_map(|change| &mut change.requests) {
-            if let Request::SetPolicy(SetPolicyRequest { keep_newer, .. })
-            | Request::RemovePolicy(RemovePolicyRequest { keep_newer, .. }) = request
-            {
-                *keep_newer = true;
-            }
-        }
-        let confirmation = Change {
-            kind: "restored",
-            name: "policies".to_owned(),
-            action: Action::Update,
-            fields: vec![FieldChange {
-                field: "confirmed".to_owned(),
-                from: false.into(),
-                to: true.into(),
-            }],
-            ..Change::new(Request::ConfirmPolicies(ConfirmPoliciesRequest {}))
-        };
-        let last =
-            changes.iter().rposition(|change| is_policy(change) || attributes(change).is_some());
-        changes.insert(last.map_or(0, |last| last + 1), confirmation);
+    let needs_confirmation =
+        listed.has_deferred_changes || (listed.unconfirmed && changes.iter().any(is_policy));
+    if !needs_confirmation {
+        return Ok(());
     }
+
+    let all_changes = preparation.iter_mut().chain(changes.iter_mut());
+    for request in all_changes.flat_map(|change| &mut change.requests) {
+        if let Request::SetPolicy(SetPolicyRequest { keep_newer, .. })
+        | Request::RemovePolicy(RemovePolicyRequest { keep_newer, .. }) = request
+        {
+            *keep_newer = true;
+        }
+    }
+
+    // The confirmation follows the last change of a policy or a cluster.
+    let last = changes.iter().rposition(|change| is_policy(change) || attributes(change).is_some());
+    changes.insert(last.map_or(0, |last| last + 1), confirmation());
     Ok(())
+}
+
+fn confirmation() -> Change {
+    let field = FieldChange { field: "confirmed".to_owned(), from: false.into(), to: true.into() };
+    Change {
+        kind: "restored",
+        name: "policies".to_owned(),
+        action: Action::Update,
+        fields: vec![field],
+        ..Change::new(Request::ConfirmPolicies(ConfirmPoliciesRequest {}))
+    }
 }

@@ -40,7 +40,7 @@ pub(super) struct Mistake {
 pub(super) struct Documents<'a> {
     text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
-    /// Of the last event.
+    /// The position of the last event.
     span: Span,
     anchors: BTreeMap<usize, Node<'a>>,
     /// Bytes that may still be copied.
@@ -98,24 +98,13 @@ impl<'a> Documents<'a> {
         if depth > DEPTH_MAX {
             return Err(self.mistake("the document is nested too deeply"));
         }
+
         let anchor = event.anchor_id();
         let tag = self.standard_tag(&event)?;
         let node = if let Some(alias) = event.alias_id() {
             self.copy(alias, depth)?
         } else if let Event::Scalar(text, style, ..) = event {
-            match text.as_ref() {
-                _ if tag == Some("null") => Node::Null,
-                _ if tag == Some("binary") => Node::Text(
-                    decode_binary(&text)
-                        .ok_or_else(|| self.mistake("it is not a text in Base64"))?
-                        .into(),
-                ),
-                _ if tag.map_or(style != ScalarStyle::Plain, |tag| tag == "str") => {
-                    Node::Text(text)
-                }
-                "" | "~" | "null" | "Null" | "NULL" => Node::Null,
-                _ => Node::Plain(text),
-            }
+            self.scalar(text, style, tag)?
         } else if matches!(event, Event::MappingStart(..)) {
             self.map(depth + 1)?
         } else {
@@ -125,9 +114,31 @@ impl<'a> Documents<'a> {
             }
             Node::List(items)
         };
+
         let Some(anchor) = anchor else { return Ok(node) };
         self.anchors.insert(anchor, node);
         self.copy(anchor, depth)
+    }
+
+    fn scalar(
+        &self,
+        text: Cow<'a, str>,
+        style: ScalarStyle,
+        tag: Option<&str>,
+    ) -> Result<Node<'a>, Mistake> {
+        let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+        Ok(match tag {
+            Some("null") => Node::Null,
+            Some("binary") => {
+                let decoded = decode_binary(&text)
+                    .ok_or_else(|| self.mistake("it is not a text in Base64"))?;
+                Node::Text(decoded.into())
+            }
+            Some("str") => Node::Text(text),
+            None if style != ScalarStyle::Plain => Node::Text(text),
+            _ if is_null => Node::Null,
+            _ => Node::Plain(text),
+        })
     }
 
     /// The name of a tag such as `!!str`. Any other tag, or one that does not fit its node, is a mistake.
@@ -171,10 +182,12 @@ impl<'a> Documents<'a> {
                 entries.push(Entry { key, line, value });
             }
         }
+
         entries.sort_by(|one, other| one.key.cmp(&other.key));
         if let Some([_, second]) = entries.array_windows().find(|[one, next]| one.key == next.key) {
             return Err(Mistake { line: second.line, text: "duplicate key".to_owned() });
         }
+
         // The first of equal keys stays.
         entries.extend(merged);
         entries.sort_by(|one, other| one.key.cmp(&other.key));
@@ -189,6 +202,7 @@ impl<'a> Documents<'a> {
                 return Err(self.mistake("a key must be a text: put it in quotes"));
             }
         };
+
         // YAML reads `b` in `{a: x,b}` as a key with the value `null`.
         let rest = self.span.end.byte_offset().and_then(|end| self.text.get(end..));
         if rest.is_some_and(|rest| !rest.trim_start().starts_with(':')) {

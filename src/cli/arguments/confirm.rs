@@ -80,10 +80,13 @@ pub(crate) async fn require_same<P>(
     is_same: impl FnOnce(&P) -> bool,
 ) -> Result<P, Failure> {
     let current = current.await.map_err(|failure| failure.cause("nothing was changed"))?;
-    Some(current).filter(is_same).ok_or_else(|| {
-        Failure::new("nothing was changed, because the plan is no longer the one shown")
-            .hint("repeat the command to see the new plan")
-    })
+    if !is_same(&current) {
+        return Err(Failure::new(
+            "nothing was changed, because the plan is no longer the one shown",
+        )
+        .hint("repeat the command to see the new plan"));
+    }
+    Ok(current)
 }
 
 /// Whether to ask before a change that scripts may make without a flag.

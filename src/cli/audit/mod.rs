@@ -92,6 +92,7 @@ impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let limit = if self.limit == 0 { usize::MAX } else { self.limit };
+
         let mut request = self.request();
         let mut records = Vec::new();
         let mut last;
@@ -105,6 +106,7 @@ impl List {
             }
             request.page_token = last.next_page_token;
         }
+
         records.truncate(limit);
         records.reverse();
         output::data(&match self.remote.output {
@@ -198,7 +200,7 @@ fn records_json(records: &[AuditRecord], response: &ListAuditResponse) -> Value 
             "hash": hex::encode(&it.hash),
         })
     };
-    let next = Some(response.next_page_token).filter(|before| *before > 0);
+    let next = (response.next_page_token > 0).then_some(response.next_page_token);
     let records: Vec<Value> = records.iter().map(record).collect();
     json!({ "records": records, "total": response.total, "next": next })
 }

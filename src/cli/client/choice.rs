@@ -159,7 +159,7 @@ impl Choice<'_> {
         Ok(contexts)
     }
 
-    /// Without `--ca-cert`, the CA of the context is trusted besides those of the system.
+    /// Without `--ca-cert`, the CA of the context is trusted besides the system's CAs.
     async fn dial_given(&self, contexts: &[NamedContext]) -> Result<Server, Failure> {
         let mut given = self.connection.addresses()?;
         let mut known = KnownReplicas::default();

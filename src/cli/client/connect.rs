@@ -27,7 +27,7 @@ use muster_proto::v1::restore_client::RestoreClient;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::metadata::{Ascii, MetadataValue};
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
@@ -214,7 +214,7 @@ impl Server {
 
     pub(crate) fn is_same_group(&self, other: &Server) -> bool {
         match (self.group(), other.group()) {
-            (Some(own), Some(other)) => own == other,
+            (Some(group), Some(other_group)) => group == other_group,
             _ => !self.server_id().is_empty() && self.server_id() == other.server_id(),
         }
     }
@@ -370,19 +370,23 @@ impl Server {
                 .unwrap_or_else(|_| Err(Status::deadline_exceeded("context deadline exceeded"))),
         };
         let response = response.map_err(explain_proxy_error)?;
-        if let Some(age) = response.metadata().get(STALENESS_KEY).and_then(|age| age.to_str().ok())
-        {
-            output::write_stderr_line(&format!("this response may be {age} old"));
-        }
-        for warning in response.metadata().get_all_bin(WARNINGS) {
-            if let Ok(warning) = warning.to_bytes() {
-                output::write_stderr_line(&format!(
-                    "warning: {}",
-                    without_control_characters(&warning)
-                ));
-            }
-        }
+        print_notices(response.metadata());
         Ok(response.into_inner())
+    }
+}
+
+/// Prints the age of a stale response, and the warnings of the server.
+fn print_notices(metadata: &MetadataMap) {
+    if let Some(age) = metadata.get(STALENESS_KEY).and_then(|age| age.to_str().ok()) {
+        output::write_stderr_line(&format!("this response may be {age} old"));
+    }
+    for warning in metadata.get_all_bin(WARNINGS) {
+        if let Ok(warning) = warning.to_bytes() {
+            output::write_stderr_line(&format!(
+                "warning: {}",
+                without_control_characters(&warning)
+            ));
+        }
     }
 }
 

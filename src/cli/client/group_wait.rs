@@ -64,7 +64,9 @@ async fn poll<S, F: Future<Output = Result<(S, GroupStatus), Failure>>>(
                 !failure.is_no_response() || (is_over && failures >= attempts)
             }
         };
-        if is_final || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+
+        let is_past_deadline = deadline.is_some_and(|deadline| deadline <= Instant::now());
+        if is_final || is_past_deadline {
             return observed;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

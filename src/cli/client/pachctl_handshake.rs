@@ -87,6 +87,7 @@ impl Server {
             client_version: Some(compatible_version()),
             current_project: Some(Project { name: project.clone() }),
         };
+
         let mut response = self.inspect(request.clone()).await;
         if let Err(status) = &response
             && matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
@@ -99,6 +100,7 @@ impl Server {
             request.current_project = None;
             response = self.inspect(request).await;
         }
+
         response.map_err(|status| {
             let failure = Failure::pachctl(format!(
                 "could not get cluster ID: failed to inspect cluster: {}",

@@ -47,7 +47,7 @@ impl Remote {
     }
 }
 
-/// The certificates in a PEM file, or those of the system.
+/// The certificates in a PEM file, or the system's certificates.
 pub(crate) fn read_roots(path: Option<&Path>) -> Result<TrustedCertificates, Failure> {
     let Some(path) = path else { return Ok(TrustedCertificates::System) };
     TrustedCertificates::read(path).map_err(|error| unreadable_roots(path, &error))

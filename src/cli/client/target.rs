@@ -25,7 +25,7 @@ pub struct Target {
 }
 
 impl Context {
-    /// Whether it names no server, like that of a new configuration file.
+    /// Whether the context names no server, as in a new configuration file.
     pub(crate) fn is_blank(&self) -> bool {
         self.pachd_address.is_empty()
             && self.cluster_name.is_empty()
@@ -46,30 +46,35 @@ impl NamedContext {
 }
 
 /// The target of a context. The environment takes precedence.
-pub(crate) fn target(named: &NamedContext, environment: &Environment) -> Result<Target, Failure> {
+pub(crate) fn target(context: &NamedContext, environment: &Environment) -> Result<Target, Failure> {
     if let Some(text) = &environment.pachd_address {
-        let address = parse("could not parse 'PACHD_ADDRESS'", text)?;
-        let roots = match &environment.pach_ca_certs {
-            None => TrustedCertificates::System,
-            Some(_) if !address.is_secured() => {
-                return Err(Failure::pachctl(
-                    "cannot set 'PACH_CA_CERTS' if 'PACHD_ADDRESS' is not using grpcs",
-                ));
-            }
-            Some(paths) => {
-                output::write_stderr_line(
-                    "WARNING: 'PACH_CA_CERTS' is deprecated; store the certificates as server_cas \
-                     of a context instead.",
-                );
-                read_certificates(paths)?
-            }
-        };
-        return Ok(Target { address, roots });
+        return environment_target(text, environment);
     }
     if environment.pach_ca_certs.is_some() {
         return Err(Failure::pachctl("cannot set 'PACH_CA_CERTS' without setting 'PACHD_ADDRESS'"));
     }
-    context_target(named)
+    context_target(context)
+}
+
+/// The target of `PACHD_ADDRESS`, whose value is `text`.
+fn environment_target(text: &str, environment: &Environment) -> Result<Target, Failure> {
+    let address = parse("could not parse 'PACHD_ADDRESS'", text)?;
+    let roots = match &environment.pach_ca_certs {
+        None => TrustedCertificates::System,
+        Some(_) if !address.is_secured() => {
+            return Err(Failure::pachctl(
+                "cannot set 'PACH_CA_CERTS' if 'PACHD_ADDRESS' is not using grpcs",
+            ));
+        }
+        Some(paths) => {
+            output::write_stderr_line(
+                "WARNING: 'PACH_CA_CERTS' is deprecated; store the certificates as server_cas \
+                 of a context instead.",
+            );
+            read_certificates(paths)?
+        }
+    };
+    Ok(Target { address, roots })
 }
 
 /// `PACHD_ADDRESS` changes the server but not the token, as in pachctl.
@@ -77,7 +82,7 @@ pub(super) fn warn_of_token_for_another_server(
     NamedContext { name, context }: &NamedContext,
     address: &Address,
 ) {
-    let is_same = context.pachd_address.parse::<Address>().is_ok_and(|own| own == *address);
+    let is_same = context.pachd_address.parse::<Address>().is_ok_and(|stored| stored == *address);
     if !context.session_token.is_empty() && !is_same {
         output::write_stderr_line(&format!(
             "warning: PACHD_ADDRESS: {address} receives the session token of the context {name}, \
@@ -94,12 +99,14 @@ pub(crate) fn context_target(
             parse("could not parse the active context's pachd address", &context.pachd_address)?;
         return Ok(Target { roots: context_roots(context, &address)?, address });
     }
+
     if let Some(port) =
         context.port_forwarders.get("pachd").and_then(|port| (*port).try_into().ok())
     {
         let address = Address::Tcp { host: "localhost".to_owned(), port, secured: false };
         return Ok(Target { address, roots: TrustedCertificates::System });
     }
+
     if context.is_blank() {
         return Err(Failure::pachctl(format!(
             "no server is chosen: context {name:?} has no pachd_address"
@@ -119,6 +126,7 @@ fn context_roots(context: &Context, address: &Address) -> Result<TrustedCertific
     if !address.is_secured() {
         return Err(Failure::pachctl("must set pachd_address to grpcs://... if server_cas is set"));
     }
+
     let invalid = |what: &dyn Display| {
         Failure::pachctl(format!("could not decode server CA certs in config: {what}"))
     };

@@ -49,6 +49,22 @@ impl Access {
 }
 
 pub(crate) fn access_text(access: &GetAccessResponse) -> String {
+    let rows: Vec<_> = access.grants.iter().map(row).collect();
+    let grants = if rows.is_empty() {
+        "no policy grants a role\n".to_owned()
+    } else {
+        table(["ROLES", "ON", "POLICY", "THROUGH", "IN"], &rows)
+    };
+
+    let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
+    let header = ["LEFT BEHIND", "ON", "THROUGH", "IN", "REASON"];
+    let leftovers = if rows.is_empty() { String::new() } else { table(header, &rows) + "\n" };
+
+    let note = "Roles that were bound in a cluster itself are not listed.";
+    format!("{}\n{grants}\n{leftovers}{note}\n", principal_properties(access))
+}
+
+fn principal_properties(access: &GetAccessResponse) -> String {
     let now = access.time.as_ref();
     let mut lines = vec![("principal", access.principal.clone())];
     if access.principal.starts_with(USER_PREFIX) {
@@ -62,17 +78,7 @@ pub(crate) fn access_text(access: &GetAccessResponse) -> String {
         let since = ago(lock.locked_at.as_ref(), now);
         lines.push(("locked", format!("{since}; the roles apply again after an unlock")));
     }
-    let rows: Vec<_> = access.grants.iter().map(row).collect();
-    let grants = if rows.is_empty() {
-        "no policy grants a role\n".to_owned()
-    } else {
-        table(["ROLES", "ON", "POLICY", "THROUGH", "IN"], &rows)
-    };
-    let note = "Roles that were bound in a cluster itself are not listed.";
-    let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
-    let header = ["LEFT BEHIND", "ON", "THROUGH", "IN", "REASON"];
-    let leftovers = if rows.is_empty() { String::new() } else { table(header, &rows) + "\n" };
-    format!("{}\n{grants}\n{leftovers}{note}\n", properties(&lines))
+    properties(&lines)
 }
 
 fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {

@@ -31,6 +31,13 @@ pub(super) struct ChangeOptions {
     pub(super) remote: Remote,
 }
 
+/// Whether the server only checks a request, or also executes it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    DryRun,
+    Execute,
+}
+
 /// The clusters that a command changes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Plan {
@@ -81,23 +88,22 @@ impl ChangeOptions {
         make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
     ) -> Result<(), Failure> {
         let request = make_request().await?;
-        let plan = send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await?;
+        let plan = dry_run(server, &request).await?;
         check_found(request.filter.as_ref(), &plan)?;
         if self.dry_run {
             return self.print("would change", &plan);
         }
+
         let filter = plan.filter().or(request.filter);
         let request = SetAttributesRequest { filter: filter.clone(), ..request };
         let current = Box::pin(async {
             let request = SetAttributesRequest { filter, ..make_request().await? };
-            Ok((
-                send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await?,
-                request,
-            ))
+            Ok((dry_run(server, &request).await?, request))
         });
         let verb = if request.muted == Some(true) { "mute" } else { "change" };
         let action = format!("{verb} {}", plan.text());
-        let (plan, request) = self.confirm(&action, (plan, request), current).await?;
+        let (plan, request) = self.confirm(&action, plan, request, current).await?;
+
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -117,7 +123,8 @@ impl ChangeOptions {
     pub(super) async fn confirm<T>(
         &self,
         action: &str,
-        (plan, basis): (Plan, T),
+        plan: Plan,
+        basis: T,
         current: impl Future<Output = Result<(Plan, T), Failure>>,
     ) -> Result<(Plan, T), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
@@ -131,7 +138,7 @@ impl ChangeOptions {
         .await
     }
 
-    /// A real change has shown them before.
+    /// Empty for a real change, whose effects were shown before it was made.
     pub(super) fn effects_of_dry_run(&self, plan: &Plan) -> String {
         if self.dry_run { effects::text(&plan.effects) } else { String::new() }
     }
@@ -140,7 +147,8 @@ impl ChangeOptions {
         self.print_with_starts(done, plan, &[])
     }
 
-    /// `starts` are the next ones of a maintenance. `done` must name a single one.
+    /// `starts` are the next starts of a maintenance. The text lists them only if there are several,
+    /// so `done` must name a single start itself.
     pub(super) fn print_with_starts(
         &self,
         done: &str,
@@ -181,6 +189,10 @@ async fn interruption() -> Option<u8> {
     }
 }
 
+async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan, Failure> {
+    send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await
+}
+
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
     let is_dry_run = request.dry_run;
     let spelled_out = if request.maintenance_until.is_some() {
@@ -192,12 +204,12 @@ async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Fa
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
-    Ok(Plan {
-        clusters: response.changed,
-        ids: response.ids,
-        effects: effects::of_response(response.effects, is_dry_run),
-        spelled_out,
-    })
+    let effects = if is_dry_run {
+        effects::of_dry_run(response.effects)
+    } else {
+        response.effects.unwrap_or_default()
+    };
+    Ok(Plan { clusters: response.changed, ids: response.ids, effects, spelled_out })
 }
 
 /// Fails if nothing matches the filter, or one of its IDs is unknown.
@@ -209,10 +221,12 @@ pub(super) fn check_found(filter: Option<&ClusterFilter>, plan: &Plan) -> Result
             _ => Ok(()),
         };
     }
+
     let missing = u64::try_from(wanted.len()).unwrap_or(u64::MAX).saturating_sub(plan.clusters);
     if missing == 0 {
         return Ok(());
     }
+
     // The response has only the first IDs.
     let is_complete = u64::try_from(plan.ids.len()) == Ok(plan.clusters);
     let unknown: Vec<String> = wanted

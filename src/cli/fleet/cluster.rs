@@ -13,7 +13,10 @@ pub(crate) fn time_json(time: Option<&Timestamp>) -> Option<String> {
 }
 
 pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
-    let state = |state| Some(state_name(state)).filter(|name| !name.is_empty());
+    let state = |state| match state_name(state) {
+        "" => None,
+        name => Some(name),
+    };
     json!({
         "id": cluster.id,
         "address": cluster.address,

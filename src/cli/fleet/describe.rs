@@ -5,7 +5,7 @@ use muster_proto::v1::{
     DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
 use muster_views::fleet::{
-    flags, format_csv, interval_text, marked_labels, marked_region, state_name,
+    csv_table, flags, interval_text, marked_labels, marked_region, state_name,
 };
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ impl Describe {
             FleetFormat::Json => format!("{:#}\n", description_json(&cluster, &response)),
             FleetFormat::Yaml => yaml(&description_json(&cluster, &response))?,
             FleetFormat::Name => output::lines([&cluster.id]),
-            FleetFormat::Csv => format_csv(&[cluster], true),
+            FleetFormat::Csv => csv_table(&[cluster]),
         })
     }
 
@@ -75,18 +75,13 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
     let lines =
         [health_lines(cluster, now), property_lines(cluster, now), management::lines(cluster, now)];
     let mut text = properties(&lines.concat());
+
     if let Some(drift) = management::drift_table(cluster, now) {
         text.extend(["\n", &drift]);
     }
     if !response.heartbeats.is_empty() {
-        let rows: Vec<_> = response
-            .heartbeats
-            .iter()
-            .map(|it| {
-                let time = it.time.as_ref();
-                [whole_seconds(time), ago(time, now), result_name(it).to_owned()]
-            })
-            .collect();
+        let rows: Vec<_> =
+            response.heartbeats.iter().map(|record| heartbeat_row(record, now)).collect();
         text.extend(["\n", &table(["EXPECTED OR RECEIVED", "AGE", "HEARTBEAT"], &rows)]);
     }
     if !response.events.is_empty() {
@@ -96,6 +91,11 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
     text
 }
 
+fn heartbeat_row(record: &HeartbeatRecord, now: Option<&Timestamp>) -> [String; 3] {
+    let time = record.time.as_ref();
+    [whole_seconds(time), ago(time, now), result_name(record).to_owned()]
+}
+
 fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
     let with_age = |time: &Option<Timestamp>| match time {
         None => "never".to_owned(),
@@ -103,37 +103,41 @@ fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'stati
             format!("{} ({})", go_format::rfc3339_or_nil(time.as_ref()), ago(time.as_ref(), now))
         }
     };
-    let next = cluster.next_state_at.as_ref().map(|at| {
-        format!(
-            "{} at {} ({}) if {}",
-            state_name(cluster.next_state()),
-            whole_seconds(Some(at)),
-            in_future(Some(at), now),
-            if cluster.agent_problem.is_empty() {
-                "no heartbeat arrives"
-            } else {
-                "the problem persists"
-            },
-        )
-    });
-    let maintenance = cluster.maintenance_until.as_ref();
-    let maintenance = maintenance.map(|until| {
-        let end = format!("until {} ({})", whole_seconds(Some(until)), in_future(Some(until), now));
-        let parts = [end.as_str(), &cluster.maintenance_name, &cluster.maintenance_reason];
-        parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(": ")
-    });
+
     vec![
         ("id", cluster.id.clone()),
         ("state", format!("{}: {}", state_name(cluster.state()), cluster.reason)),
         ("since", with_age(&cluster.state_since)),
         ("missed heartbeats", cluster.missed.to_string()),
-        ("next state", or_dash(&next.unwrap_or_default())),
+        ("next state", or_dash(&next_state_text(cluster, now))),
         ("last heartbeat", with_age(&cluster.last_heartbeat)),
         ("interval", or_dash(&interval_text(cluster))),
         ("remarks", or_dash(&flags(cluster).collect::<Vec<_>>().join(", "))),
-        ("maintenance", or_dash(&maintenance.unwrap_or_default())),
+        ("maintenance", or_dash(&maintenance_text(cluster, now))),
         ("muted", muting_text(cluster, now)),
     ]
+}
+
+fn next_state_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
+    let Some(time) = &cluster.next_state_at else { return String::new() };
+    let state = state_name(cluster.next_state());
+    let condition = if cluster.agent_problem.is_empty() {
+        "no heartbeat arrives"
+    } else {
+        "the problem persists"
+    };
+    format!(
+        "{state} at {} ({}) if {condition}",
+        whole_seconds(Some(time)),
+        in_future(Some(time), now)
+    )
+}
+
+fn maintenance_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
+    let Some(until) = &cluster.maintenance_until else { return String::new() };
+    let end = format!("until {} ({})", whole_seconds(Some(until)), in_future(Some(until), now));
+    let parts = [end.as_str(), &cluster.maintenance_name, &cluster.maintenance_reason];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }
 
 fn muting_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {

@@ -60,9 +60,9 @@ pub(crate) fn warn_about_unknown_effects() {
     ));
 }
 
-/// An earlier release returns none for a dry run.
-pub(super) fn of_response(effects: Option<Effects>, is_dry_run: bool) -> Effects {
-    if is_dry_run && effects.is_none() {
+/// The effects in the response to a dry run. Warns if an earlier release has returned none.
+pub(super) fn of_dry_run(effects: Option<Effects>) -> Effects {
+    if effects.is_none() {
         warn_about_unknown_effects();
     }
     effects.unwrap_or_default()

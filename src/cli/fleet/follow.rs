@@ -1,4 +1,4 @@
-//! Streams of a server that continue at another replica after the connection was lost.
+//! Streams of a server that continue at another replica after the connection has failed.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -61,13 +61,14 @@ async fn receive_all(
     let mut delays = RETRY_DELAYS;
     let mut has_started = false;
     loop {
-        let (received, end) = receive_stream(&server, subscription).await?;
-        let ControlFlow::Continue(status) = end else { return Ok(()) };
-        has_started |= received;
+        let end = receive_stream(&server, subscription).await?;
+        let StreamEnd::Failed { status, had_message } = end else { return Ok(()) };
+        has_started |= had_message;
         if !has_started || !is_temporary(&status) {
             return Err(fleet_failure(&server, what, &status));
         }
-        if received {
+
+        if had_message {
             delays = RETRY_DELAYS;
             let address = server.replica_address();
             let reason = escape(status.message());
@@ -79,31 +80,40 @@ async fn receive_all(
     }
 }
 
-/// Returns whether there was a message, and why the stream ended.
+enum StreamEnd {
+    /// Nothing reads the output any more.
+    OutputClosed,
+    Failed {
+        status: Status,
+        had_message: bool,
+    },
+}
+
 async fn receive_stream(
     server: &Server,
     subscription: &mut impl Subscription,
-) -> Result<(bool, ControlFlow<(), Status>), Failure> {
-    let mut received = false;
+) -> Result<StreamEnd, Failure> {
+    let mut had_message = false;
     let mut stream = match subscription.open(server).await {
         Ok(stream) => stream,
-        Err(status) => return Ok((received, ControlFlow::Continue(status))),
+        Err(status) => return Ok(StreamEnd::Failed { status, had_message }),
     };
+
     loop {
         let next = match timeout(TICK, stream.message()).await {
             Err(_) => subscription.tick(server).await?,
             Ok(Ok(Some(message))) => {
-                received = true;
+                had_message = true;
                 subscription.receive(message)?
             }
             Ok(Ok(None)) => {
                 let status = Status::unavailable("the server ended the stream");
-                return Ok((received, ControlFlow::Continue(status)));
+                return Ok(StreamEnd::Failed { status, had_message });
             }
-            Ok(Err(status)) => return Ok((received, ControlFlow::Continue(status))),
+            Ok(Err(status)) => return Ok(StreamEnd::Failed { status, had_message }),
         };
         if next.is_break() {
-            return Ok((received, ControlFlow::Break(())));
+            return Ok(StreamEnd::OutputClosed);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 use muster_proto::v1::{FleetCluster, ListResponse};
-use muster_views::fleet::format_csv;
+use muster_views::fleet::{csv_rows, csv_table};
 use muster_views::fleet::{
     interval_text, is_managed, marked_labels, marked_region, remarks, state_name,
 };
@@ -80,6 +80,7 @@ impl ListFormatter {
         let is_first_page = std::mem::replace(&mut self.is_first_page, false);
         let before = self.count;
         self.count += clusters.len();
+
         Ok(match self.format {
             FleetFormat::Table => {
                 self.table.append(&clusters.iter().map(|it| row(it, now)).collect::<Vec<_>>())
@@ -88,30 +89,16 @@ impl ListFormatter {
                 let rows: Vec<_> = clusters.iter().map(|it| wide_row(it, now)).collect();
                 self.wide_table.append(&rows)
             }
-            FleetFormat::Json => {
-                let mut text = String::new();
-                for (position, cluster) in (before..).zip(clusters) {
-                    let start = if position == 0 { "{\n  \"clusters\": [" } else { "," };
-                    let item = format!("\n{:#}", cluster_json(cluster));
-                    text.extend([start, &item.replace('\n', "\n    ")]);
-                }
-                text
-            }
+            FleetFormat::Json => json_page(clusters, before),
             FleetFormat::Yaml if clusters.is_empty() => String::new(),
-            FleetFormat::Yaml => {
-                let items: Vec<Value> = clusters.iter().map(cluster_json).collect();
-                let text = yaml(&json!({ "clusters": items }))?;
-                match text.split_once('\n') {
-                    Some((_key, items)) if before > 0 => items.to_owned(),
-                    _ => text,
-                }
-            }
+            FleetFormat::Yaml => yaml_page(clusters, before)?,
             FleetFormat::Name => output::lines(clusters.iter().map(|cluster| &cluster.id)),
-            FleetFormat::Csv => format_csv(clusters, is_first_page),
+            FleetFormat::Csv if is_first_page => csv_table(clusters),
+            FleetFormat::Csv => csv_rows(clusters),
         })
     }
 
-    /// The text after the clusters. `response` is that of the last page.
+    /// The text after the clusters. `response` is the last page.
     pub(super) fn end(self, response: &ListResponse) -> Result<String, Failure> {
         let mut fields = json!({
             "total": response.total,
@@ -133,6 +120,27 @@ impl ListFormatter {
             FleetFormat::Name | FleetFormat::Csv => String::new(),
         })
     }
+}
+
+/// Continues the JSON list after `before` clusters. The first cluster opens the document.
+fn json_page(clusters: &[FleetCluster], before: usize) -> String {
+    let mut text = String::new();
+    for (position, cluster) in (before..).zip(clusters) {
+        let start = if position == 0 { "{\n  \"clusters\": [" } else { "," };
+        let item = format!("\n{:#}", cluster_json(cluster));
+        text.extend([start, &item.replace('\n', "\n    ")]);
+    }
+    text
+}
+
+/// Continues the YAML list after `before` clusters. The key precedes only the first cluster.
+fn yaml_page(clusters: &[FleetCluster], before: usize) -> Result<String, Failure> {
+    let items: Vec<Value> = clusters.iter().map(cluster_json).collect();
+    let text = yaml(&json!({ "clusters": items }))?;
+    Ok(match text.split_once('\n') {
+        Some((_key, items)) if before > 0 => items.to_owned(),
+        _ => text,
+    })
 }
 
 pub(super) fn yaml(value: &Value) -> Result<String, Failure> {

@@ -87,29 +87,24 @@ impl List {
         if self.watch {
             return watch::run(&self, invocation).await;
         }
+
         let server = self.connection.connect(invocation).await?;
         let limit = self.limit.unwrap_or(usize::MAX);
-        let order = match self.order() {
-            Order::Urgency | Order::Severity => ListOrder::Severity,
-            Order::Id => ListOrder::Unspecified,
-        };
-        let mut request = ListRequest {
-            id_prefix: self.prefix.clone(),
-            filter: Some(self.filter.to_message()),
-            order: order.into(),
-            critical_first: self.order() == Order::Urgency,
-            ..ListRequest::default()
-        };
+        // The server does not know these filters, so they may need more clusters than they print.
+        let filters_locally =
+            self.silent || self.license_pending || self.muted.is_some() || self.managed.is_some();
+
+        let mut request = self.request();
         let mut formatter = ListFormatter::new(self.output);
         loop {
             let missing = limit - formatter.count();
-            // The server does not know these filters, so they may need more clusters than they print.
-            if !self.silent && !self.license_pending && self.muted.or(self.managed).is_none() {
+            if !filters_locally {
                 request.page_size = u32::try_from(missing.max(1)).unwrap_or(0);
             }
             let mut page = fetch_page(&server, request.clone()).await?;
             page.clusters.retain(|cluster| self.shows(cluster));
             page.clusters.truncate(missing);
+
             if output::stream(&formatter.page(&page.clusters, page.time.as_ref())?)?.is_break() {
                 return Ok(());
             }
@@ -117,6 +112,20 @@ impl List {
                 return output::data(&formatter.end(&page)?);
             }
             request.page_token = page.next_page_token;
+        }
+    }
+
+    fn request(&self) -> ListRequest {
+        let order = match self.order() {
+            Order::Urgency | Order::Severity => ListOrder::Severity,
+            Order::Id => ListOrder::Unspecified,
+        };
+        ListRequest {
+            id_prefix: self.prefix.clone(),
+            filter: Some(self.filter.to_message()),
+            order: order.into(),
+            critical_first: self.order() == Order::Urgency,
+            ..ListRequest::default()
         }
     }
 

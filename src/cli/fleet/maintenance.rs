@@ -95,9 +95,10 @@ impl Start {
         if self.ids.is_empty() {
             return self.start_window(&server).await;
         }
-        // Otherwise the first cluster would be left out without a message.
-        let named = ClusterFilter { ids: vec![self.name.clone()], ..ClusterFilter::default() };
-        let (plan, now) = matching(&server, named.clone()).await?;
+
+        // If the user has omitted the name, the first cluster would be left out without a message.
+        let name_as_id = ClusterFilter { ids: vec![self.name.clone()], ..ClusterFilter::default() };
+        let (plan, now) = matching(&server, name_as_id.clone()).await?;
         if plan.clusters > 0 {
             return Err(Failure::new(format!(
                 "{:?} is a cluster: the first argument is the name of the maintenance",
@@ -108,6 +109,7 @@ impl Start {
         if self.times.is_planned() {
             return self.start_window(&server).await;
         }
+
         let request = SetAttributesRequest {
             filter: Some(ClusterFilter { ids: self.ids, ..ClusterFilter::default() }),
             maintenance_until: self.times.end(now)?,
@@ -119,14 +121,13 @@ impl Start {
             server_time(&server, &request, "store a reason for single clusters").await?;
         }
         let from_now = async || {
-            let (_, now) = matching(&server, named.clone()).await?;
+            let (_, now) = matching(&server, name_as_id.clone()).await?;
             Ok(SetAttributesRequest { maintenance_until: self.times.end(now)?, ..request.clone() })
         };
         self.options.change(&server, from_now).await
     }
 
     async fn plan_window(&self, server: &Server) -> Result<(Plan, Window), Failure> {
-        let times = &self.times;
         let selector = selector(self.selector.as_deref(), &self.region);
         let filter =
             ClusterFilter { selector: selector.clone(), ids: self.ids.clone(), ..<_>::default() };
@@ -135,6 +136,26 @@ impl Start {
         if !self.ids.is_empty() && first.clusters < u64::from(PLAN_IDS) {
             check_found(Some(&filter), &first)?;
         }
+
+        let request = self.dry_run_request(selector, now)?;
+        let mut preview = send_start(server, request.clone()).await?;
+        let effects = effects::of_dry_run(preview.effects.take());
+        if self.times.is_planned() && preview.window.is_none() {
+            // An earlier release would start the maintenance at once.
+            return Err(older_release(server, "start a maintenance later"));
+        }
+
+        let spelled_out = SpelledOut::maintenance(&self.name);
+        let plan = Plan { clusters: preview.clusters, effects, spelled_out, ..first };
+        Ok((plan, Window { request, preview }))
+    }
+
+    fn dry_run_request(
+        &self,
+        selector: String,
+        now: Timestamp,
+    ) -> Result<StartMaintenanceRequest, Failure> {
+        let times = &self.times;
         let zone = if times.is_planned() { times.time_zone } else { None };
         let duration = if times.schedule.is_some() { times.duration } else { None };
         let window = MaintenanceWindow {
@@ -148,20 +169,7 @@ impl Start {
             duration: duration.and_then(|it| it.try_into().ok()),
             ..MaintenanceWindow::default()
         };
-        let request = StartMaintenanceRequest {
-            window: Some(window),
-            dry_run: true,
-            start_at: times.start(),
-        };
-        let mut preview = send_start(server, request.clone()).await?;
-        let effects = effects::of_response(preview.effects.take(), true);
-        if times.is_planned() && preview.window.is_none() {
-            // It would start the maintenance at once.
-            return Err(older_release(server, "start a maintenance later"));
-        }
-        let spelled_out = SpelledOut::maintenance(&self.name);
-        let plan = Plan { clusters: preview.clusters, effects, spelled_out, ..first };
-        Ok((plan, Window { request, preview }))
+        Ok(StartMaintenanceRequest { window: Some(window), dry_run: true, start_at: times.start() })
     }
 
     async fn start_window(&self, server: &Server) -> Result<(), Failure> {
@@ -174,13 +182,15 @@ impl Start {
             let starts = &window.preview.next_starts_local;
             return self.options.print_with_starts(&format!("would {action}"), &plan, starts);
         }
+
         let action = format!("{action} {}", plan.text());
         let current = Box::pin(self.plan_window(server));
         let (plan, Window { request, .. }) =
-            self.options.confirm(&action, (plan, window), current).await?;
+            self.options.confirm(&action, plan, window, current).await?;
         let started =
             send_start(server, StartMaintenanceRequest { dry_run: false, ..request.clone() })
                 .await?;
+
         let stored = started.window.or(request.window).unwrap_or_default();
         let done = if stored.waiting {
             format!("maintenance starts at {}:", stored.next_start_local)
@@ -210,8 +220,11 @@ async fn send_start(
 
 /// A region becomes a part of a selector, so it must not contain the syntax of one.
 fn parse_region(text: &str) -> Result<String, &'static str> {
-    let region = Some(text.trim()).filter(|it| !it.is_empty() && is_label_value(it));
-    region.map(ToOwned::to_owned).ok_or("must be the name of a region, such as eu-west")
+    let region = text.trim();
+    if region.is_empty() || !is_label_value(region) {
+        return Err("must be the name of a region, such as eu-west");
+    }
+    Ok(region.to_owned())
 }
 
 /// The selector for both conditions.
@@ -247,41 +260,35 @@ impl End {
             };
             return self.options.change(&server, async || Ok(request.clone())).await;
         };
+
         let is_dry_run = self.options.dry_run;
         let request = EndMaintenanceRequest { name: name.clone(), delete_schedule: self.delete };
         let (plan, summary) = plan_end(&server, request.clone()).await?;
         let recurs = if is_dry_run {
-            would_recur(&summary, &name, self.delete)?
+            would_recur(&summary, &request)?
         } else {
             output::write_stderr(&effects::text(&plan.effects));
-            let response = server.call(server.fleet().end_maintenance(request)).await;
-            let response =
-                response.map_err(|status| {
-                    let is_waiting = status.code() == tonic::Code::InvalidArgument;
-                    fleet_failure(&server, "cannot end a maintenance at", &status).hint(
-                        if is_waiting { DELETE_HINT } else { "muster fleet maintenance list" },
-                    )
-                })?;
-            response.recurs
+            send_end(&server, request).await?
         };
+
         output::data(&match self.options.remote.output {
             Format::Table => {
-                let window = summary.maintenance.iter().find(|it| it.name == name);
-                let (has_schedule, is_waiting) =
-                    window.map(|it| (!it.schedule.is_empty(), it.waiting)).unwrap_or_default();
-                let (done, planned, rest) = match (recurs, has_schedule, is_waiting) {
-                    (true, ..) => {
+                let window = summary.maintenance.iter().find(|window| window.name == name);
+                let (done, planned, detail) = match window {
+                    _ if recurs => {
                         ("ended", "would end", " until its next start; --delete ends it for good")
                     }
-                    (false, true, _) => ("deleted", "would delete", " with its schedule"),
-                    (false, false, true) => ("cancelled", "would cancel", " before its start"),
-                    (false, false, false) => ("ended", "would end", ""),
+                    Some(window) if !window.schedule.is_empty() => {
+                        ("deleted", "would delete", " with its schedule")
+                    }
+                    Some(window) if window.waiting => {
+                        ("cancelled", "would cancel", " before its start")
+                    }
+                    Some(_) | None => ("ended", "would end", ""),
                 };
                 let verb = if is_dry_run { planned } else { done };
-                format!(
-                    "{verb} the maintenance {name}{rest}\n{}",
-                    self.options.effects_of_dry_run(&plan)
-                )
+                let effects = self.options.effects_of_dry_run(&plan);
+                format!("{verb} the maintenance {name}{detail}\n{effects}")
             }
             Format::Json => {
                 let value = json!({
@@ -296,7 +303,18 @@ impl End {
     }
 }
 
-/// Those that continue to cover one of these clusters.
+/// Returns whether the maintenance will start again.
+async fn send_end(server: &Server, request: EndMaintenanceRequest) -> Result<bool, Failure> {
+    let response = server.call(server.fleet().end_maintenance(request)).await;
+    let response = response.map_err(|status| {
+        let is_waiting = status.code() == tonic::Code::InvalidArgument;
+        let hint = if is_waiting { DELETE_HINT } else { "muster fleet maintenance list" };
+        fleet_failure(server, "cannot end a maintenance at", &status).hint(hint)
+    })?;
+    Ok(response.recurs)
+}
+
+/// Warns of the windows that continue to cover one of these clusters.
 async fn warn_of_windows(
     server: &Server,
     summary: &SummaryResponse,
@@ -332,13 +350,18 @@ async fn plan_end(
 }
 
 /// Whether a schedule would remain after the end of a maintenance. Fails if ending it would fail.
-fn would_recur(summary: &SummaryResponse, name: &str, deletes: bool) -> Result<bool, Failure> {
+fn would_recur(
+    summary: &SummaryResponse,
+    request: &EndMaintenanceRequest,
+) -> Result<bool, Failure> {
+    let name = request.name.as_str();
     let mut all = summary.maintenance.iter().chain(&summary.cluster_maintenance);
     let window = all.find(|window| window.name == name).ok_or_else(|| {
         Failure::new(format!("there is no maintenance {name:?}"))
             .hint("muster fleet maintenance list")
     })?;
-    let recurs = !window.schedule.is_empty() && !deletes;
+
+    let recurs = !window.schedule.is_empty() && !request.delete_schedule;
     let has_single_clusters = summary.cluster_maintenance.iter().any(|it| it.name == name);
     if recurs && window.waiting && !has_single_clusters {
         return Err(Failure::new(format!("the maintenance {name:?} is not running"))

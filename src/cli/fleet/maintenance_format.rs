@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
 use muster_text::format_duration;
+use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
@@ -14,43 +15,46 @@ use crate::format::table::{or_dash, table};
 pub(super) fn format_windows(summary: &SummaryResponse) -> String {
     let now = summary.time.as_ref();
     let running = summary.maintenance.iter().chain(&summary.cluster_maintenance);
-    let running = running.filter(|window| !window.waiting).map(|window| {
-        let end = window.end.as_ref();
-        [
-            or_dash(&window.name),
-            clusters_text(window),
-            whole_seconds(window.start.as_ref()),
-            format!("{} ({})", whole_seconds(end), in_future(end, now)),
-            or_dash(&window.reason),
-        ]
-    });
-    let running: Vec<_> = running.collect();
-    let running = table(["NAME", "CLUSTERS", "START", "END", "REASON"], &running);
+    let running = running.filter(|window| !window.waiting);
+    let rows: Vec<_> = running.map(|window| running_row(window, now)).collect();
+    let running = table(["NAME", "CLUSTERS", "START", "END", "REASON"], &rows);
     let mut text = format!(
         "{running}{} of {} clusters are in maintenance\n",
         summary.in_maintenance, summary.total
     );
+
     let planned = summary.maintenance.iter().filter(|it| it.waiting || !it.schedule.is_empty());
-    let planned = planned.map(|window| {
-        let next = window.next_start.as_ref();
-        let next =
-            next.map(|at| format!("{} ({})", window.next_start_local, in_future(Some(at), now)));
-        [
-            window.name.clone(),
-            clusters_text(window),
-            or_dash(&next.unwrap_or_default()),
-            format_duration(duration_ms(window)),
-            or_dash(&window.schedule),
-            time_zone(window).to_owned(),
-            or_dash(&window.reason),
-        ]
-    });
-    let planned: Vec<_> = planned.collect();
+    let planned: Vec<_> = planned.map(|window| planned_row(window, now)).collect();
     if !planned.is_empty() {
         let header = ["NAME", "CLUSTERS", "NEXT START", "FOR", "SCHEDULE", "TIME ZONE", "REASON"];
         text.extend(["\nPlanned:\n", &table(header, &planned)]);
     }
     text
+}
+
+fn running_row(window: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 5] {
+    let end = window.end.as_ref();
+    [
+        or_dash(&window.name),
+        clusters_text(window),
+        whole_seconds(window.start.as_ref()),
+        format!("{} ({})", whole_seconds(end), in_future(end, now)),
+        or_dash(&window.reason),
+    ]
+}
+
+fn planned_row(window: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 7] {
+    let next = window.next_start.as_ref();
+    let next = next.map(|at| format!("{} ({})", window.next_start_local, in_future(Some(at), now)));
+    [
+        window.name.clone(),
+        clusters_text(window),
+        or_dash(&next.unwrap_or_default()),
+        format_duration(duration_ms(window)),
+        or_dash(&window.schedule),
+        time_zone(window).to_owned(),
+        or_dash(&window.reason),
+    ]
 }
 
 fn clusters_text(window: &MaintenanceWindow) -> String {
@@ -65,7 +69,7 @@ fn time_zone(window: &MaintenanceWindow) -> &str {
     if window.time_zone.is_empty() { "UTC" } else { &window.time_zone }
 }
 
-/// Of a whole occurrence, if it recurs.
+/// For a recurring window, this is the duration of a whole occurrence.
 fn duration_ms(window: &MaintenanceWindow) -> u64 {
     match window.duration.and_then(|it| Duration::try_from(it).ok()) {
         Some(duration) => u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),

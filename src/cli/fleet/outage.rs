@@ -33,11 +33,13 @@ impl Outage {
         let end = self.until.to_timestamp();
         let outage =
             OutageMessage { start: Some(start), end: Some(end), region: self.region.clone() };
+
         let server = self.remote.connect(invocation).await?;
         let request = DeclareOutageRequest { outage: Some(outage) };
         let response = server.call(server.fleet().declare_outage(request)).await;
         response
             .map_err(|status| fleet_failure(&server, "cannot declare an outage at", &status))?;
+
         output::data(&match self.remote.output {
             Format::Table => {
                 let clusters = match self.region.as_str() {

@@ -63,7 +63,9 @@ impl ManagementOverview {
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let of_clusters = [
+        let mut problems = Vec::new();
+
+        let cluster_checks = [
             (
                 self.license.pending.as_ref(),
                 "the current license has not reached",
@@ -75,10 +77,14 @@ impl ManagementOverview {
                 "muster fleet policy list",
             ),
         ];
-        let of_clusters = of_clusters.into_iter().filter(|(it, ..)| sample::total(*it) > 0);
-        let of_clusters = of_clusters
-            .map(|(it, text, command)| (format!("{text} {}", sample::text(it)), command));
-        let of_names = [
+        for (clusters, text, command) in cluster_checks {
+            if sample::total(clusters) > 0 {
+                let text = format!("{text} {}", sample::text(clusters));
+                problems.push(Problem { text, command: command.to_owned() });
+            }
+        }
+
+        let name_checks = [
             (
                 self.locks.lost.iter().map(String::as_str).collect(),
                 "locks that Muster has lost remain",
@@ -88,16 +94,13 @@ impl ManagementOverview {
             (self.pending_policies(), "policies are not applied", "muster fleet policy list"),
             (self.drifted_policies(), "policies have drift", "muster fleet policy list"),
         ];
-        let of_names = of_names.into_iter().filter(|(names, ..)| !names.is_empty());
-        let of_names = of_names.map(|(mut names, text, command)| {
-            if names.len() > SHOWN_MAX {
-                names.truncate(SHOWN_MAX);
-                names.push("…");
+        for (names, text, command) in name_checks {
+            if !names.is_empty() {
+                let text = format!("{text} in some managed clusters: {}", first_names(names));
+                problems.push(Problem { text, command: command.to_owned() });
             }
-            (format!("{text} in some managed clusters: {}", names.join(", ")), command)
-        });
-        let problems = of_clusters.chain(of_names);
-        problems.map(|(text, command)| Problem { text, command: command.to_owned() }).collect()
+        }
+        problems
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -110,4 +113,12 @@ impl ManagementOverview {
             "drifted_policies": self.drifted_policies(),
         })
     }
+}
+
+fn first_names(mut names: Vec<&str>) -> String {
+    if names.len() > SHOWN_MAX {
+        names.truncate(SHOWN_MAX);
+        names.push("…");
+    }
+    names.join(", ")
 }

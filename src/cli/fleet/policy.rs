@@ -11,6 +11,7 @@ use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFI
 use serde_json::json;
 use tonic::Code;
 
+use super::change::Mode;
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, status_json,
 };
@@ -80,29 +81,7 @@ pub(crate) struct Set {
 impl Policy {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
-            Policy::Set(set) => {
-                let Set {
-                    name,
-                    selector,
-                    all: _,
-                    principal,
-                    role,
-                    project,
-                    take_over,
-                    description,
-                    options,
-                } = *set;
-                let policy = AccessPolicy {
-                    name: name.clone(),
-                    selector: selector.unwrap_or_default(),
-                    principals: principal.iter().flat_map(|it| split_principals(it)).collect(),
-                    roles: role,
-                    project: project.unwrap_or_default(),
-                    description,
-                    take_over,
-                };
-                change(&name, Some(&policy), &options, invocation).await
-            }
+            Policy::Set(set) => set.run(invocation).await,
             Policy::Remove { name, options } => change(&name, None, &options, invocation).await,
             Policy::List(remote) => {
                 let response = list(&remote.connect(invocation).await?, String::new()).await?;
@@ -121,6 +100,21 @@ impl Policy {
             }
             Policy::Confirm(options) => confirm(&options, invocation).await,
         }
+    }
+}
+
+impl Set {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let policy = AccessPolicy {
+            name: self.name,
+            selector: self.selector.unwrap_or_default(),
+            principals: self.principal.iter().flat_map(|list| split_principals(list)).collect(),
+            roles: self.role,
+            project: self.project.unwrap_or_default(),
+            description: self.description,
+            take_over: self.take_over,
+        };
+        change(&policy.name, Some(&policy), &self.options, invocation).await
     }
 }
 
@@ -147,28 +141,24 @@ async fn change(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let server = options.remote.connect_for_plan(invocation).await?;
-    let mut plan = send(&server, name, policy, true).await?;
-    let effects = effects::of_response(plan.effects.clone(), true);
+    let mut plan = send(&server, name, policy, Mode::DryRun).await?;
+    let effects = effects::of_dry_run(plan.effects.clone());
     let shown = plan_text(name, &plan);
     options.show_plan(&shown)?;
+
     let is_applied = plan.changed && !options.dry_run;
     if is_applied {
-        let samples = [&plan.added, &plan.removed, &plan.updated];
-        let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
-        let largest = effects.effects.iter().map(|effect| effect.clusters).max();
-        let spelled_out = SpelledOut { policies: vec![name.to_owned()], ..SpelledOut::default() };
-        if affected > 0 || spelled_out.needs_answer(&effects) {
-            let affected = affected.max(largest.unwrap_or_default());
-            let question = format!("This changes who has access to {affected} cluster(s)");
+        if let Some(question) = question(name, &plan, &effects) {
             let is_same = |current: &PolicyPlan| {
                 plan == PolicyPlan { effects: plan.effects.clone(), ..current.clone() }
                     && effects::are_same(&effects, &current.effects.clone().unwrap_or_default())
             };
-            let current = Box::pin(send(&server, name, policy, true));
+            let current = Box::pin(send(&server, name, policy, Mode::DryRun));
             options.confirm(&question, &shown, current, is_same).await?;
         }
-        plan = send(&server, name, policy, false).await?;
+        plan = send(&server, name, policy, Mode::Execute).await?;
     }
+
     output::data(&match options.remote.output {
         Format::Json => format!("{:#}\n", plan_json(&plan, options.dry_run)),
         Format::Table if !is_applied => String::new(),
@@ -177,21 +167,31 @@ async fn change(
     })
 }
 
+/// None if the change affects no cluster, and has no side effect that needs an answer.
+fn question(name: &str, plan: &PolicyPlan, effects: &Effects) -> Option<String> {
+    let samples = [&plan.added, &plan.removed, &plan.updated];
+    let affected: u64 = samples.into_iter().map(|clusters| sample::total(clusters.as_ref())).sum();
+    let spelled_out = SpelledOut { policies: vec![name.to_owned()], ..SpelledOut::default() };
+    if affected == 0 && !spelled_out.needs_answer(effects) {
+        return None;
+    }
+
+    let largest = effects.effects.iter().map(|effect| effect.clusters).max();
+    let affected = affected.max(largest.unwrap_or_default());
+    Some(format!("This changes who has access to {affected} cluster(s)"))
+}
+
 async fn send(
     server: &Server,
     name: &str,
     policy: Option<&AccessPolicy>,
-    dry_run: bool,
+    mode: Mode,
 ) -> Result<PolicyPlan, Failure> {
     let mut client = server.management();
+    let dry_run = mode == Mode::DryRun;
     let response = if policy.is_some() {
-        server
-            .call(client.set_policy(SetPolicyRequest {
-                policy: policy.cloned(),
-                dry_run,
-                keep_newer: false,
-            }))
-            .await
+        let request = SetPolicyRequest { policy: policy.cloned(), dry_run, keep_newer: false };
+        server.call(client.set_policy(request)).await
     } else {
         let request = RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };
         server.call(client.remove_policy(request)).await
@@ -225,6 +225,7 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
     let (response, effects) = plan_confirmation(&server).await?;
     let shown = confirmation_plan(&response) + &effects::text(&effects);
     options.show_plan(&shown)?;
+
     if !options.dry_run {
         let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
             listed.policies.iter().map(|status| status.policy.clone()).collect()
@@ -234,11 +235,13 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
             definitions(listed) == definitions(&response) && effects::are_same(&effects, current)
         };
         options.confirm(question, &shown, Box::pin(plan_confirmation(&server)), is_same).await?;
+
         let mut client = server.management();
         let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
         confirmed
             .map_err(|status| fleet_failure(&server, "cannot confirm the policies of", &status))?;
     }
+
     let clusters = sample::json(response.newer_state.as_ref());
     output::data(&match options.remote.output {
         Format::Json => {

@@ -28,36 +28,42 @@ pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
         (Some(old), None) => ("remove", fields(old).to_vec()),
         (Some(_), Some(_)) | (None, None) => return format!("policy {name} is unchanged\n"),
     };
-    let effects = [
+
+    let samples = [
         ("grants in", plan.added.as_ref()),
         ("changes in", plan.updated.as_ref()),
         ("ends in", plan.removed.as_ref()),
     ];
     let before = lines.len();
-    let effects = effects.into_iter().filter(|(_, it)| sample::total(*it) > 0);
-    lines.extend(effects.map(|(key, it)| (key, sample::text(it))));
+    for (key, clusters) in samples {
+        if sample::total(clusters) > 0 {
+            lines.push((key, sample::text(clusters)));
+        }
+    }
     if lines.len() == before && plan.effects.as_ref().is_none_or(|all| all.effects.is_empty()) {
         lines.push(("affects", "no cluster".to_owned()));
     }
+
     let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
     format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
 }
 
+fn policy_row(status: &PolicyStatus) -> [String; 9] {
+    let policy = status.policy.clone().unwrap_or_default();
+    [
+        policy.name.clone(),
+        selector_text(&policy).to_owned(),
+        policy.principals.join(", "),
+        policy.roles.join(", "),
+        resource_text(&policy.project),
+        sample::total(status.clusters.as_ref()).to_string(),
+        status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
+        sample::total(status.pending.as_ref()).to_string(),
+        sample::total(status.drifted.as_ref()).to_string(),
+    ]
+}
+
 fn policy_table(response: &ListPoliciesResponse) -> String {
-    let row = |status: &PolicyStatus| {
-        let policy = status.policy.clone().unwrap_or_default();
-        [
-            policy.name.clone(),
-            selector_text(&policy).to_owned(),
-            policy.principals.join(", "),
-            policy.roles.join(", "),
-            resource_text(&policy.project),
-            sample::total(status.clusters.as_ref()).to_string(),
-            status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
-            sample::total(status.pending.as_ref()).to_string(),
-            sample::total(status.drifted.as_ref()).to_string(),
-        ]
-    };
     let header = [
         "NAME",
         "SELECTOR",
@@ -71,7 +77,7 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
     ];
     let mut policies: Vec<_> = response.policies.iter().collect();
     policies.sort_by_key(|status| urgency::of_policy(status));
-    let rows: Vec<_> = policies.into_iter().map(row).collect();
+    let rows: Vec<_> = policies.into_iter().map(policy_row).collect();
     if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) }
 }
 

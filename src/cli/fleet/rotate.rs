@@ -12,7 +12,7 @@ use muster_views::management::failed_conditions;
 use serde_json::json;
 use tonic::Status;
 
-use super::change::{Plan, check_found, targets};
+use super::change::{Mode, Plan, check_found, targets};
 use super::filter::Filter;
 use super::management::is_rotating;
 use super::{fleet_failure, sample};
@@ -46,20 +46,13 @@ impl RotateSecrets {
         let filter = filter.to_message();
         let all = all && filter == ClusterFilter::default();
         let mut filter = if all { filter } else { targets(ids, filter)? };
+
         let server = options.remote.connect_for_plan(invocation).await?;
-        let planned = send(&server, &filter, true).await?;
+        let planned = send(&server, &filter, Mode::DryRun).await?;
         let plan = sample::plan(planned.requested.as_ref());
         let skipped = sample::plan(planned.skipped.as_ref());
-        let found = Plan {
-            clusters: plan.clusters + skipped.clusters,
-            ids: [plan.ids.clone(), skipped.ids.clone()].concat(),
-            ..Plan::default()
-        };
-        check_found(Some(&filter), &found)?;
-        if plan.clusters == 0 {
-            return Err(Failure::new(format!("no agent manages {}", skipped.text()))
-                .hint("muster fleet enroll, then install the agent"));
-        }
+        check_targets(&filter, &plan, &skipped)?;
+
         let mut shown = format!("plan: rotate the secrets of {}\n", plan.text());
         if skipped.clusters > 0 {
             shown.extend(["skipped, as not managed: ", &skipped.text(), "\n"]);
@@ -71,6 +64,7 @@ impl RotateSecrets {
                 "warning: the OIDC client of {id} is not linked, and keeps its secret: enroll the cluster again"
             ));
         }
+
         let mut unfinished = Vec::new();
         if !options.dry_run {
             filter = plan.filter().unwrap_or(filter);
@@ -83,7 +77,8 @@ impl RotateSecrets {
                     .confirm(&question, &shown, Box::pin(managed()), |current| *current == ids)
                     .await?;
             }
-            send(&server, &filter, false).await?;
+            send(&server, &filter, Mode::Execute).await?;
+
             let failure = "the rotation is requested, but its progress cannot be read from";
             let poll = Poll { invocation, limit: wait, failure };
             let waited = poll.until(
@@ -93,6 +88,7 @@ impl RotateSecrets {
             );
             unfinished = waited.await.map_err(|failure| failure.exit(Exit::Degraded))?;
         }
+
         output::data(&match options.remote.output {
             Format::Json => {
                 let value = json!({
@@ -110,6 +106,21 @@ impl RotateSecrets {
     }
 }
 
+/// Fails if a cluster is unknown, or if all clusters are skipped because no agent manages them.
+fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<(), Failure> {
+    let found = Plan {
+        clusters: plan.clusters + skipped.clusters,
+        ids: [plan.ids.clone(), skipped.ids.clone()].concat(),
+        ..Plan::default()
+    };
+    check_found(Some(filter), &found)?;
+    if plan.clusters == 0 {
+        return Err(Failure::new(format!("no agent manages {}", skipped.text()))
+            .hint("muster fleet enroll, then install the agent"));
+    }
+    Ok(())
+}
+
 fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
     let Some(first) = ids.first().cloned() else { return Ok(()) };
     let left =
@@ -123,10 +134,11 @@ fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
 async fn send(
     server: &Server,
     filter: &ClusterFilter,
-    dry_run: bool,
+    mode: Mode,
 ) -> Result<RotateSecretsResponse, Failure> {
     let all = *filter == ClusterFilter::default();
-    let request = RotateSecretsRequest { filter: Some(filter.clone()), all, dry_run };
+    let request =
+        RotateSecretsRequest { filter: Some(filter.clone()), all, dry_run: mode == Mode::DryRun };
     let response = server.call(server.management().rotate_secrets(request)).await;
     response.map_err(|status| fleet_failure(server, "cannot rotate secrets at", &status))
 }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, WatchRequest, WatchResponse};
-use muster_views::fleet::{CSV_COLUMNS, format_csv};
+use muster_views::fleet::{CSV_COLUMNS, csv_rows, csv_table};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ struct Watch<'a> {
 #[derive(Debug, Default)]
 struct WatchedClusters {
     known: BTreeMap<String, FleetCluster>,
-    /// Those from before a reset that were not sent again yet.
+    /// The clusters from before a reset that were not sent again yet.
     before_reset: BTreeMap<String, FleetCluster>,
     /// IDs of changed and removed clusters that are not printed yet.
     changed: BTreeSet<String>,
@@ -93,6 +93,7 @@ impl WatchedClusters {
         if response.reset {
             self.before_reset.append(&mut self.known);
         }
+
         let mut removed = response.removed;
         for cluster in response.clusters {
             if !shows(&cluster) {
@@ -100,22 +101,28 @@ impl WatchedClusters {
                 continue;
             }
             let id = cluster.id.clone();
-            let previous = self.before_reset.remove(&id).or_else(|| self.known.remove(&id));
+            let previous = self.take(&id);
             if previous.is_none_or(|previous| has_changed(&previous, &cluster)) {
                 self.changed.insert(id.clone());
             }
             self.known.insert(id, cluster);
         }
         for id in removed {
-            let previous = self.before_reset.remove(&id).or_else(|| self.known.remove(&id));
+            let previous = self.take(&id);
             if previous.is_some() {
                 self.changed.insert(id);
             }
         }
-        // The last message of a response.
+
+        // Only the last message of a response has a token. Clusters that the server has not sent
+        // again since a reset count as removed.
         if !response.resume_token.is_empty() {
             self.changed.extend(std::mem::take(&mut self.before_reset).into_keys());
         }
+    }
+
+    fn take(&mut self, id: &str) -> Option<FleetCluster> {
+        self.before_reset.remove(id).or_else(|| self.known.remove(id))
     }
 
     /// The first clusters in this order.
@@ -176,6 +183,7 @@ impl Watch<'_> {
         if matches!(self.output, Output::Screen) {
             return self.draw();
         }
+
         let now = self.now();
         let mut changed = Vec::new();
         let mut removed = Vec::new();
@@ -187,6 +195,7 @@ impl Watch<'_> {
         }
         // Stable: clusters of one rank stay ordered by ID.
         changed.sort_by_key(|cluster| self.list.order().rank(cluster));
+
         output::stream(&match &mut self.output {
             Output::Screen => String::new(),
             Output::Rows(table) => {
@@ -202,7 +211,9 @@ impl Watch<'_> {
             Output::Names => output::lines(changed.into_iter().map(|it| &it.id).chain(&removed)),
             Output::Csv { needs_header } => {
                 let clusters: Vec<FleetCluster> = changed.into_iter().cloned().collect();
-                let mut text = format_csv(&clusters, std::mem::take(needs_header));
+                let mut text =
+                    if *needs_header { csv_table(&clusters) } else { csv_rows(&clusters) };
+                *needs_header = false;
                 text.extend(removed.iter().map(|id| removed_csv_line(id)));
                 text
             }
@@ -294,7 +305,7 @@ impl Subscription for Watch<'_> {
             return Ok(ControlFlow::Continue(()));
         }
         if self.refreshed.elapsed() >= REFRESH_INTERVAL {
-            // The next message or the end of the stream shows whether the connection is lost.
+            // The next message or the end of the stream shows whether the connection has failed.
             drop(self.refresh(server).await);
         }
         self.draw()

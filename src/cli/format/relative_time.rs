@@ -7,13 +7,13 @@ use super::go_format;
 
 /// The age of `time` at `now`, such as `5s ago`; `-` if a time is not known.
 pub(crate) fn ago(time: Option<&Timestamp>, now: Option<&Timestamp>) -> String {
-    let (Some(time), Some(now)) = (time, now) else { return "-".to_owned() };
+    let Some((time, now)) = time.zip(now) else { return "-".to_owned() };
     format!("{} ago", format_duration(milliseconds_between(time, now)))
 }
 
 /// The time from `now` to `time`, such as `in 5s`; `-` if a time is not known.
 pub(crate) fn in_future(time: Option<&Timestamp>, now: Option<&Timestamp>) -> String {
-    let (Some(time), Some(now)) = (time, now) else { return "-".to_owned() };
+    let Some((time, now)) = time.zip(now) else { return "-".to_owned() };
     match milliseconds_between(now, time) {
         0 => "now".to_owned(),
         left => format!("in {}", format_duration(left)),

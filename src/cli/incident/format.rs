@@ -25,28 +25,29 @@ pub(super) fn format_list(response: &ListIncidentsResponse) -> String {
         return "no incidents\n".to_owned();
     }
     let now = response.time.as_ref();
-    let row = |incident: &FleetIncident| {
-        let times = incident.opened_at.zip(incident.resolved_at);
-        let lasted = times.map(|(start, end)| format_duration(milliseconds_between(&start, &end)));
-        [
-            if incident.id == 0 { "-".to_owned() } else { incident.id.to_string() },
-            incident.severity.clone(),
-            state_name(incident).to_owned(),
-            incident.problem.clone(),
-            or_dash(&shorten(&incident.subject)),
-            or_dash(&incident.region),
-            ago(incident.opened_at.as_ref(), now),
-            ago(incident.resolved_at.as_ref(), now),
-            or_dash(&lasted.unwrap_or_default()),
-            or_dash(incident.acknowledgement.as_ref().map_or("", |it| &it.note)),
-        ]
-    };
-    let rows: Vec<_> = response.incidents.iter().map(row).collect();
+    let rows: Vec<_> = response.incidents.iter().map(|incident| row(incident, now)).collect();
     if response.incidents.iter().any(|it| it.resolved_at.is_some()) {
         table(HEADER, &rows)
     } else {
         table(without_end(HEADER), &rows.into_iter().map(without_end).collect::<Vec<_>>())
     }
+}
+
+fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
+    let times = incident.opened_at.zip(incident.resolved_at);
+    let lasted = times.map(|(start, end)| format_duration(milliseconds_between(&start, &end)));
+    [
+        if incident.id == 0 { "-".to_owned() } else { incident.id.to_string() },
+        incident.severity.clone(),
+        state_name(incident).to_owned(),
+        incident.problem.clone(),
+        or_dash(&shorten(&incident.subject)),
+        or_dash(&incident.region),
+        ago(incident.opened_at.as_ref(), now),
+        ago(incident.resolved_at.as_ref(), now),
+        or_dash(&lasted.unwrap_or_default()),
+        or_dash(incident.acknowledgement.as_ref().map_or("", |it| &it.note)),
+    ]
 }
 
 fn without_end<T>(row: [T; 10]) -> [T; 8] {
@@ -86,7 +87,7 @@ pub(super) fn format_description(response: &DescribeIncidentResponse) -> String 
     .join("\n")
 }
 
-/// Without those that do not apply to the incident.
+/// Omits the properties that do not apply to the incident.
 fn property_lines(
     incident: &FleetIncident,
     now: Option<&Timestamp>,
@@ -95,10 +96,11 @@ fn property_lines(
         None => String::new(),
         Some(_) => format!("{} ({})", whole_seconds(time), ago(time, now)),
     };
-    let known = incident.acknowledgement.clone().unwrap_or_default();
-    let by = if known.principal.is_empty() { "" } else { " by " };
+    let acknowledgement = incident.acknowledgement.clone().unwrap_or_default();
+    let by = if acknowledgement.principal.is_empty() { "" } else { " by " };
     let next_step = if incident.resolved_at.is_none() { incident.next_step.as_str() } else { "" };
     let merged = (incident.merged > 0).then(|| format!("{} earlier incidents", incident.merged));
+
     let mut lines = vec![
         ("id", incident.id.to_string()),
         ("state", state_name(incident).to_owned()),
@@ -107,8 +109,11 @@ fn property_lines(
         ("alert", incident.alert.clone()),
         ("since", with_age(incident.opened_at.as_ref())),
         ("last seen", with_age(incident.last_seen.as_ref())),
-        ("acknowledged", format!("{}{by}{}", with_age(known.time.as_ref()), known.principal)),
-        ("note", known.note),
+        (
+            "acknowledged",
+            format!("{}{by}{}", with_age(acknowledgement.time.as_ref()), acknowledgement.principal),
+        ),
+        ("note", acknowledgement.note),
         ("resolved", with_age(incident.resolved_at.as_ref())),
         ("merged", merged.unwrap_or_default()),
         ("region", marked_region_of_incident(incident)),

@@ -59,27 +59,13 @@ pub(crate) struct List {
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let mut request = ListIncidentsRequest {
+        let request = ListIncidentsRequest {
             all: self.all,
             min_severity: self.severity.unwrap_or_default(),
             cluster: self.cluster.unwrap_or_default(),
             ..ListIncidentsRequest::default()
         };
-        let mut response = ListIncidentsResponse::default();
-        let mut seen = BTreeSet::new();
-        loop {
-            let page = server.call(server.incident().list(request.clone())).await;
-            let page =
-                page.map_err(|status| failure(&server, "cannot list the incidents of", &status))?;
-            // An incident that was acknowledged or resolved meanwhile comes again.
-            let new = page.incidents.into_iter().filter(|it| it.id == 0 || seen.insert(it.id));
-            response.incidents.extend(new);
-            response.time = page.time;
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                break;
-            }
-        }
+        let response = fetch_all(&server, request).await?;
         output::data(&match self.remote.output {
             Format::Table => format_list(&response),
             Format::Json => format!("{:#}\n", list_json(&response)),
@@ -130,11 +116,13 @@ impl Acknowledge {
                 .hint(format!("pass them through xargs -n {INCIDENTS_PER_COMMAND_MAX}"))
                 .exit(Exit::Usage));
         }
+
         let server = self.remote.connect(invocation).await?;
         let note = self.note.unwrap_or_default();
         let request = AcknowledgeIncidentsRequest { ids: self.ids.clone(), note };
         let response = server.call(server.incident().acknowledge(request)).await;
         response.map_err(|status| failure(&server, "cannot acknowledge incidents of", &status))?;
+
         output::data(&match self.remote.output {
             Format::Table => match self.ids.as_slice() {
                 [id] => format!("acknowledged incident {id}\n"),
@@ -142,6 +130,29 @@ impl Acknowledge {
             },
             Format::Json => format!("{:#}\n", json!({ "acknowledged": self.ids })),
         })
+    }
+}
+
+/// Merges all pages into one response.
+async fn fetch_all(
+    server: &Server,
+    mut request: ListIncidentsRequest,
+) -> Result<ListIncidentsResponse, Failure> {
+    let mut response = ListIncidentsResponse::default();
+    let mut seen = BTreeSet::new();
+    loop {
+        let page = server.call(server.incident().list(request.clone())).await;
+        let page =
+            page.map_err(|status| failure(server, "cannot list the incidents of", &status))?;
+
+        // An incident that was acknowledged or resolved meanwhile comes again.
+        let new = page.incidents.into_iter().filter(|it| it.id == 0 || seen.insert(it.id));
+        response.incidents.extend(new);
+        response.time = page.time;
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            return Ok(response);
+        }
     }
 }
 

@@ -22,11 +22,12 @@ fn problem(count: &IncidentCount, response: &ListIncidentsResponse) -> Problem {
         listed.filter(|it| it.alert == *alert && it.severity == *severity).collect();
     let more = total.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
     let more = (more > 0).then(|| format!("and {more} more"));
+
     let with_age = |text: &str, incident: &FleetIncident| {
         let times = incident.opened_at.zip(response.time);
         let age = times.map_or(0, |(opened, now)| milliseconds_between(&opened, &now));
-        let known = if incident.acknowledgement.is_some() { ", acknowledged" } else { "" };
-        format!("{} ({}{known})", escape_line(text), format_duration(age))
+        let remark = if incident.acknowledgement.is_some() { ", acknowledged" } else { "" };
+        format!("{} ({}{remark})", escape_line(text), format_duration(age))
     };
     let text = if let Some(state) = alert.strip_prefix(CLUSTER_ALERT) {
         let names: Vec<_> = shown.iter().map(|it| with_age(&it.subject, it)).chain(more).collect();
@@ -35,6 +36,7 @@ fn problem(count: &IncidentCount, response: &ListIncidentsResponse) -> Problem {
         let lines = shown.iter().map(|it| format!("{severity}: {}", with_age(&it.message, it)));
         lines.chain(more).collect::<Vec<_>>().join("\n")
     };
+
     let command = match shown.as_slice() {
         [only] if only.id != 0 => format!("muster incident describe {}", only.id),
         _ => "muster incident list".to_owned(),

@@ -136,8 +136,8 @@ impl Install {
 
     fn install_service(&self, target: &Target, owner: Owner, plan: &Plan) -> Result<(), Failure> {
         let table = settings::parse(&plan.result.text(SETTINGS))?;
-        let backups =
-            Some(Path::new(settings::text(&table, "backup-to"))).filter(|path| path.is_absolute());
+        let backup_to = Path::new(settings::text(&table, "backup-to"));
+        let backups = backup_to.is_absolute().then_some(backup_to);
         let activation = plan.activation(target);
         if let Some(folder) = backups
             && activation == Activation::Restart

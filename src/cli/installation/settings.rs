@@ -1,4 +1,4 @@
-//! The settings that `muster init` writes. Their paths are those of the systemd unit.
+//! The settings that `muster init` writes. Their paths match the systemd unit.
 
 use std::fmt::Write as _;
 use std::path::Path;

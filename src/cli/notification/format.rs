@@ -18,28 +18,18 @@ pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
     if response.receivers.is_empty() {
         return "no receivers: add one with muster notification add\n".to_owned();
     }
+
     let now = response.time.as_ref();
     let mut rows = Vec::new();
     let mut failed_rows = Vec::new();
     for status in &response.receivers {
         let receiver = status.receiver.clone().unwrap_or_default();
-        for (number, url) in receiver.urls.iter().enumerate() {
-            let first = |text: String| if number == 0 { text } else { String::new() };
-            rows.push([
-                first(receiver.name.clone()),
-                first(kind_name(receiver.kind()).to_owned()),
-                first(receiver.min_severity.clone()),
-                first(or_dash(&receiver.regions.join(","))),
-                first(status.queue.to_string()),
-                first(status.failed.len().to_string()),
-                last_result(status, url, now),
-                url.clone(),
-            ]);
-        }
+        rows.extend(url_rows(&receiver, status, now));
         for failed in &status.failed {
             failed_rows.push(failed_row(&receiver.name, failed, now));
         }
     }
+
     let header = ["NAME", "KIND", "SEVERITY", "REGIONS", "QUEUE", "FAILED", "LAST RESULT", "URL"];
     let mut text = table(header, &rows);
     let settings: Vec<_> = response.receivers.iter().filter_map(settings_row).collect();
@@ -53,6 +43,29 @@ pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
         text.push_str(&table(header, &failed_rows));
     }
     text
+}
+
+/// One row for each URL. Only the first row has the columns of the receiver itself.
+fn url_rows(
+    receiver: &NotificationReceiver,
+    status: &ReceiverStatus,
+    now: Option<&Timestamp>,
+) -> Vec<[String; 8]> {
+    let mut rows = Vec::new();
+    for (number, url) in receiver.urls.iter().enumerate() {
+        let first = |text: String| if number == 0 { text } else { String::new() };
+        rows.push([
+            first(receiver.name.clone()),
+            first(kind_name(receiver.kind()).to_owned()),
+            first(receiver.min_severity.clone()),
+            first(or_dash(&receiver.regions.join(","))),
+            first(status.queue.to_string()),
+            first(status.failed.len().to_string()),
+            last_result(status, url, now),
+            url.clone(),
+        ]);
+    }
+    rows
 }
 
 /// None if the receiver has none of these settings.

@@ -234,6 +234,7 @@ impl Add {
             credentials: Some(credentials),
             reset_credentials: self.reset_credentials,
         };
+
         let review = Review {
             verb: "set",
             name: &self.name,
@@ -243,6 +244,7 @@ impl Add {
         if !review.run(&server, &self.options).await? {
             return Ok(());
         }
+
         let response = server.call(server.notification().set(request)).await;
         let SetReceiverResponse { secret, open_incidents } = response
             .map_err(|status| request_failure(&server, "cannot add the receiver to", &status))?;
@@ -253,21 +255,25 @@ impl Add {
             ));
         }
         warn_of_unknown_regions(&server, &self.region).await;
-        let name = &self.name;
-        match self.options.remote.output {
-            Format::Json => {
-                let secret = Some(secret).filter(|secret| !secret.is_empty());
-                output::secret(&format!("{:#}\n", json!({ "name": name, "secret": secret })))
-            }
-            Format::Table if secret.is_empty() => output::data(&format!(
-                "receiver {name} is set: test it with muster notification test {name}\n"
-            )),
-            Format::Table => {
-                output::write_stderr_line(&format!(
-                    "receiver {name} is set. This secret signs its requests and is not shown again:"
-                ));
-                output::secret(&format!("{secret}\n"))
-            }
+        print_added(&self.name, &secret, self.options.remote.output)
+    }
+}
+
+/// `secret` is empty if the server has returned none.
+fn print_added(name: &str, secret: &str, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json => {
+            let secret = (!secret.is_empty()).then_some(secret);
+            output::secret(&format!("{:#}\n", json!({ "name": name, "secret": secret })))
+        }
+        Format::Table if secret.is_empty() => output::data(&format!(
+            "receiver {name} is set: test it with muster notification test {name}\n"
+        )),
+        Format::Table => {
+            output::write_stderr_line(&format!(
+                "receiver {name} is set. This secret signs its requests and is not shown again:"
+            ));
+            output::secret(&format!("{secret}\n"))
         }
     }
 }
@@ -285,6 +291,7 @@ impl Remove {
         if !review.run(&server, &self.options).await? {
             return Ok(());
         }
+
         let response = server.call(server.notification().remove(request)).await;
         let open = response
             .map_err(|status| request_failure(&server, "cannot remove the receiver from", &status))?
@@ -294,6 +301,7 @@ impl Remove {
                 "warning: the receiver gets no end of its open incidents ({open}): close them there"
             ));
         }
+
         output::data(&match self.options.remote.output {
             Format::Table => format!("receiver {} is removed\n", self.name),
             Format::Json => format!("{:#}\n", json!({ "name": self.name })),

@@ -41,10 +41,11 @@ impl Review<'_> {
                 "nothing was checked, because a replica runs an earlier release",
             ));
         }
+
         let effects = plan.effects.unwrap_or_default();
-        let is_read = options.dry_run || is_interactive();
+        let has_reader = options.dry_run || is_interactive();
         let note = match self.note {
-            Some(note) if is_read && plan.failures.is_empty() => format!("note: {note}\n"),
+            Some(note) if has_reader && plan.failures.is_empty() => format!("note: {note}\n"),
             _ => String::new(),
         };
         let lines = note + &effects::text(&effects);
@@ -52,6 +53,7 @@ impl Review<'_> {
             output::write_stderr(&lines);
             return Ok(true);
         }
+
         if let Some(refused) = plan.failures.pop() {
             return Err(failure(Status::new(refused.code.into(), refused.message)));
         }

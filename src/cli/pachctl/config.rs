@@ -137,29 +137,7 @@ impl ConfigFile {
     /// Converts older formats and other spellings to what pachctl writes.
     fn migrate(&mut self, environment: &Environment) {
         if self.root.get("v2").is_none() {
-            let mut context = Node::Map(Vec::new());
-            match self.root.get("v1") {
-                Some(v1) => {
-                    for (key, value) in v1.entries() {
-                        context.set(key, value.clone(), |_| false);
-                    }
-                    let source = Node::Number(1.into());
-                    context.set("source", source, |_| true);
-                }
-                None => Context {
-                    pachd_address: environment.pachd_address.clone().unwrap_or_default(),
-                    ..Context::default()
-                }
-                .write(&mut context),
-            }
-            self.root.remove("v1");
-            let contexts = Node::Map(vec![("default".to_owned(), context)]);
-            let v2 = Node::Map(vec![
-                ("active_context".to_owned(), Node::Text("default".to_owned())),
-                ("contexts".to_owned(), contexts),
-                ("metrics".to_owned(), Node::Bool(true)),
-            ]);
-            self.root.set("v2", v2, |_| false);
+            self.create_v2(environment);
         }
         for name in self.context_names() {
             let Some(mut context) = self.context(&name) else { continue };
@@ -168,6 +146,34 @@ impl ConfigFile {
                 self.set_context(&name, &context);
             }
         }
+    }
+
+    /// Creates `v2` with one context, from `v1` if the file has it.
+    fn create_v2(&mut self, environment: &Environment) {
+        let mut context = Node::Map(Vec::new());
+        match self.root.get("v1") {
+            Some(v1) => {
+                for (key, value) in v1.entries() {
+                    context.set(key, value.clone(), |_| false);
+                }
+                let source = Node::Number(1.into());
+                context.set("source", source, |_| true);
+            }
+            None => Context {
+                pachd_address: environment.pachd_address.clone().unwrap_or_default(),
+                ..Context::default()
+            }
+            .write(&mut context),
+        }
+
+        self.root.remove("v1");
+        let contexts = Node::Map(vec![("default".to_owned(), context)]);
+        let v2 = Node::Map(vec![
+            ("active_context".to_owned(), Node::Text("default".to_owned())),
+            ("contexts".to_owned(), contexts),
+            ("metrics".to_owned(), Node::Bool(true)),
+        ]);
+        self.root.set("v2", v2, |_| false);
     }
 
     fn v2(&self) -> &Node {
@@ -248,29 +254,31 @@ impl ConfigFile {
         which: ContextKind,
         environment: &Environment,
     ) -> Result<NamedContext, ConfigError> {
-        let named = |name: &str| {
+        let find = |name: &str| {
             let context = self.context(name)?;
             Some(NamedContext { name: name.to_owned(), context })
         };
         let from_variable = |variable: &'static str, name: &String| {
-            named(name).ok_or_else(|| ConfigError::NoSuchOverride { variable, name: name.clone() })
+            find(name).ok_or_else(|| ConfigError::NoSuchOverride { variable, name: name.clone() })
         };
+
         if which == ContextKind::Enterprise {
             if let Some(name) = &environment.pach_enterprise_context {
                 return from_variable("PACH_ENTERPRISE_CONTEXT", name);
             }
             if let Some(name) = self.active_enterprise_context() {
-                return named(name).ok_or_else(|| ConfigError::Dangling {
+                return find(name).ok_or_else(|| ConfigError::Dangling {
                     kind: "enterprise ",
                     name: name.to_owned(),
                 });
             }
         }
+
         if let Some(name) = &environment.pach_context {
             return from_variable("PACH_CONTEXT", name);
         }
         let name = self.active_context().ok_or(ConfigError::NoActive)?;
-        named(name).ok_or_else(|| ConfigError::Dangling { kind: "", name: name.to_owned() })
+        find(name).ok_or_else(|| ConfigError::Dangling { kind: "", name: name.to_owned() })
     }
 
     pub(crate) fn text(&self) -> String {
@@ -283,6 +291,7 @@ impl ConfigFile {
         if self.stored.as_ref() == Some(&text) {
             return Ok(());
         }
+
         let (path, folder) = resolve_links(&self.path);
         if self.is_explicit {
             fs::metadata(&folder)
@@ -291,17 +300,8 @@ impl ConfigFile {
             fs::create_dir_all(&folder)
                 .map_err(|error| ConfigError::Unwritable { path: path.clone(), error })?;
         }
-        replace_file(&folder, &path, &text)
-            .or_else(|error| {
-                // A file that is mounted into a container can only be overwritten, not replaced.
-                // After other errors the old file stays intact; new files are readable by their
-                // owner only.
-                if may_be_mounted(&error) && path.exists() {
-                    fs::write(&path, &text)
-                } else {
-                    Err(error)
-                }
-            })
+
+        replace_or_overwrite(&folder, &path, &text)
             .map_err(|error| ConfigError::Unwritable { path: path.clone(), error })?;
         self.stored = Some(text);
         Ok(())
@@ -341,7 +341,16 @@ fn lock(folder: &Path) -> Option<File> {
     waiting.recv_timeout(LOCK_TIMEOUT).ok()
 }
 
-/// Whether the error can be that of replacing a mounted file.
+/// A file that is mounted into a container can only be overwritten, not replaced. After other errors
+/// the old file stays intact. New files are readable by their owner only.
+fn replace_or_overwrite(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
+    match replace_file(folder, path, text) {
+        Err(error) if may_be_mounted(&error) && path.exists() => fs::write(path, text),
+        result => result,
+    }
+}
+
+/// Whether the error can come from replacing a mounted file.
 fn may_be_mounted(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -136,26 +136,28 @@ impl Context {
             .iter()
             .map(|(service, port)| (service.clone(), Node::Number((*port).into())))
             .collect();
-        let texts = |text: &String| (!text.is_empty()).then(|| Node::Text(text.clone()));
+        let text_node = |text: &String| (!text.is_empty()).then(|| Node::Text(text.clone()));
+
+        // The values are in the order of `FIELDS`.
         let values = [
             (self.source != 0).then(|| match (source, source_name(self.source)) {
                 (SourceFormat::Name, Some(name)) => Node::Text(name.to_owned()),
                 _ => Node::Number(self.source.into()),
             }),
-            texts(&self.pachd_address),
-            texts(&self.server_cas),
-            texts(&self.session_token),
-            texts(&self.active_transaction),
-            texts(&self.cluster_name),
-            texts(&self.auth_info),
-            texts(&self.namespace),
+            text_node(&self.pachd_address),
+            text_node(&self.server_cas),
+            text_node(&self.session_token),
+            text_node(&self.active_transaction),
+            text_node(&self.cluster_name),
+            text_node(&self.auth_info),
+            text_node(&self.namespace),
             (!self.port_forwarders.is_empty()).then_some(Node::Map(ports)),
-            texts(&self.cluster_deployment_id),
+            text_node(&self.cluster_deployment_id),
             self.enterprise_server.then_some(Node::Bool(true)),
-            texts(&self.project),
+            text_node(&self.project),
         ];
-        let named = FIELDS.into_iter().zip(values);
-        Node::Map(named.filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
+        let fields = FIELDS.into_iter().zip(values);
+        Node::Map(fields.filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
     }
 }
 

@@ -182,31 +182,11 @@ pub(crate) async fn run(command: Config, invocation: &Invocation) -> Result<(), 
         Config::Update(Update::Context(changes)) => {
             edit(environment, |file| update(changes, file, environment))
         }
-        Config::Delete(Delete::Context { name }) => edit(environment, |file| {
-            if file.active_context() == Some(name.as_str()) {
-                return Err(Failure::pachctl("cannot delete an active context")
-                    .hint("first run muster config set active-context with another context"));
-            }
-            file.context(&name).ok_or_else(|| missing_context(file, &name))?;
-            file.remove_context(&name);
-            Ok(format!("Deleted the context {name}."))
-        }),
+        Config::Delete(Delete::Context { name }) => edit(environment, |file| delete(file, &name)),
         Config::List(List::Context(args)) if args.shown.is_json() => {
             print_contexts_as_json(environment)
         }
-        Config::List(List::Context(_)) => {
-            let file = ConfigFile::load(environment)?;
-            let named = |which| file.select(which, environment).ok().map(|context| context.name);
-            let active = named(ContextKind::Active);
-            let is_configured = file.active_enterprise_context().is_some()
-                || environment.pach_enterprise_context.is_some();
-            let enterprise = if is_configured {
-                named(ContextKind::Enterprise)
-            } else {
-                deduce_enterprise(active.clone(), invocation).await?
-            };
-            output::data(&format_contexts(&file, active.as_deref(), enterprise.as_deref()))
-        }
+        Config::List(List::Context(_)) => print_contexts(invocation).await,
         Config::ImportKube(asked) => {
             edit(environment, |file| create_context::import_kube(asked, file, environment))
         }
@@ -223,6 +203,16 @@ fn edit(
     file.save()?;
     output::write_stderr_line(&confirmation);
     Ok(())
+}
+
+fn delete(file: &mut ConfigFile, name: &str) -> Result<String, Failure> {
+    if file.active_context() == Some(name) {
+        return Err(Failure::pachctl("cannot delete an active context")
+            .hint("first run muster config set active-context with another context"));
+    }
+    file.context(name).ok_or_else(|| missing_context(file, name))?;
+    file.remove_context(name);
+    Ok(format!("Deleted the context {name}."))
 }
 
 fn run_get(get: Get, file: &ConfigFile, environment: &Environment) -> Result<(), Failure> {
@@ -243,7 +233,22 @@ fn run_get(get: Get, file: &ConfigFile, environment: &Environment) -> Result<(),
     }
 }
 
-/// It shows no token, and sends no request.
+async fn print_contexts(invocation: &Invocation) -> Result<(), Failure> {
+    let environment = &invocation.environment;
+    let file = ConfigFile::load(environment)?;
+    let selected_name = |which| file.select(which, environment).ok().map(|context| context.name);
+    let active = selected_name(ContextKind::Active);
+    let is_configured =
+        file.active_enterprise_context().is_some() || environment.pach_enterprise_context.is_some();
+    let enterprise = if is_configured {
+        selected_name(ContextKind::Enterprise)
+    } else {
+        deduce_enterprise(active.clone(), invocation).await?
+    };
+    output::data(&format_contexts(&file, active.as_deref(), enterprise.as_deref()))
+}
+
+/// The list shows no token, and needs no request.
 fn print_contexts_as_json(environment: &Environment) -> Result<(), Failure> {
     let file = ConfigFile::load(environment)?;
     let is_selected =
@@ -276,16 +281,9 @@ fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
             file.set_active_context(&name);
             Ok(format!("The active context is {name}."))
         }),
-        Set::ActiveEnterpriseContext { name } => edit(environment, |file| {
-            file.context(&name).ok_or_else(|| missing_context(file, &name))?;
-            file.set_active_enterprise_context(&name);
-            match file.active_context() {
-                Some(active) if active != name => Ok(format!(
-                    "The enterprise context is {name}. The active context stays {active}."
-                )),
-                Some(_) | None => Ok(format!("The enterprise context is {name}.")),
-            }
-        }),
+        Set::ActiveEnterpriseContext { name } => {
+            edit(environment, |file| set_enterprise_context(file, &name))
+        }
         Set::Context { name, overwrite } => {
             require_unused_name(&ConfigFile::load(environment)?, &name, overwrite)?;
             let context = read_context()?;
@@ -312,6 +310,17 @@ fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
     }
 }
 
+fn set_enterprise_context(file: &mut ConfigFile, name: &str) -> Result<String, Failure> {
+    file.context(name).ok_or_else(|| missing_context(file, name))?;
+    file.set_active_enterprise_context(name);
+    match file.active_context() {
+        Some(active) if active != name => {
+            Ok(format!("The enterprise context is {name}. The active context stays {active}."))
+        }
+        Some(_) | None => Ok(format!("The enterprise context is {name}.")),
+    }
+}
+
 fn read_context() -> Result<Context, Failure> {
     if io::stdin().is_terminal() {
         output::write_stderr_line("Reading from stdin.");
@@ -325,17 +334,9 @@ fn read_context() -> Result<Context, Failure> {
 /// Parses the JSON of a context; unknown keys are errors.
 fn parse(text: &str) -> Result<Context, String> {
     let malformed = |reason: String| format!("malformed context: proto: {reason}");
-    let node: Node = serde_json::from_str(text).map_err(|error| {
-        let place = format!("line {}:{}", error.line().max(1), error.column().max(1));
-        let reason = match (error.to_string(), invalid_value(text, &error)) {
-            // Longer values are not printed: they may be tokens.
-            (what, Some(word)) if what.starts_with("expected value") && word.len() <= 8 => {
-                format!("invalid value {word}")
-            }
-            (what, _) => what.split(" at line ").next().unwrap_or_default().to_owned(),
-        };
-        malformed(format!("syntax error ({place}): {reason}"))
-    })?;
+    let node: Node =
+        serde_json::from_str(text).map_err(|error| malformed(syntax_error(text, &error)))?;
+
     let mut known = Vec::new();
     for (key, value) in node.entries() {
         let Some(name) = canonical_key(key) else {
@@ -347,11 +348,24 @@ fn parse(text: &str) -> Result<Context, String> {
     if !matches!(node, Node::Map(_)) {
         return Err(malformed("syntax error (line 1:1): a context must be an object".to_owned()));
     }
+
     let context = Context::read(&Node::Map(known)).map_err(malformed)?;
     if !context.pachd_address.is_empty() {
         context.pachd_address.parse::<Address>().map_err(|error| error.to_string())?;
     }
     Ok(context)
+}
+
+fn syntax_error(text: &str, error: &serde_json::Error) -> String {
+    let place = format!("line {}:{}", error.line().max(1), error.column().max(1));
+    let reason = match (error.to_string(), invalid_value(text, error)) {
+        // Longer values are not printed: they may be tokens.
+        (what, Some(word)) if what.starts_with("expected value") && word.len() <= 8 => {
+            format!("invalid value {word}")
+        }
+        (what, _) => what.split(" at line ").next().unwrap_or_default().to_owned(),
+    };
+    format!("syntax error ({place}): {reason}")
 }
 
 /// The invalid value at the position of `error`, delimited as by Go's parser.
@@ -385,6 +399,7 @@ fn update(
         name
     };
     let mut context = file.context(&name).ok_or_else(|| missing_context(file, &name))?;
+
     if let Some(address) = changes.pachd_address {
         context.pachd_address = match address.as_str() {
             "" => String::new(),
@@ -413,6 +428,7 @@ fn update(
     if changes.remove_cluster_deployment_id {
         context.cluster_deployment_id.clear();
     }
+
     file.set_context(&name, &context);
     Ok(format!("Updated the context {name}."))
 }

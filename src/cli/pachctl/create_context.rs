@@ -46,6 +46,7 @@ pub(super) fn import_kube(
         enterprise_server: arguments.enterprise,
         ..Context::default()
     };
+
     file.remove_context(&arguments.name);
     file.set_context(&arguments.name, &context);
     if arguments.enterprise {
@@ -76,6 +77,7 @@ pub(crate) fn connect(arguments: &Connect, environment: &Environment) -> Result<
     let address: Address =
         arguments.address.parse().map_err(|error| Failure::pachctl(format!("{error}")))?;
     let name = if arguments.alias.is_empty() { &arguments.address } else { &arguments.alias };
+
     let mut created = String::new();
     if file.context(name).is_none() {
         let context = Context { pachd_address: address.to_string(), ..Context::default() };

@@ -11,6 +11,7 @@ use muster_pachyderm::license_v2::{
 };
 use muster_proto::v1::DescribeRequest;
 use serde_json::json;
+use tonic::Status;
 
 use super::config::{ConfigFile, ContextKind};
 use super::context::{Context, IMPORTED};
@@ -95,11 +96,7 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
         }
         Enterprise::GetState { on, shown } => {
             let server = open(on.context_kind()).await?;
-            let response = server.call(server.enterprise().get_state(GetStateRequest {})).await;
-            let license = response.map_err(|status| raw(&status))?;
-            let expires = license.info.and_then(|info| info.expires).map(|time| time.to_string());
-            let json = json!({ "state": license.state().as_str_name(), "expires": expires });
-            shown.print(&format_state(&license), &json)
+            print_state(&server, shown).await
         }
         Enterprise::Heartbeat(on) => {
             let server = open(on.context_kind()).await?;
@@ -118,14 +115,7 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
         }
         Enterprise::SyncContexts(_) => {
             let server = open(ContextKind::Enterprise).await?;
-            let request = ListUserClustersRequest {};
-            let response = server.call(server.license().list_user_clusters(request)).await;
-            let clusters = response.map_err(|status| raw(&status))?.clusters;
-            let mut file = ConfigFile::load_to_change(&invocation.environment)?;
-            update_contexts(&clusters, &mut file);
-            file.save()?;
-            server.confirm("Stored a context for each cluster that is registered");
-            Ok(())
+            sync_contexts(&server, invocation).await
         }
         Enterprise::Pause(_) => {
             let server = open(ContextKind::Enterprise).await?;
@@ -143,23 +133,43 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
         }
         Enterprise::PauseStatus(args) => {
             let server = open(ContextKind::Enterprise).await?;
-            let response =
-                server.call(server.enterprise().pause_status(PauseStatusRequest {})).await;
-            let response =
-                response.map_err(|status| raw(&status).context("could not get pause status"))?;
-            args.shown.print(
-                pause_text(response.status()),
-                &json!({ "status": response.status().as_str_name() }),
-            )
+            print_pause_status(&server, args.shown).await
         }
     }
+}
+
+async fn print_state(server: &Server, shown: Shown) -> Result<(), Failure> {
+    let response = server.call(server.enterprise().get_state(GetStateRequest {})).await;
+    let license = response.map_err(|status| raw(&status))?;
+    let expires = license.info.and_then(|info| info.expires).map(|time| time.to_string());
+    let json = json!({ "state": license.state().as_str_name(), "expires": expires });
+    shown.print(&format_state(&license), &json)
+}
+
+async fn sync_contexts(server: &Server, invocation: &Invocation) -> Result<(), Failure> {
+    let request = ListUserClustersRequest {};
+    let response = server.call(server.license().list_user_clusters(request)).await;
+    let clusters = response.map_err(|status| raw(&status))?.clusters;
+
+    let mut file = ConfigFile::load_to_change(&invocation.environment)?;
+    update_contexts(&clusters, &mut file);
+    file.save()?;
+    server.confirm("Stored a context for each cluster that is registered");
+    Ok(())
+}
+
+async fn print_pause_status(server: &Server, shown: Shown) -> Result<(), Failure> {
+    let response = server.call(server.enterprise().pause_status(PauseStatusRequest {})).await;
+    let response = response.map_err(|status| raw(&status).context("could not get pause status"))?;
+    shown
+        .print(pause_text(response.status()), &json!({ "status": response.status().as_str_name() }))
 }
 
 impl Register {
     /// Registers the cluster with the server, then activates the cluster. Deletes the registration
     /// if the activation fails before the cluster has used it.
     async fn run(self, cluster: &Server, server: &Server) -> Result<(), Failure> {
-        let or = |given: String, address: &muster_base::net::address::Address| {
+        let given_or = |given: String, address: &muster_base::net::address::Address| {
             if given.is_empty() { address.to_string() } else { given }
         };
         let cluster_deployment_id = if self.cluster_deployment_id.is_empty() {
@@ -169,61 +179,67 @@ impl Register {
         } else {
             self.cluster_deployment_id
         };
+
         let request = AddClusterRequest {
             id: self.id.clone(),
-            address: or(self.pachd_address, &cluster.address),
+            address: given_or(self.pachd_address, &cluster.address),
             secret: String::new(),
-            user_address: or(self.pachd_user_address, &cluster.address),
+            user_address: given_or(self.pachd_user_address, &cluster.address),
             cluster_deployment_id,
             enterprise_server: server.context.context.enterprise_server,
         };
         let added = server.call(server.license().add_cluster(request)).await.map_err(|status| {
             raw(&status).context("could not register pachd with the license service")
         })?;
-        let license_server = or(self.enterprise_server_address, &server.address);
+
+        let license_server = given_or(self.enterprise_server_address, &server.address);
         for warning in
             single_replica::warnings(server, license_server.parse().ok().as_ref(), None).await
         {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
+
         let request = ActivateRequest { id: self.id.clone(), secret: added.secret, license_server };
         let response = cluster.call(cluster.enterprise().activate(request)).await;
         let Err(activation_error) = response else {
             server.confirm(&format!("Registered the cluster {}", self.id));
             return Ok(());
         };
-        let hint = if activation_error.message().starts_with("unknown service") {
-            "Pachyderm 2.12 and later have no enterprise service: use muster fleet enroll"
-        } else {
-            "check that the cluster can reach --enterprise-server-address"
-        };
-        let activation_error = go_format::rpc_error(&activation_error);
-        if has_heartbeat(server, &self.id).await {
-            return Err(Failure::pachctl(format!(
-                "the registration was kept, because the cluster may use it: check with 'muster \
-                 enterprise get-state'; to retry, first delete it with 'muster license \
-                 delete-cluster --id {}': could not register with the license server.: \
-                 {activation_error}",
-                self.id
-            )));
-        }
-        let request = DeleteClusterRequest { id: self.id.clone() };
-        let Err(rollback_error) = server.call(server.license().delete_cluster(request)).await
-        else {
-            return Err(Failure::pachctl(format!(
-                "could not register with the license server.: {activation_error}"
-            ))
-            .hint(hint));
-        };
+        Err(roll_back(server, &self.id, &activation_error).await)
+    }
+}
+
+/// Deletes a registration after a failed activation, unless the cluster may use it. Returns the
+/// failure to report.
+async fn roll_back(server: &Server, id: &str, status: &Status) -> Failure {
+    let activation_error = go_format::rpc_error(status);
+    if has_heartbeat(server, id).await {
+        return Failure::pachctl(format!(
+            "the registration was kept, because the cluster may use it: check with 'muster \
+             enterprise get-state'; to retry, first delete it with 'muster license \
+             delete-cluster --id {id}': could not register with the license server.: \
+             {activation_error}"
+        ));
+    }
+
+    let request = DeleteClusterRequest { id: id.to_owned() };
+    if let Err(rollback_error) = server.call(server.license().delete_cluster(request)).await {
         let rollback_error = go_format::rpc_error(&rollback_error);
-        Err(Failure::pachctl(format!(
+        return Failure::pachctl(format!(
             "also failed to rollback creation of cluster with ID, {id}.To retry enterprise \
              registration, first delete this cluster with 'pachctl license delete-cluster --id \
              {id}'.: {rollback_error}: {rollback_error}: could not register with the license \
-             server.: {activation_error}",
-            id = self.id
-        )))
+             server.: {activation_error}"
+        ));
     }
+
+    let hint = if status.message().starts_with("unknown service") {
+        "Pachyderm 2.12 and later have no enterprise service: use muster fleet enroll"
+    } else {
+        "check that the cluster can reach --enterprise-server-address"
+    };
+    Failure::pachctl(format!("could not register with the license server.: {activation_error}"))
+        .hint(hint)
 }
 
 /// A cluster stores its registration after the first heartbeat, also if its response is then lost.

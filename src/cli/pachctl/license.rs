@@ -88,7 +88,11 @@ pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(),
             let code = read_activation_code()?;
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
             confirm_losses(&server, &code).await?;
-            activate(&server, code, no_register).await?;
+            if no_register {
+                store_license(&server, code).await?;
+            } else {
+                activate(&server, code).await?;
+            }
             server.confirm("Activated the license");
             note_pending_clusters(&server).await;
             Ok(())
@@ -117,19 +121,7 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
                 response.map_err(|status| failure_without_code(&status))?.secret
             ))
         }
-        License::UpdateCluster(update) => {
-            let request = UpdateClusterRequest {
-                id: update.id.clone(),
-                address: update.address,
-                user_address: update.user_address,
-                cluster_deployment_id: update.cluster_deployment_id,
-                secret: String::new(),
-            };
-            let response = server.call(license.update_cluster(request)).await;
-            response.map_err(|status| failure_without_code(&status))?;
-            server.confirm(&format!("Updated the cluster {}", update.id));
-            Ok(())
-        }
+        License::UpdateCluster(update) => update_cluster(server, update).await,
         License::DeleteCluster(command) => command.run(server).await,
         License::ListClusters(shown) => {
             let response = server.call(license.list_clusters(ListClustersRequest {})).await;
@@ -143,19 +135,35 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
             // pachctl prints no newline at the end.
             output::data("All data deleted from license server.")
         }
-        License::GetState(args) => {
-            let request = GetActivationCodeRequest {};
-            let response = server.call(license.get_activation_code(request)).await;
-            let license = response.map_err(|status| raw(&status))?;
-            let json = json!({
-                "state": license.state().as_str_name(),
-                "expires": license.info.and_then(|info| info.expires).map(|time| time.to_string()),
-                "activation_code": license.activation_code,
-            });
-            args.shown.print(&format_state(&license), &json)
-        }
+        License::GetState(args) => print_state(server, args.shown).await,
         License::Activate { .. } | License::Authority(_) => Ok(()),
     }
+}
+
+async fn update_cluster(server: &Server, update: UpdateCluster) -> Result<(), Failure> {
+    let request = UpdateClusterRequest {
+        id: update.id.clone(),
+        address: update.address,
+        user_address: update.user_address,
+        cluster_deployment_id: update.cluster_deployment_id,
+        secret: String::new(),
+    };
+    let response = server.call(server.license().update_cluster(request)).await;
+    response.map_err(|status| failure_without_code(&status))?;
+    server.confirm(&format!("Updated the cluster {}", update.id));
+    Ok(())
+}
+
+async fn print_state(server: &Server, shown: Shown) -> Result<(), Failure> {
+    let request = GetActivationCodeRequest {};
+    let response = server.call(server.license().get_activation_code(request)).await;
+    let license = response.map_err(|status| raw(&status))?;
+    let json = json!({
+        "state": license.state().as_str_name(),
+        "expires": license.info.and_then(|info| info.expires).map(|time| time.to_string()),
+        "activation_code": license.activation_code,
+    });
+    shown.print(&format_state(&license), &json)
 }
 
 async fn confirm_losses(server: &Server, code: &str) -> Result<(), Failure> {
@@ -168,15 +176,17 @@ async fn confirm_losses(server: &Server, code: &str) -> Result<(), Failure> {
     losses.iter().try_for_each(|loss| ask_or_warn(loss))
 }
 
-/// Stores the license, then registers the server with itself, so that the license applies to it.
-async fn activate(server: &Server, code: String, no_register: bool) -> Result<(), Failure> {
-    let was_licensed_elsewhere = !no_register && has_only_a_received_license(server).await;
+async fn store_license(server: &Server, code: String) -> Result<(), Failure> {
     let request = ActivateRequest { activation_code: code, expires: None };
     let response = server.call(server.license().activate(request)).await;
-    response.map_err(|status| raw(&status))?;
-    if no_register {
-        return Ok(());
-    }
+    response.map(drop).map_err(|status| raw(&status))
+}
+
+/// Stores the license, then registers the server with itself, so that the license applies to it.
+async fn activate(server: &Server, code: String) -> Result<(), Failure> {
+    let was_licensed_elsewhere = has_only_a_received_license(server).await;
+    store_license(server, code).await?;
+
     let request = AddClusterRequest {
         id: SELF_ID.to_owned(),
         address: SELF_ADDRESS.to_owned(),
@@ -190,6 +200,7 @@ async fn activate(server: &Server, code: String, no_register: bool) -> Result<()
             .context("could not register pachd with the license service")
             .hint("the license is stored; renew it with muster license activate --no-register")
     })?;
+
     let request = EnterpriseActivateRequest {
         id: SELF_ID.to_owned(),
         secret: added.secret,
@@ -197,6 +208,7 @@ async fn activate(server: &Server, code: String, no_register: bool) -> Result<()
     };
     let response = server.call(server.enterprise().activate(request)).await;
     response.map_err(|status| raw(&status).context("could not activate the enterprise service"))?;
+
     if was_licensed_elsewhere {
         output::write_stderr_line(&format!(
             "warning: the server {} now uses its own license; if it was a member of an \
@@ -227,8 +239,9 @@ async fn has_only_a_received_license(server: &Server) -> bool {
     if !state.is_ok_and(|it| [State::Active, State::Expired].contains(&it.state())) {
         return false;
     }
-    let own = server.call(server.license().get_activation_code(GetActivationCodeRequest {})).await;
-    own.is_ok_and(|it| it.state() == State::None)
+    let stored =
+        server.call(server.license().get_activation_code(GetActivationCodeRequest {})).await;
+    stored.is_ok_and(|it| it.state() == State::None)
 }
 
 /// Reads the activation code: without echo from a terminal, otherwise with the newline that pachctl

@@ -66,41 +66,19 @@ fn promotion_blocker<'a>(
     report: &Report,
 ) -> Option<&'a str> {
     let (_, member) = leader_view(group, health, &report.id)?;
-    Some(member.waits.as_str()).filter(|waits| !waits.is_empty() && !report.observer_only)
+    if member.waits.is_empty() || report.observer_only {
+        return None;
+    }
+    Some(&member.waits)
 }
 
 pub(super) fn members_table(group: &GroupStatus) -> String {
     let health = health_of(group);
     let mut reports: Vec<_> = group.replicas.iter().collect();
     reports.sort_by_key(|report| urgency::of_replica(report));
-    let rows: Vec<_> = reports
-        .into_iter()
-        .map(|report| {
-            let seen = leader_view(group, &health, &report.id);
-            let lag = seen.and_then(|(leader, member)| {
-                Some(leader.last_index.saturating_sub(member.matched_index?).to_string())
-            });
-            let contact = seen.and_then(|(_, member)| member.last_contact_ms).map(format_duration);
-            let status = report.status.as_ref();
-            let round_trip = seen.and_then(|(_, member)| member.round_trip_us);
-            [
-                report.name.clone(),
-                role_for_people(report),
-                state_of(report).to_owned(),
-                report.id.clone(),
-                or_dash(&status.map(|status| status.term.to_string()).unwrap_or_default()),
-                or_dash(&status.map(|status| status.applied_index.to_string()).unwrap_or_default()),
-                or_dash(&lag.unwrap_or_default()),
-                or_dash(&contact.unwrap_or_default()),
-                or_dash(status.map(disk_text).unwrap_or_default()),
-                or_dash(&status.map(|status| status.version.clone()).unwrap_or_default()),
-                or_dash(&report.zone),
-                report.peer_address.clone(),
-                or_dash(&report.region),
-                or_dash(&round_trip.map(regions::format_round_trip).unwrap_or_default()),
-            ]
-        })
-        .collect();
+    let rows: Vec<_> =
+        reports.into_iter().map(|report| member_row(group, &health, report)).collect();
+
     let header = [
         "NAME",
         "ROLE",
@@ -120,6 +98,33 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
     format!("{}{}", table(header, &rows), footer(group, &health))
 }
 
+fn member_row(group: &GroupStatus, health: &GroupHealth, report: &Report) -> [String; 14] {
+    let seen = leader_view(group, health, &report.id);
+    let lag = seen.and_then(|(leader, member)| {
+        Some(leader.last_index.saturating_sub(member.matched_index?).to_string())
+    });
+    let contact = seen.and_then(|(_, member)| member.last_contact_ms).map(format_duration);
+    let status = report.status.as_ref();
+    let round_trip = seen.and_then(|(_, member)| member.round_trip_us);
+
+    [
+        report.name.clone(),
+        role_for_people(report),
+        state_of(report).to_owned(),
+        report.id.clone(),
+        or_dash(&status.map(|status| status.term.to_string()).unwrap_or_default()),
+        or_dash(&status.map(|status| status.applied_index.to_string()).unwrap_or_default()),
+        or_dash(&lag.unwrap_or_default()),
+        or_dash(&contact.unwrap_or_default()),
+        or_dash(status.map(disk_text).unwrap_or_default()),
+        or_dash(&status.map(|status| status.version.clone()).unwrap_or_default()),
+        or_dash(&report.zone),
+        report.peer_address.clone(),
+        or_dash(&report.region),
+        or_dash(&round_trip.map(regions::format_round_trip).unwrap_or_default()),
+    ]
+}
+
 fn footer(group: &GroupStatus, health: &GroupHealth) -> String {
     let noun = if health.voters == 1 { "voter" } else { "voters" };
     let mut text = format!(
@@ -130,6 +135,7 @@ fn footer(group: &GroupStatus, health: &GroupHealth) -> String {
         health.tolerated_failures(),
         level_name(health),
     );
+
     for line in health.problems.iter().chain(&health.notices) {
         text.extend(["  ", line, "\n"]);
     }
@@ -138,6 +144,7 @@ fn footer(group: &GroupStatus, health: &GroupHealth) -> String {
             text.extend(["  ", &report.name, " does not vote yet: ", waits, "\n"]);
         }
     }
+
     if group.replicas.iter().any(|it| !it.region.is_empty() || !it.zone.is_empty()) {
         text.extend(["survives: ", &survives_text(health), "\n"]);
     }
@@ -222,7 +229,10 @@ fn status_json(status: &ReplicaStatus) -> Value {
 pub(super) fn group_properties(group: &GroupStatus) -> String {
     let health = health_of(group);
     let leader = health.leader.as_deref().unwrap_or_default();
-    let dead_after = group.dead_after_seconds;
+    let dead_voters = match group.dead_after_seconds {
+        0 => "are not replaced automatically".to_owned(),
+        seconds => format!("are replaced after {}", format_duration(seconds.saturating_mul(1000))),
+    };
     let preference = group.leader_preference.clone().unwrap_or_default();
     let mut text = properties(&[
         ("group", group.group.clone()),
@@ -230,17 +240,9 @@ pub(super) fn group_properties(group: &GroupStatus) -> String {
         ("leader regions", regions::preference_text(&preference)),
         ("timeouts", regions::timeouts_text(group)),
         ("removed replicas", group.removed.to_string()),
-        (
-            "dead voters",
-            match dead_after {
-                0 => "are not replaced automatically".to_owned(),
-                _ => format!(
-                    "are replaced after {}",
-                    format_duration(dead_after.saturating_mul(1000))
-                ),
-            },
-        ),
+        ("dead voters", dead_voters),
     ]);
+
     for report in &group.replicas {
         text.push('\n');
         text.push_str(&replica_properties(group, &health, report));
@@ -258,39 +260,46 @@ fn replica_properties(group: &GroupStatus, health: &GroupHealth, report: &Report
         ("state", state_of(report).to_owned()),
         ("peer address", report.peer_address.clone()),
     ];
-    let place = [("region", &report.region), ("zone", &report.zone)].into_iter();
-    lines.extend(place.filter(|(_, name)| !name.is_empty()).map(|(of, name)| (of, name.clone())));
+    for (key, name) in [("region", &report.region), ("zone", &report.zone)] {
+        if !name.is_empty() {
+            lines.push((key, name.clone()));
+        }
+    }
     if let Some(waits) = promotion_blocker(group, health, report) {
         lines.push(("not promoted", waits.to_owned()));
     }
+
     match &report.status {
         None => lines.push(("silence", report.silence.clone())),
         Some(status) => {
-            let seen = status.leader_seen_ms.map(|ms| format!("{} ago", format_duration(ms)));
-            let time = status.applied_time.as_ref();
-            lines.extend([
-                ("leader", or_dash(&name_of(group, &status.leader))),
-                ("leader seen", or_dash(&seen.unwrap_or_default())),
-                ("round trips", regions::round_trips_text(report)),
-                ("term", status.term.to_string()),
-                ("last index", status.last_index.to_string()),
-                ("commit index", status.commit_index.to_string()),
-                ("applied index", status.applied_index.to_string()),
-                (
-                    "applied time",
-                    or_dash(
-                        &time.map(|time| go_format::rfc3339_or_nil(Some(time))).unwrap_or_default(),
-                    ),
-                ),
-                ("log bytes", status.log_bytes.to_string()),
-                ("disk", or_dash(disk_text(status))),
-                ("version", status.version.clone()),
-                ("quarantined", if status.quarantined { "yes" } else { "no" }.to_owned()),
-                ("draining", if status.draining { "yes" } else { "no" }.to_owned()),
-            ]);
+            lines.extend(status_lines(group, report, status));
         }
     }
     properties(&lines)
+}
+
+fn status_lines(
+    group: &GroupStatus,
+    report: &Report,
+    status: &ReplicaStatus,
+) -> [(&'static str, String); 13] {
+    let seen = status.leader_seen_ms.map(|ms| format!("{} ago", format_duration(ms)));
+    let time = status.applied_time.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time)));
+    [
+        ("leader", or_dash(&name_of(group, &status.leader))),
+        ("leader seen", or_dash(&seen.unwrap_or_default())),
+        ("round trips", regions::round_trips_text(report)),
+        ("term", status.term.to_string()),
+        ("last index", status.last_index.to_string()),
+        ("commit index", status.commit_index.to_string()),
+        ("applied index", status.applied_index.to_string()),
+        ("applied time", or_dash(&time.unwrap_or_default())),
+        ("log bytes", status.log_bytes.to_string()),
+        ("disk", or_dash(disk_text(status))),
+        ("version", status.version.clone()),
+        ("quarantined", if status.quarantined { "yes" } else { "no" }.to_owned()),
+        ("draining", if status.draining { "yes" } else { "no" }.to_owned()),
+    ]
 }
 
 pub(super) fn name_of(group: &GroupStatus, id: &str) -> String {

@@ -168,6 +168,7 @@ impl Add {
         let Token { ttl, remote } = self.token;
         let server = remote.connect(invocation).await?;
         let token = create_join_token(&server, ttl).await?;
+
         let expires = go_format::rfc3339_or_nil(token.expires.as_ref());
         let command = format!(
             "muster serve --data DIR --name {} --join {} --join-token-file FILE",
@@ -199,6 +200,7 @@ impl Promote {
         let found = find_all(&fetch_group(&server).await?, &self.replicas)?;
         let names = names(&found);
         self.force.confirm(&format!("Promoting {names}"), &names)?;
+
         let request = PromoteRequest { ids: ids(&found), force: self.force.force };
         let response = server.call(server.membership().promote(request)).await;
         response.map_err(|status| {
@@ -214,6 +216,7 @@ impl Remove {
         let found = find_all(&fetch_group(&server).await?, &self.replicas)?;
         let names = names(&found);
         self.force.confirm(&format!("Removing {names}"), &names)?;
+
         let request = RemoveRequest { ids: ids(&found), force: self.force.force };
         if let Err(status) = server.call(server.membership().remove(request)).await
             && !(is_response_lost(&status) && are_removed(&self.remote, invocation, &found).await)
@@ -263,6 +266,7 @@ impl Replace {
         let old = find_replica(&all, &self.old)?.clone();
         let new = find_replica(&all, &self.new)?.clone();
         self.force.confirm(&format!("Replacing {}", old.name), &old.name)?;
+
         let request =
             ReplaceRequest { old: old.id.clone(), new: new.id.clone(), force: self.force.force };
         if let Err(status) = server.call(server.membership().replace(request)).await
@@ -272,6 +276,7 @@ impl Replace {
             let what = format!("cannot replace {} at", old.name);
             return Err(with_removal_hint(&status, request_failure(&server, &what, &status)));
         }
+
         let text = format!("replaced {} with {}", old.name, new.name);
         print_result(&self.remote, &text, &[old, new])
     }
@@ -285,6 +290,7 @@ impl Abandon {
         if group.change_id == 0 {
             return Err(Failure::new("no membership change is in progress"));
         }
+
         // Without `force` the group rejects the request if the change is partly applied by now.
         let force = group.change_half_done;
         if force && !self.yes {
@@ -294,6 +300,7 @@ impl Abandon {
             );
             confirm::require_typed(&question, &group.change_id.to_string(), "--yes")?;
         }
+
         let request = AbandonRequest { change: group.change_id, force };
         let response = server.call(server.membership().abandon(request)).await;
         response.map_err(|status| {

@@ -46,9 +46,11 @@ pub(crate) struct Timeouts {
 }
 
 fn parse_at_least(text: &str, least: Duration) -> Result<Duration, String> {
-    Some(go_duration::parse(text)?)
-        .filter(|span| *span >= least)
-        .ok_or_else(|| format!("must be at least {least:?}"))
+    let span = go_duration::parse(text)?;
+    if span < least {
+        return Err(format!("must be at least {least:?}"));
+    }
+    Ok(span)
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
@@ -65,9 +67,11 @@ pub(super) fn configure_failure(server: &Server, status: &Status) -> Failure {
 
 /// A replica of the previous release would ignore the request.
 fn require_support(group: &GroupStatus) -> Result<(), Failure> {
-    let unsupported = Failure::new("this replica runs a release without regions")
-        .hint("upgrade all replicas first");
-    group.leader_preference.as_ref().map(drop).ok_or(unsupported)
+    if group.leader_preference.is_none() {
+        return Err(Failure::new("this replica runs a release without regions")
+            .hint("upgrade all replicas first"));
+    }
+    Ok(())
 }
 
 impl Prefer {
@@ -75,6 +79,7 @@ impl Prefer {
         let server = self.remote.connect(invocation).await?;
         let group = fetch_group(&server).await?;
         require_support(&group)?;
+
         let mut regions: Vec<String> = Vec::new();
         for region in self.regions.iter().map(|region| region.trim()) {
             check_region(&group, region)?;
@@ -82,6 +87,7 @@ impl Prefer {
                 regions.push(region.to_owned());
             }
         }
+
         let interval_seconds = if self.none { 0 } else { self.interval.as_secs() };
         let preference = LeaderPreference { regions, interval_seconds };
         let response = group_settings::set_leader_preference(&server, &preference).await;
@@ -135,6 +141,7 @@ impl Timeouts {
                 Format::Json => format!("{:#}\n", timeouts_json(&group)),
             });
         }
+
         let millis = |span: Option<Duration>| {
             u64::try_from(span.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
         };
@@ -144,6 +151,7 @@ impl Timeouts {
         };
         let response = group_settings::set_timeouts(&server, timeouts).await;
         response.map_err(|status| configure_failure(&server, &status))?;
+
         let done =
             if self.auto { "timeouts follow the round-trip times" } else { "timeouts fixed" };
         super::membership::print_result(&self.remote, done, &[])

@@ -36,7 +36,7 @@ struct Records {
     ready: Lookup,
 }
 
-/// The group is absent only if it is at all addresses.
+/// The group is absent only if it is absent at all addresses.
 pub(super) async fn find(statefulset: &str, addresses: &[Address]) -> Presence {
     let mut found =
         Presence::Unknown("without --address, other replicas may be running".to_owned());

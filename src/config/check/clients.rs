@@ -23,15 +23,18 @@ impl Check<'_> {
 
     pub(super) fn session_lifetime(&mut self) -> Option<Duration> {
         let span = self.read("session-duration", values::parse_duration)?;
-        let minutes = self.pachyderm("SESSION_DURATION_MINUTES");
-        let (Some(minutes), SettingSource::Default) =
-            (minutes, self.settings.origin("session-duration"))
-        else {
-            if span < Duration::from_secs(1) {
-                self.problem("session-duration", "must be at least 1s");
-            }
-            return Some(span);
-        };
+        let is_default = self.settings.origin("session-duration") == SettingSource::Default;
+        if is_default && let Some(minutes) = self.pachyderm("SESSION_DURATION_MINUTES") {
+            return self.pachyderm_session_lifetime(&minutes);
+        }
+
+        if span < Duration::from_secs(1) {
+            self.problem("session-duration", "must be at least 1s");
+        }
+        Some(span)
+    }
+
+    fn pachyderm_session_lifetime(&mut self, minutes: &str) -> Option<Duration> {
         let minutes = minutes.parse::<u32>().ok().filter(|minutes| *minutes > 0);
         if minutes.is_none() {
             let what = "SESSION_DURATION_MINUTES must be a number of minutes above 0";

@@ -35,7 +35,7 @@ use super::{CompatVersion, ConfigError, values};
 const LOGIN_PORT: u16 = 31657;
 const IDENTITY_PORT: u16 = 31658;
 
-/// Below it, the replicas could not tell a new leader from an outage.
+/// With a shorter grace, the replicas could not tell a new leader from an outage.
 const HEARTBEAT_GRACE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
 
 impl Config {
@@ -49,6 +49,7 @@ impl Config {
         if settings.is_partial {
             return Err(ConfigError(settings.problems.clone()));
         }
+
         let data = settings.values("data").last();
         let mut check = Check {
             settings,
@@ -57,6 +58,7 @@ impl Config {
             invalid: BTreeSet::new(),
             has_started: data.is_some_and(|data| folder::has_identity(Path::new(data))),
         };
+
         check.reject_file_contents();
         let mut config = check.config();
         if let Some(config) = &mut config {
@@ -66,6 +68,7 @@ impl Config {
             check.check_combinations(config);
             check.at_first_start(|check| check.check_first_start(config));
         }
+
         match config {
             Some(config) if check.problems.is_empty() => {
                 Ok(Config { warnings: check.warnings, ..config })
@@ -99,8 +102,9 @@ impl Check<'_> {
         let auto_join_token = self.auto_join_token();
         let auto_join = self.at_first_start(|check| check.auto_join(auto_join_token.as_ref()));
         let joins = self.text("join").is_some() || self.text("auto-join").is_some();
-        let alone = initial_cluster.is_empty() && !joins && self.text("peer-ca").is_none();
-        let peer_default = if alone { "127.0.0.1:31659" } else { "0.0.0.0:31659" };
+        let is_alone = initial_cluster.is_empty() && !joins && self.text("peer-ca").is_none();
+        let peer_default = if is_alone { "127.0.0.1:31659" } else { "0.0.0.0:31659" };
+
         let data = self.required("data");
         let grpc_listen = self.read("grpc-listen", values::socket);
         let ops_listen = self.read("ops-listen", values::socket);
@@ -110,20 +114,24 @@ impl Check<'_> {
             Some(_) => self.read("peer-listen", values::socket),
             None => peer_default.parse().ok(),
         };
+
         let bootstrap_token =
             self.at_first_start(|check| check.secret("bootstrap-token", "bootstrap-token-file"));
         let peer_address = self.peer_address();
         let promote_after = self.read("promote-after", values::parse_duration);
         let replace_after = self.read("replace-after", values::parse_duration);
+
         let data_key = self.data_key();
         let peer_tls = self.peer_tls();
         let api_tls = self.tls_files("tls-cert", "tls-key");
         let shared_listen = self.shared_listen();
         let shared_tls = self.tls_files("shared-tls-cert", "shared-tls-key");
+
         let compat_version = self.read("compat-version", values::version);
         let timers = self.timers();
         let snapshots = self.snapshots();
         let audit = self.audit();
+
         let backup_to = self.destination("backup-to");
         let backups = self.backups(backup_to.clone());
         let backup_keys = self.backup_keys();
@@ -132,6 +140,7 @@ impl Check<'_> {
             Some(_) => self.at_first_start(|check| check.destination("restore-from")),
             None => backup_to,
         };
+
         let request_timeout = self.read("request-timeout", values::parse_duration);
         let own_heartbeat_interval = self.read("own-heartbeat-interval", values::parse_duration);
         let heartbeat_grace = self.read("heartbeat-grace", values::parse_duration);
@@ -139,18 +148,22 @@ impl Check<'_> {
         let connection_age = self.read("connection-age", values::parse_duration);
         let token_sweep = self.read("token-sweep", values::parse_duration);
         let rate_rules = self.rate_rules();
-        let origins = self.address_rules();
+        let address_rules = self.address_rules();
         let drain_delay = self.read("drain-delay", values::parse_duration);
         let drain_timeout = self.read("drain-timeout", values::parse_duration);
-        let connector_checks = self.read("connector-check-interval", values::parse_duration);
+
+        let connector_check_interval =
+            self.read("connector-check-interval", values::parse_duration);
         let sso_lifetime = self.read("sso-lifetime", values::parse_duration);
         let login_lifetime = self.login_lifetime();
         let session_lifetime = self.session_lifetime();
+
         let log = self.log();
         let environment = self.environment();
         let brand = self.brand();
         let own_addresses = self.own_addresses();
         let license_keys = self.settings.values("license-public-key").iter().map(Into::into);
+
         let (major, minor, micro, additional) = compat_version?;
         Some(Config {
             warnings: Vec::new(),
@@ -166,7 +179,7 @@ impl Check<'_> {
             drill: self.switch("drill"),
             pod_uid: self.text("pod-uid"),
             new_issuer: self.text("new-issuer"),
-            connector_check_interval: connector_checks?,
+            connector_check_interval: connector_check_interval?,
             sso_lifetime: sso_lifetime?,
             ops_listen: ops_listen?,
             peer_listen: peer_listen?,
@@ -207,7 +220,7 @@ impl Check<'_> {
             connection_age: connection_age?,
             token_sweep: token_sweep?.max(Duration::from_millis(100)),
             rate_rules,
-            address_rules: origins,
+            address_rules,
             own_heartbeat_interval: own_heartbeat_interval?,
             heartbeat_grace: heartbeat_grace?,
             drain_delay: drain_delay?,
@@ -264,8 +277,8 @@ impl Check<'_> {
             ("identity-listen", config.identity_listen.address),
         ];
         let peer = ("peer-listen", config.peer_listen, "--peer-ca, --peer-cert and --peer-key");
-        // By default, the other two use the host of grpc-listen.
-        let is_known = !self.invalid.contains("grpc-listen");
+        // By default, login-listen and identity-listen use the host of grpc-listen.
+        let is_api_host_known = !self.invalid.contains("grpc-listen");
         // An incomplete set of TLS files is reported separately.
         let is_set = |name: &&str| self.text(name).is_some();
         let is_api_plain = !["tls-cert", "tls-key"].iter().any(is_set);
@@ -273,7 +286,7 @@ impl Check<'_> {
         let is_shared_plain = !["shared-tls-cert", "shared-tls-key"].iter().any(is_set);
 
         let mut plain = Vec::new();
-        if is_api_plain && is_known {
+        if is_api_plain && is_api_host_known {
             plain.extend(api_listeners.map(|(name, address)| (name, address, api)));
         }
         if is_shared_plain && let Some(address) = config.shared_listen {
@@ -309,6 +322,7 @@ impl Check<'_> {
         if !self.switch("insecure") {
             self.require_encryption(config);
         }
+
         let election = config.timers.tick * config.timers.election_ticks * 2;
         if config.replace_after <= election {
             self.problem(
@@ -319,6 +333,7 @@ impl Check<'_> {
         if !is_valid_replica_name(&config.name) {
             self.problem("name", "is not a DNS name: use letters, digits and hyphens");
         }
+
         if !HEARTBEAT_GRACE.contains(&config.heartbeat_grace) {
             self.problem("heartbeat-grace", "must be 1s to 1h");
         }
@@ -352,23 +367,28 @@ impl Check<'_> {
 
     /// Validates values that depend on each other when a group starts or a replica joins.
     fn check_first_start(&mut self, config: &Config) {
-        let is_anywhere = config.peer_listen.ip().is_unspecified();
-        if config.join.is_some() && config.peer_address.is_none() && is_anywhere {
+        let lacks_address =
+            config.peer_address.is_none() && config.peer_listen.ip().is_unspecified();
+        if config.join.is_some() && lacks_address {
             self.problem(
                 "peer-address",
                 "is required with --join: the other replicas connect to it",
             );
         }
-        if config.auto_join.is_some() && config.peer_address.is_none() && is_anywhere {
+        if config.auto_join.is_some() && lacks_address {
             self.problem(
                 "peer-address",
                 "is required with --auto-join: the other replicas connect to it",
             );
         }
-        // A replica that joins uses the list only to find its peers.
-        if config.initial_cluster.is_empty() || config.join.is_some() {
-            return;
+
+        // A replica that joins uses --initial-cluster only to find its peers.
+        if !config.initial_cluster.is_empty() && config.join.is_none() {
+            self.check_initial_cluster(config);
         }
+    }
+
+    fn check_initial_cluster(&mut self, config: &Config) {
         let is_initial = config.initial_cluster.iter().any(|seed| seed.name == config.name);
         if !is_initial && self.text("auto-join").is_none() {
             self.problem(
@@ -376,10 +396,11 @@ impl Check<'_> {
                 "is missing in --initial-cluster: the list must include this replica",
             );
         }
+
         // An unreadable file is already reported.
-        let is_given = self.text("bootstrap-token-file").is_some();
-        let is_needed = config.initial_cluster.len() > 1 && !self.has_started;
-        if is_needed && config.bootstrap_token.is_none() && !is_given {
+        let has_token_file = self.text("bootstrap-token-file").is_some();
+        let needs_token = config.initial_cluster.len() > 1 && !self.has_started;
+        if needs_token && config.bootstrap_token.is_none() && !has_token_file {
             self.problem(
                 "bootstrap-token-file",
                 "is required with --initial-cluster: all replicas in the list need the same secret",

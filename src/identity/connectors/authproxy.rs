@@ -32,6 +32,7 @@ pub(super) fn create(
              user who sends this header signs in as any other user",
         );
     }
+
     let mut header = |key: &str, default: &str| {
         let name = config.string_or(key, default)?;
         match HeaderName::try_from(&name) {
@@ -66,20 +67,23 @@ impl RedirectConnector for AuthProxy {
                           proxy, and give its address to every replica with --trusted-proxy";
             ConnectorError::InvalidConfig(reason.to_owned())
         })?;
+
         let header = |name: &str| single_header(&headers, name);
         let user = header(&self.user_header)?.ok_or_else(|| {
             let name = &self.user_header;
             ConnectorError::InvalidConfig(format!("the proxy sent no header {name} (userHeader)"))
         })?;
-        let or_user = |name: &str| header(name).map(|value| value.unwrap_or(user).to_owned());
+        let header_or_user =
+            |name: &str| header(name).map(|value| value.unwrap_or(user).to_owned());
         let groups = header(&self.group_header)?.unwrap_or_default();
         let groups = groups.split(&self.group_separator).map(str::trim);
         let groups = groups.filter(|group| !group.is_empty()).map(str::to_owned);
+
         Ok(ConnectorIdentity {
-            user_id: or_user(&self.user_id_header)?,
+            user_id: header_or_user(&self.user_id_header)?,
             username: user.to_owned(),
-            preferred_username: or_user(&self.user_name_header)?,
-            email: or_user(&self.email_header)?,
+            preferred_username: header_or_user(&self.user_name_header)?,
+            email: header_or_user(&self.email_header)?,
             email_verified: true,
             groups: groups.chain(self.static_groups.iter().cloned()).collect(),
             // The proxy cannot be asked about a user, so there is no refresh.

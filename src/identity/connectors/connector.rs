@@ -53,6 +53,7 @@ impl Connector {
         let restrictions = Restrictions::new(kind, &mut config)?;
         let directory = DirectorySettings::new(kind, &mut config)?;
         let method = constructor(kind)(&mut config, options)?;
+
         if let LoginMethod::Redirect(connector) = &method
             && let Some(setting) = connector.missing_restriction()
             && restrictions.allows_any_email()
@@ -62,6 +63,7 @@ impl Connector {
         }
         config.warn_unknown_keys();
         let warnings = config.warnings();
+
         let connector = Connector(Arc::new(Inner { method, restrictions, directory, warnings }));
         if connector.0.restrictions.needs_groups() && !connector.source().has_groups() {
             let reason = "allowedGroups would deny every user, because the connector reads no \

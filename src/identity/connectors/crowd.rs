@@ -22,10 +22,11 @@ const PAGES_MAX: usize = 10;
 struct Crowd {
     client: RestClient,
     api: Url,
-    /// Name and password of this server as an application in Crowd.
-    application: (String, String),
+    /// The name of this server as an application in Crowd.
+    application_name: String,
+    application_password: String,
     /// If not empty, other groups are dropped, and users without any of these are denied.
-    groups: Vec<String>,
+    required_groups: Vec<String>,
     preferred_username_field: String,
     prompt: String,
 }
@@ -55,12 +56,13 @@ pub(super) fn create(
     let crowd = Crowd {
         api: endpoint(&url_setting(config, "baseURL", "")?, &["rest", "usermanagement", "1"], &[]),
         client: RestClient::new(config, options)?,
-        application: (config.string("clientID")?, config.string("clientSecret")?),
-        groups: config.strings("groups")?,
+        application_name: config.string("clientID")?,
+        application_password: config.string("clientSecret")?,
+        required_groups: config.strings("groups")?,
         preferred_username_field: config.string("preferredUsernameField")?,
         prompt: config.string_or("usernamePrompt", DEFAULT_PROMPT)?,
     };
-    check_required("clientID", &crowd.application.0)?;
+    check_required("clientID", &crowd.application_name)?;
     if !["", "key", "name", "email"].contains(&crowd.preferred_username_field.as_str()) {
         config.warn("preferredUsernameField has no effect: it must be key, name or email");
     }
@@ -70,8 +72,8 @@ pub(super) fn create(
 impl Crowd {
     /// Fails if Crowd rejects the application, which it does without JSON.
     async fn send(&self, request: RestRequest) -> Result<RestResponse, ConnectorError> {
-        let (name, password) = &self.application;
-        let response = self.client.send(request.basic(name, password)).await?;
+        let request = request.basic(&self.application_name, &self.application_password);
+        let response = self.client.send(request).await?;
         let problem = match response.status {
             401 => "clientID or clientSecret is wrong",
             403 if reason(&response).is_empty() => {
@@ -95,6 +97,7 @@ impl Crowd {
         if response.status == 201 {
             return Ok(true);
         }
+
         let reason = reason(&response);
         tracing::info!(reason, "Crowd rejected the user");
         match reason.as_str() {
@@ -112,7 +115,7 @@ impl Crowd {
     async fn find_user(
         &self,
         name: &str,
-        with_groups: bool,
+        requirements: LoginRequirements,
     ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
         let url = endpoint(&self.api, &["user"], &[("username", name)]);
         let response = self.send(RestRequest::get(url)).await?;
@@ -123,18 +126,20 @@ impl Crowd {
         if !active {
             return Ok(None);
         }
+
         let mut groups = Vec::new();
-        if with_groups || !self.groups.is_empty() {
+        if requirements.groups || !self.required_groups.is_empty() {
             groups = self.groups_of(&name).await?;
         }
-        if !self.groups.is_empty() {
-            groups.retain(|group| self.groups.contains(group));
+        if !self.required_groups.is_empty() {
+            groups.retain(|group| self.required_groups.contains(group));
             if groups.is_empty() {
                 let reason = "the user is in none of the connector's groups";
                 tracing::warn!(email, "sign-in rejected: {reason}");
                 return Err(ConnectorError::Denied(reason));
             }
         }
+
         let email = email.unwrap_or_default();
         let preferred_username = match self.preferred_username_field.as_str() {
             "key" => key.clone(),
@@ -178,10 +183,12 @@ impl Crowd {
     async fn run_checks(&self, user: Option<&str>, report: &mut CheckReport) -> Option<()> {
         let request = RestRequest::get(endpoint(&self.api, &["config", "cookie"], &[]));
         let settings = async { self.send(request).await?.json::<Value>() };
-        let action = format!("authenticate as the application {}", self.application.0);
+        let action = format!("authenticate as the application {}", self.application_name);
         report.record(action, with_timeout(settings).await)?;
+
         let name = user?;
-        let found = with_timeout(self.find_user(name, true)).await;
+        let requirements = LoginRequirements { groups: true, ..LoginRequirements::default() };
+        let found = with_timeout(self.find_user(name, requirements)).await;
         let unknown = ConnectorError::Denied("no active user has this name");
         let found = found.and_then(|found| found.ok_or(unknown));
         report.user = report.record(format!("find the user {name}"), found);
@@ -210,7 +217,7 @@ impl PasswordConnector for Crowd {
             if !self.create_session(&[], json!({"username": login, "password": password})).await? {
                 return Ok(None);
             }
-            self.find_user(login, requirements.groups).await
+            self.find_user(login, requirements).await
         })
         .await
     }
@@ -235,7 +242,7 @@ impl IdentitySource for Crowd {
             Err(error) => return Err(error),
         }
         // Another user may have the name by now.
-        let found = self.find_user(name, requirements.groups).await?;
+        let found = self.find_user(name, requirements).await?;
         Ok(found.filter(|found| found.user_id == known.user_id))
     }
 

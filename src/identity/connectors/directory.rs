@@ -99,7 +99,7 @@ pub enum Standing {
         email: String,
         groups: Option<Vec<String>>,
     },
-    /// The groups of this user cannot be read, but those of others may be.
+    /// The groups of this user cannot be read, but other users' groups may still be readable.
     Unknown(ConnectorError),
 }
 

@@ -24,8 +24,9 @@ struct Keystone {
     api: Url,
     /// An object with the ID or the name of the users' domain.
     domain: Value,
-    /// Name and password of the account that reads users for a refresh. The name may be empty.
-    service_account: (String, String),
+    /// The service account, which reads users for a refresh. Empty if there is none.
+    service_name: String,
+    service_password: String,
     /// Kept until Keystone rejects it, because each new one costs Keystone a password hash.
     service_token: Mutex<Option<String>>,
 }
@@ -74,12 +75,13 @@ pub(super) fn create(
         client: RestClient::new(config, options)?,
         api,
         domain: if is_domain_id(&domain) { json!({"id": domain}) } else { json!({"name": domain}) },
-        service_account: (config.string("keystoneUsername")?, config.string("keystonePassword")?),
+        service_name: config.string("keystoneUsername")?,
+        service_password: config.string("keystonePassword")?,
         service_token: Mutex::default(),
     })))
 }
 
-/// IDs are UUIDs, except that of the first domain.
+/// IDs are UUIDs, except `default`, which is the ID of the first domain.
 fn is_domain_id(domain: &str) -> bool {
     let digits = domain.replace('-', "");
     domain == "default" || (digits.len() == 32 && digits.chars().all(|c| c.is_ascii_hexdigit()))
@@ -89,7 +91,8 @@ impl Keystone {
     /// None if the name or the password is wrong, or if the user has no role in the scope.
     async fn request_token(
         &self,
-        (name, password): (&str, &str),
+        name: &str,
+        password: &str,
         scope: Option<Value>,
     ) -> Result<Option<Token>, ConnectorError> {
         let user = json!({"name": name, "domain": self.domain, "password": password});
@@ -101,6 +104,7 @@ impl Keystone {
         let url = endpoint(&self.api, &["auth", "tokens"], &[("nocatalog", "")]);
         let response =
             self.client.send(RestRequest::post_json(url, &json!({"auth": auth}))).await?;
+
         if response.header("openstack-auth-receipt").is_some() {
             let reason = "Keystone requires a second factor of the user";
             tracing::warn!(name, "sign-in rejected: {reason}");
@@ -111,6 +115,7 @@ impl Keystone {
             let is_expired = message.starts_with("The password is expired");
             return if is_expired { Err(ConnectorError::PasswordExpired) } else { Ok(None) };
         }
+
         let body: Value = response.json()?;
         let user_id = body.pointer("/token/user/id").and_then(Value::as_str);
         let (secret, user_id) = (response.header("x-subject-token").zip(user_id))
@@ -121,9 +126,10 @@ impl Keystone {
 
     /// A token for the default project of the service account, or else for the system.
     async fn request_service_token(&self) -> Result<String, ConnectorError> {
-        let account = (self.service_account.0.as_str(), self.service_account.1.as_str());
+        let name = &self.service_name;
+        let password = &self.service_password;
         let invalid = |reason: &str| ConnectorError::InvalidConfig(reason.to_owned());
-        let token = match self.request_token(account, None).await {
+        let token = match self.request_token(name, password, None).await {
             // These errors must not appear to be about the user whose identity is refreshed.
             Err(ConnectorError::PasswordExpired) => Err(invalid("keystonePassword has expired")),
             Err(ConnectorError::Denied(_)) => {
@@ -136,9 +142,10 @@ impl Keystone {
         if token.has_project {
             return Ok(token.secret);
         }
-        let for_system =
-            self.request_token(account, Some(json!({"system": {"all": true}}))).await?;
-        Ok(for_system.unwrap_or(token).secret)
+
+        let system_token =
+            self.request_token(name, password, Some(json!({"system": {"all": true}}))).await?;
+        Ok(system_token.unwrap_or(token).secret)
     }
 
     async fn get(&self, path: &[&str], token: &str) -> Result<RestResponse, ConnectorError> {
@@ -159,6 +166,7 @@ impl Keystone {
             let response = self.get(&["users", id], &token).await?;
             let is_refused = matches!(response.status, 401 | 403);
             *self.service_token.lock() = if is_refused { None } else { Some(token.clone()) };
+
             match response.status {
                 401 | 403 if !is_new => (),
                 403 => {
@@ -182,6 +190,7 @@ impl Keystone {
         if user.enabled == Some(false) {
             return Ok(None);
         }
+
         let mut list = GroupList { groups: Vec::new(), truncated: false };
         if requirements.groups {
             list = self.get(&["users", &user.id, "groups"], token).await?.json()?;
@@ -189,6 +198,7 @@ impl Keystone {
         if list.truncated {
             tracing::warn!("user signed in without some groups: raise list_limit in Keystone");
         }
+
         let email = user.email.unwrap_or_default();
         Ok(Some(ConnectorIdentity {
             user_id: user.id,
@@ -206,7 +216,7 @@ impl Keystone {
     }
 
     fn can_refresh(&self) -> bool {
-        !self.service_account.0.is_empty()
+        !self.service_name.is_empty()
     }
 }
 
@@ -227,7 +237,7 @@ impl PasswordConnector for Keystone {
             return Ok(None);
         }
         with_timeout(async {
-            let Some(token) = self.request_token((login, password), None).await? else {
+            let Some(token) = self.request_token(login, password, None).await? else {
                 return Ok(None);
             };
             let response = self.get(&["users", &token.user_id], &token.secret).await?;
@@ -262,7 +272,7 @@ impl IdentitySource for Keystone {
         let version = with_timeout(async { self.client.send(request).await?.json::<Value>() });
         let is_reachable = report.record("read the version of the API", version.await).is_some();
         if is_reachable && self.can_refresh() {
-            let action = format!("read users as {}", self.service_account.0);
+            let action = format!("read users as {}", self.service_name);
             report.record(action, with_timeout(self.read_user(UNKNOWN_USER_ID)).await);
         }
         report

@@ -8,14 +8,14 @@ use super::{ConnectorError, ConnectorIdentity};
 /// Characters of a group's name in the log.
 const LOGGED_CHARS_MAX: usize = 100;
 
-/// Changes only names that are displayed: a changed address or group could be that of others.
+/// Changes only names that are displayed: a changed address or group could name another principal.
 pub(super) fn fit(mut identity: ConnectorIdentity) -> Result<ConnectorIdentity, ConnectorError> {
     if !is_storable(&identity.email, 0) || !is_storable(&identity.user_id, 0) {
         let reason = "the e-mail address or the user ID is too long or has a control character";
         return Err(ConnectorError::InvalidResponse(reason));
     }
     fit_display_name(&mut identity.username);
-    // Applications may identify users by it.
+    // Applications may identify users by the preferred name, so it is never shortened.
     if !is_storable(&identity.preferred_username, 0) {
         identity.preferred_username.clear();
     }

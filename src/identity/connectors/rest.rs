@@ -52,20 +52,15 @@ impl RestClient {
     /// statuses.
     pub(super) async fn send(&self, request: RestRequest) -> Result<RestResponse, ConnectorError> {
         let RestRequest { method, url, headers, body } = request;
-        let mut header_map = HeaderMap::new();
-        header_map.insert(ACCEPT, HeaderValue::from_static("application/json"));
-        for (name, value) in headers {
-            let mut value = HeaderValue::try_from(value)
-                .map_err(|_| ConnectorError::InvalidResponse("a token has invalid characters"))?;
-            value.set_sensitive(true);
-            header_map.insert(name, value);
-        }
+        let header_map = request_headers(headers)?;
+
         let endpoint = format!("{}{}", url.origin().ascii_serialization(), url.path());
         let failed = |error| transport_error(&endpoint, &error);
         let mut received = self.0.send(method, url, header_map, body).await.map_err(failed)?;
         let body = read_body(&mut received, BODY_BYTES_MAX).await.map_err(failed)?;
         let headers = std::mem::take(received.headers_mut());
         let response = RestResponse { status: received.status().as_u16(), headers, body, endpoint };
+
         let error = match response.status {
             429 => RATE_LIMITED,
             403 if response.has_rate_limit_headers() => RATE_LIMITED,
@@ -75,6 +70,18 @@ impl RestClient {
         response.log_error();
         Err(error)
     }
+}
+
+fn request_headers(headers: Vec<(HeaderName, String)>) -> Result<HeaderMap, ConnectorError> {
+    let mut header_map = HeaderMap::new();
+    header_map.insert(ACCEPT, HeaderValue::from_static("application/json"));
+    for (name, value) in headers {
+        let mut value = HeaderValue::try_from(value)
+            .map_err(|_| ConnectorError::InvalidResponse("a token has invalid characters"))?;
+        value.set_sensitive(true);
+        header_map.insert(name, value);
+    }
+    Ok(header_map)
 }
 
 pub(super) struct RestRequest {

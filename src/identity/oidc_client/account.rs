@@ -18,7 +18,7 @@ const USERINFO_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Account {
     /// The `sub` claim.
     pub subject: String,
-    /// The claims of the ID token, overridden by those of the userinfo.
+    /// The claims of the ID token, overridden by the userinfo.
     pub claims: Map<String, Value>,
     /// False if the userinfo request of a refresh failed, so that any claim may be missing.
     pub is_complete: bool,
@@ -27,8 +27,8 @@ pub struct Account {
 }
 
 impl RelyingParty {
-    /// Exchanges the authorization code and returns the user. With `more`, the userinfo is
-    /// requested as well.
+    /// Exchanges the authorization code and returns the user. If `with_userinfo` is set, the
+    /// userinfo is requested as well.
     pub(crate) async fn account_from_code(
         &self,
         configuration: &OidcConfig,
@@ -41,6 +41,7 @@ impl RelyingParty {
         }
         let VerifiedTokens { mut claims, tokens } =
             self.exchange_code(configuration, &provider, response).await?;
+
         let subject = string_claim(&claims, "sub").unwrap_or_default().to_owned();
         if with_userinfo {
             merge_userinfo(
@@ -64,6 +65,7 @@ impl RelyingParty {
         let client = self.client(configuration, &provider)?;
         let old = RefreshToken::new(refresh_token.to_owned());
         let Some(tokens) = refresh_tokens(&client, &provider, &old).await? else { return Ok(None) };
+
         let mut claims = Map::new();
         if let Some(token) = &tokens.id_token {
             let source = TokenSource::Refresh;
@@ -72,15 +74,14 @@ impl RelyingParty {
                 return Err(OidcError::InvalidToken("sub does not match"));
             }
         }
+
         let refresh_token = tokens.refresh_token.map(RefreshToken::into_secret);
         let mut is_complete = true;
         // A refresh may return no ID token (OpenID Connect Core, section 12.2).
         if with_userinfo || claims.is_empty() {
             let userinfo = request_userinfo(&provider, &tokens.access_token, subject);
-            match tokio::time::timeout(USERINFO_TIMEOUT, userinfo)
-                .await
-                .unwrap_or(Err(OidcError::Timeout))
-            {
+            let userinfo = tokio::time::timeout(USERINFO_TIMEOUT, userinfo).await;
+            match userinfo.unwrap_or(Err(OidcError::Timeout)) {
                 Ok(info) => merge_userinfo(&mut claims, info),
                 // The previous refresh token may be invalid now, so the new one must be stored.
                 Err(error)

@@ -18,7 +18,7 @@ pub struct OidcUser {
     pub has_groups_overage: bool,
     /// When the ID token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
-    /// When it was issued; 0 if it does not say.
+    /// When the ID token was issued; 0 if it does not say.
     pub issued_at: u64,
     /// When the provider gave the claims, in microseconds; 0 if the token does not say.
     pub claimed_us: u64,
@@ -111,17 +111,8 @@ pub(super) fn user_from_claims(
     userinfo: Option<&Claims>,
     configuration: &OidcConfig,
 ) -> Result<OidcUser, OidcError> {
-    // `email` and `email_verified` must come from the same source.
-    let source = match userinfo {
-        Some(userinfo) if string_claim(claims, "email").is_none() => userinfo,
-        _ => claims,
-    };
-    let email = string_claim(source, "email");
-    let email = email.ok_or(OidcError::InvalidClaims("email is missing"))?;
-    let verified = source.get("email_verified").and_then(Value::as_bool);
-    if configuration.require_email_verified && verified != Some(true) {
-        return Err(OidcError::EmailUnverified);
-    }
+    let email = checked_email(claims, userinfo, configuration)?;
+
     let groups = groups_of(claims).or_else(|| groups_of(userinfo?));
     let has_groups_overage = groups.is_none() && has_groups_overage(claims);
     if has_groups_overage {
@@ -129,6 +120,7 @@ pub(super) fn user_from_claims(
     }
     let groups = groups.map(group_names).transpose()?.unwrap_or_default();
     warn_repeated_group(&groups);
+
     let issued_at = claims.get("iat").and_then(Value::as_u64).unwrap_or(0);
     let claimed_us = claims.get("claims_time_us").and_then(Value::as_u64);
     Ok(OidcUser {
@@ -141,6 +133,27 @@ pub(super) fn user_from_claims(
         has_groups_overage,
         expires_at: claims.get("exp").and_then(Value::as_u64).unwrap_or(0),
     })
+}
+
+/// The user's address, which must be verified if the configuration requires that.
+fn checked_email<'c>(
+    claims: &'c Claims,
+    userinfo: Option<&'c Claims>,
+    configuration: &OidcConfig,
+) -> Result<&'c str, OidcError> {
+    // `email` and `email_verified` must come from the same source.
+    let source = match userinfo {
+        Some(userinfo) if string_claim(claims, "email").is_none() => userinfo,
+        _ => claims,
+    };
+    let email = string_claim(source, "email");
+    let email = email.ok_or(OidcError::InvalidClaims("email is missing"))?;
+
+    let verified = source.get("email_verified").and_then(Value::as_bool);
+    if configuration.require_email_verified && verified != Some(true) {
+        return Err(OidcError::EmailUnverified);
+    }
+    Ok(email)
 }
 
 /// A list of strings, or one string.

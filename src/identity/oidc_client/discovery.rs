@@ -67,7 +67,7 @@ struct CacheEntry {
 #[derive(Debug)]
 pub(super) struct ProviderCache {
     clients: HttpClients,
-    own: Option<Url>,
+    own_url: Option<Url>,
     overrides: DiscoveryOverrides,
     /// Never locked during a request.
     entry: Mutex<Option<CacheEntry>>,
@@ -76,15 +76,15 @@ pub(super) struct ProviderCache {
 }
 
 impl ProviderCache {
-    /// With `localhost_issuer`, requests to the issuer go to `own`.
+    /// With `localhost_issuer`, requests to the issuer go to `own_url`.
     pub(super) fn new(
         clients: HttpClients,
-        own: Option<Url>,
+        own_url: Option<Url>,
         overrides: DiscoveryOverrides,
     ) -> ProviderCache {
         ProviderCache {
             clients,
-            own,
+            own_url,
             overrides,
             entry: Mutex::default(),
             request_lock: tokio::sync::Mutex::default(),
@@ -96,19 +96,19 @@ impl ProviderCache {
         &self,
         configuration: &OidcConfig,
     ) -> Result<RemoteProvider, OidcError> {
-        let source = cache_key(configuration);
-        if let Some(result) = self.cached(&source) {
+        let key = cache_key(configuration);
+        if let Some(result) = self.cached(&key) {
             return result;
         }
         let _guard = self.request_lock.lock().await;
         // The previous holder of the lock may have filled the cache.
-        if let Some(result) = self.cached(&source) {
+        if let Some(result) = self.cached(&key) {
             return result;
         }
-        let result = self.discover(&source).await;
-        let until = Instant::now() + if result.is_ok() { METADATA_TTL } else { FAILURE_TTL };
-        *self.lock_entry() =
-            Some(CacheEntry { key: source, result: result.clone(), expires_at: until });
+
+        let result = self.discover(&key).await;
+        let expires_at = Instant::now() + if result.is_ok() { METADATA_TTL } else { FAILURE_TTL };
+        *self.lock_entry() = Some(CacheEntry { key, result: result.clone(), expires_at });
         result
     }
 
@@ -127,11 +127,12 @@ impl ProviderCache {
         old: &RemoteProvider,
         is_limited: bool,
     ) -> Result<Option<RemoteProvider>, OidcError> {
-        let source = cache_key(configuration);
+        let key = cache_key(configuration);
         let _guard = self.request_lock.lock().await;
+
         let mut provider = {
             let mut entry = self.lock_entry();
-            let Some(provider) = cached_provider(&mut entry, &source) else { return Ok(None) };
+            let Some(provider) = cached_provider(&mut entry, &key) else { return Ok(None) };
             if provider.keys_requested_at > old.keys_requested_at {
                 return Ok(Some(provider.clone()));
             }
@@ -141,10 +142,12 @@ impl ProviderCache {
             provider.keys_requested_at = Instant::now();
             provider.clone()
         };
+
         let keys = JsonWebKeySet::fetch_async(provider.metadata.jwks_uri(), &provider.http);
         let keys = timeout(DISCOVERY_TIMEOUT, keys).await.map_err(|_| OidcError::Timeout)?;
         provider.keys = check_key_count(keys.map_err(discovery_error)?)?;
-        if let Some(cached) = cached_provider(&mut self.lock_entry(), &source) {
+
+        if let Some(cached) = cached_provider(&mut self.lock_entry(), &key) {
             cached.clone_from(&provider);
         }
         Ok(Some(provider))
@@ -154,23 +157,23 @@ impl ProviderCache {
         self.entry.lock()
     }
 
-    fn cached(&self, source: &CacheKey) -> Option<Result<RemoteProvider, OidcError>> {
+    fn cached(&self, key: &CacheKey) -> Option<Result<RemoteProvider, OidcError>> {
         let entry = self.lock_entry();
-        let is_valid =
-            |entry: &&CacheEntry| entry.key == *source && Instant::now() < entry.expires_at;
+        let is_valid = |entry: &&CacheEntry| entry.key == *key && Instant::now() < entry.expires_at;
         entry.as_ref().filter(is_valid).map(|entry| entry.result.clone())
     }
 
-    async fn discover(&self, source: &CacheKey) -> Result<RemoteProvider, OidcError> {
+    async fn discover(&self, key: &CacheKey) -> Result<RemoteProvider, OidcError> {
         let issuer =
-            IssuerUrl::new(source.issuer.clone()).map_err(|_| OidcError::InvalidUrl("issuer"))?;
-        let own = if source.localhost { self.own.as_ref() } else { None };
-        let fetch = self.clients.for_issuer(issuer.url(), own);
+            IssuerUrl::new(key.issuer.clone()).map_err(|_| OidcError::InvalidUrl("issuer"))?;
+        let own_url = if key.localhost { self.own_url.as_ref() } else { None };
+        let http = self.clients.for_issuer(issuer.url(), own_url);
         let discovery = DiscoveryClient {
-            http: fetch.clone(),
-            issuer: source.issuer.clone(),
+            http: http.clone(),
+            issuer: key.issuer.clone(),
             overrides: self.overrides.clone(),
         };
+
         let metadata =
             timeout(DISCOVERY_TIMEOUT, Metadata::discover_async(issuer, &discovery)).await;
         let mut metadata = metadata.map_err(|_| OidcError::Timeout)?.map_err(discovery_error)?;
@@ -181,7 +184,7 @@ impl ProviderCache {
         Ok(RemoteProvider {
             metadata: Arc::new(metadata),
             keys,
-            http: fetch,
+            http,
             keys_requested_at: Instant::now(),
         })
     }
@@ -214,9 +217,9 @@ impl<'c> AsyncHttpClient<'c> for DiscoveryClient {
 
 fn cached_provider<'a>(
     entry: &'a mut Option<CacheEntry>,
-    source: &CacheKey,
+    key: &CacheKey,
 ) -> Option<&'a mut RemoteProvider> {
-    entry.as_mut().filter(|entry| entry.key == *source)?.result.as_mut().ok()
+    entry.as_mut().filter(|entry| entry.key == *key)?.result.as_mut().ok()
 }
 
 fn cache_key(configuration: &OidcConfig) -> CacheKey {

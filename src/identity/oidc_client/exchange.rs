@@ -29,6 +29,7 @@ const CLOCK_SKEW_SECONDS_MAX: u64 = 60;
 const CLIENT_ERRORS: [&str; 2] = ["invalid_client", "unauthorized_client"];
 
 const NO_TOKEN_ENDPOINT: OidcError = OidcError::Discovery("the issuer has no token endpoint");
+const INVALID_USERINFO: OidcError = OidcError::InvalidClaims("invalid userinfo response");
 
 pub(super) async fn request_tokens(
     client: &OauthClient,
@@ -97,7 +98,6 @@ pub(super) async fn request_userinfo(
     access: &AccessToken,
     subject: &str,
 ) -> Result<Claims, OidcError> {
-    const UNREADABLE: OidcError = OidcError::InvalidClaims("invalid userinfo response");
     let endpoint = provider.metadata.userinfo_endpoint();
     let endpoint =
         endpoint.ok_or(OidcError::InvalidClaims("the provider has no userinfo endpoint"))?;
@@ -106,23 +106,27 @@ pub(super) async fn request_userinfo(
         .header(AUTHORIZATION, format!("Bearer {}", access.secret()))
         .body(Vec::new())
         .map_err(|_| OidcError::InvalidUrl("userinfo_endpoint"))?;
+
     let response = provider.http.call(request).await.map_err(OidcError::RequestFailed)?;
     if !response.status().is_success() {
         tracing::warn!(status = %response.status(), "userinfo request failed");
-        return Err(UNREADABLE);
+        return Err(INVALID_USERINFO);
     }
-    let userinfo = if let Ok(userinfo) = serde_json::from_slice(response.body()) {
-        userinfo
-    } else {
-        let token = std::str::from_utf8(response.body()).map_err(|_| UNREADABLE)?;
-        jwt::verify(token.trim(), &provider.keys, algorithms(provider)).map_err(|_| UNREADABLE)?
-    };
-    let userinfo = normalized(userinfo);
+
+    let userinfo = normalized(parse_userinfo(provider, response.body())?);
     match string_claim(&userinfo, "sub") {
-        None => Err(UNREADABLE),
+        None => Err(INVALID_USERINFO),
         Some(sub) if sub != subject => Err(OidcError::InvalidToken("sub does not match")),
         Some(_) => Ok(userinfo),
     }
+}
+
+fn parse_userinfo(provider: &RemoteProvider, body: &[u8]) -> Result<Claims, OidcError> {
+    if let Ok(userinfo) = serde_json::from_slice(body) {
+        return Ok(userinfo);
+    }
+    let token = std::str::from_utf8(body).map_err(|_| INVALID_USERINFO)?;
+    jwt::verify(token.trim(), &provider.keys, algorithms(provider)).map_err(|_| INVALID_USERINFO)
 }
 
 /// Where an ID token comes from, which determines the audience and nonce checks.
@@ -156,6 +160,7 @@ pub(super) async fn verify_token(
         Err(JwtError::KeyUnknown) => Ok(None),
         Err(JwtError::Invalid(reason)) => Err(reason),
     };
+
     let checked = tokio::task::spawn_blocking(check)
         .await
         .unwrap_or(Err("the verification failed unexpectedly"));
@@ -183,22 +188,23 @@ fn validate_claims(
     if string_claim(claims, "iss") != Some(issuer) {
         return Err("iss names another issuer");
     }
-    let is_shared = match claims.get("aud") {
+    let has_other_audiences = match claims.get("aud") {
         Some(Value::String(only)) if only == client_id => false,
         Some(Value::Array(all)) if all.iter().any(|one| one == client_id) => {
             all.iter().any(|one| one != client_id)
         }
         _ => return Err(INVALID_AUDIENCE),
     };
+
     let nonce = match source {
         TokenSource::Caller => return Ok(()),
         TokenSource::Refresh => None,
         TokenSource::Login(nonce) => Some(nonce),
     };
-    // The provider issued this token to this client.
+    // The token of a login or a refresh must have been issued to this client.
     match string_claim(claims, "azp") {
         Some(party) if party != client_id => return Err("azp names another client"),
-        None if is_shared => return Err("several audiences, but no azp"),
+        None if has_other_audiences => return Err("several audiences, but no azp"),
         _ => (),
     }
     if !matches_nonce(nonce.as_ref(), string_claim(claims, "nonce")) {

@@ -40,6 +40,13 @@ pub(super) fn verify(
     let (header, claims) = signed_part.split_once('.').ok_or(NO_TOKEN)?;
     let decoded = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| NO_TOKEN);
     let header: Header = serde_json::from_slice(&decoded(header)?).map_err(|_| NO_TOKEN)?;
+
+    check_header(&header, allowed)?;
+    check_signature(&header, keys, signed_part, &decoded(signature)?)?;
+    serde_json::from_slice(&decoded(claims)?).map_err(|_| NO_TOKEN)
+}
+
+fn check_header(header: &Header, allowed: &[CoreJwsSigningAlgorithm]) -> Result<(), JwtError> {
     // Access tokens of the same provider (`at+jwt`) are rejected.
     let is_jwt = |typ: &String| {
         let typ = typ.to_ascii_lowercase();
@@ -48,11 +55,20 @@ pub(super) fn verify(
     if !header.typ.as_ref().is_none_or(is_jwt) || header.cty.is_some() || header.crit.is_some() {
         return Err(JwtError::Invalid("unsupported token type"));
     }
+
     // Only asymmetric algorithms: HMAC tokens can be forged with the client secret.
     if !allowed.contains(&header.alg) || !is_asymmetric(&header.alg) {
         return Err(JwtError::Invalid("signing algorithm not allowed"));
     }
-    let signature = decoded(signature)?;
+    Ok(())
+}
+
+fn check_signature(
+    header: &Header,
+    keys: &JsonWebKeySet<CoreJsonWebKey>,
+    signed_part: &str,
+    signature: &[u8],
+) -> Result<(), JwtError> {
     let matches_key_id = |key: &&CoreJsonWebKey| {
         header.kid.is_none() || key.key_id().map(|id| id.as_str()) == header.kid.as_deref()
     };
@@ -60,18 +76,18 @@ pub(super) fn verify(
     if candidates.peek().is_none() {
         return Err(JwtError::KeyUnknown);
     }
+
     // `verify_signature` rejects keys for another algorithm or use.
-    if !candidates
-        .any(|key| key.verify_signature(&header.alg, signed_part.as_bytes(), &signature).is_ok())
-    {
-        // Without a key ID, the token may be signed with a new key.
-        return Err(if header.kid.is_none() {
-            JwtError::KeyUnknown
-        } else {
-            JwtError::Invalid("invalid signature")
-        });
+    let is_valid = candidates
+        .any(|key| key.verify_signature(&header.alg, signed_part.as_bytes(), signature).is_ok());
+    if is_valid {
+        return Ok(());
     }
-    serde_json::from_slice(&decoded(claims)?).map_err(|_| NO_TOKEN)
+    // Without a key ID, the token may be signed with a new key.
+    if header.kid.is_none() {
+        return Err(JwtError::KeyUnknown);
+    }
+    Err(JwtError::Invalid("invalid signature"))
 }
 
 /// Whether a text has the form of a signed token. Avoids requests to the issuer for other texts.

@@ -8,7 +8,7 @@ pub(crate) struct DiscoveryOverrides {
     /// The issuer in tokens, if it is not the URL of the discovery. The issuer in the document is
     /// then ignored.
     pub(crate) issuer_alias: Option<IssuerUrl>,
-    /// Fields that replace those of the document.
+    /// These fields are added to the document, and replace fields with the same name.
     pub(crate) fields: Map<String, Value>,
 }
 

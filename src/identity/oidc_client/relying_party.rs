@@ -72,15 +72,15 @@ impl fmt::Debug for RelyingParty {
 }
 
 impl RelyingParty {
-    /// For login to this server, which is itself reachable as a provider at `own`.
+    /// For login to this server, which is itself reachable as a provider at `own_url`.
     pub fn new(
         roots: &TrustedRoots,
-        own: &str,
+        own_url: &str,
         clock: Arc<dyn Clock>,
     ) -> Result<RelyingParty, String> {
-        let own = Url::parse(own).map_err(|error| error.to_string())?;
+        let own_url = Url::parse(own_url).map_err(|error| error.to_string())?;
         let clients = HttpClients::new(&ClientTlsOptions::with_roots(roots))?;
-        let providers = ProviderCache::new(clients, Some(own), DiscoveryOverrides::default());
+        let providers = ProviderCache::new(clients, Some(own_url), DiscoveryOverrides::default());
         Ok(RelyingParty { providers, secret_in_body: false, clock })
     }
 
@@ -123,24 +123,26 @@ impl RelyingParty {
     ) -> Result<AuthorizationUrl, OidcError> {
         let provider = self.providers.get(configuration).await?;
         let client = self.client(configuration, &provider)?;
+
         let LoginSecrets { state, nonce, verifier } = secrets;
         let state = CsrfToken::new(state);
         let nonce = Nonce::new(nonce);
         let mut request = client
             .authorize_url(CoreAuthenticationFlow::AuthorizationCode, || state, || nonce)
             .add_scopes(scopes(configuration));
-        let is_pkce = supports_pkce(&provider);
-        if is_pkce {
+        let uses_pkce = supports_pkce(&provider);
+        if uses_pkce {
             let verifier = PkceCodeVerifier::new(verifier);
             request =
                 request.set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier));
         }
+
         let (url, ..) = request.url();
         let url = with_accessible_host(
             with_sorted_query(url),
             &configuration.user_accessible_issuer_host,
         )?;
-        Ok(AuthorizationUrl { url: url.into(), uses_pkce: is_pkce })
+        Ok(AuthorizationUrl { url: url.into(), uses_pkce })
     }
 
     /// Exchanges the authorization code and returns the user.
@@ -171,6 +173,7 @@ impl RelyingParty {
         check_iss_parameter(provider, response.issuer.as_deref())?;
         let client = self.client(configuration, provider)?;
         let tokens = request_tokens(&client, provider, response.code, response.verifier).await?;
+
         let id_token = tokens.id_token.as_deref();
         let id_token =
             id_token.ok_or(OidcError::InvalidToken("the token response has no ID token"))?;
@@ -212,6 +215,7 @@ impl RelyingParty {
         if let Some(claims) = first.await? {
             return Ok(claims);
         }
+
         // A lock replaces the keys of the built-in provider at once, and must not fail the next login.
         let is_limited = matches!(source, TokenSource::Caller) && !configuration.localhost_issuer;
         let claims = match self.providers.refresh_keys(configuration, &provider, is_limited).await?
@@ -293,7 +297,7 @@ fn with_sorted_query(mut url: Url) -> Url {
     url
 }
 
-/// Replaces scheme, host and port by those of `user_accessible_issuer_host`, if set.
+/// Takes the scheme, host and port from `user_accessible_issuer_host`, if it is set.
 fn with_accessible_host(mut url: Url, host: &str) -> Result<Url, OidcError> {
     const INVALID_HOST: OidcError = OidcError::InvalidUrl("user_accessible_issuer_host");
     if host.is_empty() {

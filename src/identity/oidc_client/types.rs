@@ -51,7 +51,7 @@ pub(super) type Metadata = openidconnect::ProviderMetadata<
 /// library requires. The default signing algorithm is RS256, which every provider supports (OpenID
 /// Connect Discovery, section 3).
 pub(super) fn reduce_metadata(given: &Map<String, Value>) -> Value {
-    const TEXTS: [&str; 5] =
+    const TEXT_FIELDS: [&str; 5] =
         ["issuer", "authorization_endpoint", "token_endpoint", "userinfo_endpoint", "jwks_uri"];
     const LIST_FIELDS: [&str; 4] = [
         "scopes_supported",
@@ -60,25 +60,32 @@ pub(super) fn reduce_metadata(given: &Map<String, Value>) -> Value {
         "code_challenge_methods_supported",
     ];
     const ISS_PARAMETER_FIELD: &str = "authorization_response_iss_parameter_supported";
-    let texts = TEXTS.iter().filter_map(|&name| {
-        let text = given.get(name).filter(|value| value.is_string())?;
-        Some((name.to_owned(), text.clone()))
-    });
-    let lists = LIST_FIELDS.iter().filter_map(|&name| {
-        let values = given.get(name)?.as_array()?.iter();
-        let texts: Vec<Value> = values.filter(|value| value.is_string()).cloned().collect();
-        (!texts.is_empty()).then(|| (name.to_owned(), Value::Array(texts)))
-    });
-    let flag = given.get(ISS_PARAMETER_FIELD).filter(|value| value.is_boolean());
-    let flag = flag.map(|flag| (ISS_PARAMETER_FIELD.to_owned(), flag.clone()));
-    let defaults = [
+
+    let mut reduced = Map::new();
+    for (name, default) in [
         ("response_types_supported", "code"),
         ("subject_types_supported", "public"),
         ("id_token_signing_alg_values_supported", "RS256"),
-    ];
-    let defaults = defaults.into_iter().map(|(name, value)| (name.to_owned(), json!([value])));
-    // Later values replace earlier ones.
-    Value::Object(defaults.chain(texts).chain(lists).chain(flag).collect())
+    ] {
+        reduced.insert(name.to_owned(), json!([default]));
+    }
+
+    for name in TEXT_FIELDS {
+        if let Some(text @ Value::String(_)) = given.get(name) {
+            reduced.insert(name.to_owned(), text.clone());
+        }
+    }
+    for name in LIST_FIELDS {
+        let Some(Value::Array(values)) = given.get(name) else { continue };
+        let texts: Vec<Value> = values.iter().filter(|value| value.is_string()).cloned().collect();
+        if !texts.is_empty() {
+            reduced.insert(name.to_owned(), Value::Array(texts));
+        }
+    }
+    if let Some(flag @ Value::Bool(_)) = given.get(ISS_PARAMETER_FIELD) {
+        reduced.insert(ISS_PARAMETER_FIELD.to_owned(), flag.clone());
+    }
+    Value::Object(reduced)
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]

@@ -26,6 +26,14 @@ pub(super) struct AssertionTimes {
     pub(super) session_end: Option<LogTime>,
 }
 
+/// The login that a SAML response belongs to.
+#[derive(Clone, Copy)]
+pub struct RelayState<'a> {
+    pub connector_id: &'a str,
+    /// The `state` parameter of the callback.
+    pub login_id: &'a str,
+}
+
 /// What the identity provider returns unchanged: the login and its connector.
 pub(super) fn relay_state(login: &Transaction) -> String {
     format!("{}.{}", login.id, tag(&login.connector))
@@ -40,13 +48,16 @@ fn ticket_digest(state: &str, ticket: &str) -> Vec<u8> {
 }
 
 impl ProviderView {
-    /// The ID of the connector and of the login that a relay state names.
-    pub fn parse_relay_state<'a>(&self, relay_state: &'a str) -> Option<(&str, &'a str)> {
-        let (state, wanted) = relay_state.split_once('.')?;
+    /// None if the text is malformed or names an unknown connector.
+    pub fn parse_relay_state<'a>(&'a self, text: &'a str) -> Option<RelayState<'a>> {
+        let (login_id, connector_tag) = text.split_once('.')?;
         let is_url_safe = |c: char| c.is_ascii_alphanumeric() || ['-', '_'].contains(&c);
         let connector =
-            self.state.identity().connectors().iter().find(|it| tag(&it.id) == wanted)?;
-        state.chars().all(is_url_safe).then_some((connector.id.as_str(), state))
+            self.state.identity().connectors().iter().find(|it| tag(&it.id) == connector_tag)?;
+        login_id
+            .chars()
+            .all(is_url_safe)
+            .then_some(RelayState { connector_id: &connector.id, login_id })
     }
 }
 
@@ -55,16 +66,19 @@ impl Provider {
     pub async fn accept_assertion(
         &self,
         view: &ProviderView,
-        (connector_id, state): (&str, &str),
+        relay_state: RelayState<'_>,
         response: &str,
         visitor: &Visitor,
     ) -> Result<String, LoginError> {
+        let RelayState { connector_id, login_id: state } = relay_state;
         let connector = self.open(view, connector_id).ok_or(LoginError::ConnectorUnknown)?;
         if !view.has_sign_in_records() {
             return Err(LoginError::UpgradeUnfinished);
         }
+
         let callback = view.issuer.endpoint_url("/callback");
         let verified = connector.verify_assertion(&callback, state, response).await?;
+
         let id = hex::encode(token_digest(&verified.id));
         let ticket = entropy::url_secret();
         let micros = |seconds: Option<u64>| seconds.unwrap_or_default().saturating_mul(SECOND_US);
@@ -82,6 +96,7 @@ impl Provider {
             person: Some(person),
             ends_us: 0,
         };
+
         let command = AcceptAssertion { assertion: Some(assertion) };
         match self.execute(command, &visitor.origin, visitor.deadline).await {
             Ok(()) => Ok(format!("state={state}&assertion={id}&ticket={ticket}")),
@@ -106,6 +121,7 @@ impl Provider {
             .get(query.get("assertion"), view.now)
             .filter(|it| it.ticket_digest == digest && it.connector_id == login.connector)
             .ok_or_else(|| CallError::Rejected(unknown_ticket()))?;
+
         let key = self.data_key()?;
         let identity = ConnectorIdentity {
             other_names: Vec::new(),
@@ -114,7 +130,7 @@ impl Provider {
         };
         let times = AssertionTimes {
             issued_us: record.person.as_ref().map_or(0, |person| person.asserted_us),
-            session_end: Some(LogTime(record.session_ends_us)).filter(|end| *end != LogTime::NEVER),
+            session_end: (record.session_ends_us > 0).then_some(LogTime(record.session_ends_us)),
         };
         Ok((identity, times))
     }

@@ -130,6 +130,7 @@ impl AuthorizationRequest {
         if !is_registered(client, redirect_uri) {
             return Err(AuthorizationRejection::ShowPage(RequestError::UnregisteredRedirectUri));
         }
+
         let scopes = Scopes::parse(parameters.get("scope"));
         let request = AuthorizationRequest {
             client_id: client.id.clone(),
@@ -145,14 +146,16 @@ impl AuthorizationRequest {
             is_silent: has_prompt(parameters, "none"),
             device_code_digest: None,
         };
-        let wrong = find_error(parameters, &request, &scopes).or_else(|| {
+
+        // The redirect URI is verified, so further errors can be sent to the application.
+        let first_error = find_error(parameters, &request, &scopes).or_else(|| {
             if is_public(client) && request.challenge.is_empty() {
                 return Some(("invalid_request", "a public client needs PKCE".to_owned()));
             }
             let peer = scopes.find_untrusting_peer(&client.id, clients)?;
             Some(("invalid_scope", format!("{} does not trust this client", error_text(peer))))
         });
-        match wrong {
+        match first_error {
             Some((error, reason)) => {
                 Err(AuthorizationRejection::Redirect(request.error_url(issuer, error, &reason)))
             }
@@ -179,9 +182,10 @@ impl AuthorizationRequest {
     /// Adds parameters to the redirect URI, which is otherwise unchanged. Clients of several
     /// providers need `iss` (RFC 9207).
     fn redirect_url(&self, issuer: &Issuer, more: &[(&str, &str)]) -> String {
+        let state = if self.state.is_empty() { None } else { Some(("state", &self.state)) };
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(more)
-            .extend_pairs(Some(("state", &self.state)).filter(|(_, state)| !state.is_empty()))
+            .extend_pairs(state)
             .append_pair("iss", issuer.text())
             .finish();
         with_query(&self.redirect_uri, &query)
@@ -258,11 +262,13 @@ fn find_error(
             return error_response(error, "request parameters must be in the query");
         }
     }
+
     match parameters.get("response_type") {
         "code" => (),
         "" => return error_response("invalid_request", "response_type is missing"),
         _ => return error_response("unsupported_response_type", "response_type must be code"),
     }
+
     let method = parameters.get("code_challenge_method");
     if !request.challenge.is_empty() || !method.is_empty() {
         if method != "S256" {
@@ -275,6 +281,7 @@ fn find_error(
             );
         }
     }
+
     if !scopes.is_openid() {
         return error_response("invalid_scope", "scope must contain openid");
     }

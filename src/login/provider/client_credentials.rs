@@ -19,8 +19,9 @@ impl Provider {
         client: &OidcClient,
         request: &TokenRequest<'_>,
     ) -> Result<TokenResponse, TokenError> {
-        if !client.settings.as_ref().is_some_and(|it| it.allows_client_credentials && !it.is_public)
-        {
+        let settings = client.settings.as_ref();
+        let is_allowed = settings.is_some_and(|it| it.allows_client_credentials && !it.is_public);
+        if !is_allowed {
             return Err(TokenError::UnauthorizedClient("client_credentials"));
         }
         let scopes = Scopes::parse(request.form.get("scope")).only_audiences();
@@ -28,6 +29,7 @@ impl Provider {
         if scopes.find_untrusting_peer(&client.id, |id| clients.get(id)).is_some() {
             return Err(TokenError::InvalidScope);
         }
+
         let signer = self.wait_for_signer(view, KeyUse::Applications, request.deadline).await?;
         let mut audience = scopes.audience(&client.id);
         audience.retain(|peer| *peer != client.id);
@@ -44,6 +46,7 @@ impl Provider {
             exp: now.saturating_add(limits::ACCESS_TOKEN_SECONDS),
             ..AccessTokenClaims::default()
         };
+
         Ok(TokenResponse {
             access_token: signer.sign(TokenKind::Access, &claims).map_err(signing_error)?,
             token_type: "bearer",

@@ -81,6 +81,7 @@ impl Provider {
         let view = self.current(request.deadline).await?.ok_or(TokenError::Unavailable)?;
         let client = self.authenticate_client(&view, &request)?;
         require_device_flow(client)?;
+
         let scopes = Scopes::parse(&format!("openid {}", request.form.get("scope")));
         let clients = view.state.identity().clients();
         if scopes.find_untrusting_peer(&client.id, |id| clients.get(id)).is_some() {
@@ -92,6 +93,7 @@ impl Provider {
         if !challenge.is_empty() && !is_s256 {
             return Err(TokenError::InvalidRequest("code_challenge must use the method S256"));
         }
+
         let user_code = new_user_code();
         let device_code = format!("{user_code}.{}", entropy::join_token());
         let login = DeviceLogin {
@@ -106,6 +108,7 @@ impl Provider {
         let command = StartDeviceLogin { login: Some(login) };
         let started = self.execute(command, request.origin, request.deadline).await;
         started.map_err(|_| TokenError::Unavailable)?;
+
         let verification_uri = view.issuer.endpoint_url("/device");
         Ok(DeviceResponse {
             verification_uri_complete: format!("{verification_uri}?user_code={user_code}"),
@@ -139,14 +142,17 @@ impl Provider {
         let (user_code, _) = code.split_once('.').ok_or(unknown)?;
         let identity = view.state.identity();
         let digest = token_digest(code);
+
+        // Once the user has signed in, the device code is an authorization code.
         if let Some(issued) = identity.codes().get(&digest) {
             let end = LogTime(issued.issued_us).plus_seconds(limits::CODE_VALID_SECONDS);
             if issued.attempt.is_empty() && end < view.now {
                 return Err(TokenError::ExpiredToken);
             }
             let redirect_uri = view.issuer.endpoint_url(CALLBACK);
-            return self.redeem_code(view, client, request, (code, &redirect_uri)).await;
+            return self.redeem_code(view, client, request, code, &redirect_uri).await;
         }
+
         Err(match identity.sign_ins().device_logins.get(user_code, view.now) {
             None => TokenError::ExpiredToken,
             Some(it) if it.client_id != client.id || *it.code_digest != digest => unknown,

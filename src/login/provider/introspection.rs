@@ -40,32 +40,18 @@ impl Provider {
         if token.is_empty() {
             return Err(TokenError::InvalidRequest("token is missing"));
         }
-        let access = self.active_access_token(&view, token);
-        let access = access
-            .filter(|it| it.client_id == client.id || client.trusted_peers.contains(&it.client_id));
-        let refresh =
-            || self.active_refresh_token(&view, token).filter(|it| it.client_id == client.id);
-        let found =
-            access.map(|it| (it, "access_token")).or_else(|| Some((refresh()?, "refresh_token")));
-        let Some((claims, kind)) = found else { return Ok(json!({"active": false})) };
-        let name = claims.user.get("email").map(|email| ("username".to_owned(), email.clone()));
-        let mut response: Map<String, Value> = claims.user.into_iter().chain(name).collect();
-        let audience = Scopes::parse(&claims.scope).audience(&claims.client_id);
-        let facts = [
-            ("active", json!(true)),
-            ("token_type", json!("Bearer")),
-            ("token_use", json!(kind)),
-            ("iss", json!(claims.iss)),
-            ("sub", json!(claims.sub)),
-            ("aud", json!(audience)),
-            ("client_id", json!(claims.client_id)),
-            ("scope", json!(claims.scope)),
-            ("jti", json!(claims.jti)),
-            ("iat", json!(claims.iat)),
-            ("exp", json!(claims.exp)),
-        ];
-        response.extend(facts.map(|(name, value)| (name.to_owned(), value)));
-        Ok(Value::Object(response))
+
+        if let Some(claims) = self.active_access_token(&view, token)
+            && (claims.client_id == client.id || client.trusted_peers.contains(&claims.client_id))
+        {
+            return Ok(active_response(claims, "access_token"));
+        }
+        if let Some(claims) = self.active_refresh_token(&view, token)
+            && claims.client_id == client.id
+        {
+            return Ok(active_response(claims, "refresh_token"));
+        }
+        Ok(json!({"active": false}))
     }
 
     /// The claims of an access token that is not revoked, with its groups.
@@ -78,6 +64,7 @@ impl Provider {
                 && !identity.revoked_grants().contains(grant_id_of(it))
                 && !self.is_user_revoked(view, it)
         })?;
+
         if claims.groups_omitted {
             let id = grant_id_of(&claims);
             let renewed =
@@ -116,4 +103,27 @@ impl Provider {
             ..AccessTokenClaims::default()
         })
     }
+}
+
+/// The response for an active token (RFC 7662, section 2.2).
+fn active_response(claims: AccessTokenClaims, kind: &str) -> Value {
+    let name = claims.user.get("email").map(|email| ("username".to_owned(), email.clone()));
+    let mut response: Map<String, Value> = claims.user.into_iter().chain(name).collect();
+
+    let audience = Scopes::parse(&claims.scope).audience(&claims.client_id);
+    let facts = [
+        ("active", json!(true)),
+        ("token_type", json!("Bearer")),
+        ("token_use", json!(kind)),
+        ("iss", json!(claims.iss)),
+        ("sub", json!(claims.sub)),
+        ("aud", json!(audience)),
+        ("client_id", json!(claims.client_id)),
+        ("scope", json!(claims.scope)),
+        ("jti", json!(claims.jti)),
+        ("iat", json!(claims.iat)),
+        ("exp", json!(claims.exp)),
+    ];
+    response.extend(facts.map(|(name, value)| (name.to_owned(), value)));
+    Value::Object(response)
 }

@@ -142,10 +142,11 @@ impl ProviderView {
     /// The redirect URI may have been removed from the client since the login started.
     fn check_redirect_uri(&self, request: &AuthorizationRequest) -> Result<(), LoginError> {
         let client = self.state.identity().clients().get(&request.client_id);
-        let is_good = request.has_registered_redirect_uri(client);
-        is_good.then_some(()).ok_or(LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
-            RequestError::UnregisteredRedirectUri,
-        )))
+        if !request.has_registered_redirect_uri(client) {
+            let rejection = AuthorizationRejection::ShowPage(RequestError::UnregisteredRedirectUri);
+            return Err(LoginError::InvalidRequest(rejection));
+        }
+        Ok(())
     }
 
     /// Passes the result of a connector on. If the user is denied, the application is informed.
@@ -193,6 +194,7 @@ impl Provider {
         if connector.uses_assertions() && !view.has_sign_in_records() {
             return Err(LoginError::UpgradeUnfinished);
         }
+
         let request = if connector.password_prompt().is_some() {
             None
         } else {
@@ -223,78 +225,92 @@ impl Provider {
         &self,
         view: &ProviderView,
         login: &PendingLogin,
-        (name, password): (&str, &str),
+        name: &str,
+        password: &str,
         visitor: &Visitor,
     ) -> Result<Option<SignedIn>, LoginError> {
         let connector = self.connector(view, &login.transaction)?;
         let mut requirements = requirements_of_request(&login.transaction.request);
         // A session is checked at each use, as a refresh token is.
         requirements.offline_access |= self.has_sessions(view);
+
         let checked = connector.check_password(name, password, requirements).await;
         let Some(identity) = view.check_denial(&login.transaction.request, checked)? else {
             return Ok(None);
         };
+
         let identity = ConnectorIdentity { authenticated_at: Some(self.now()), ..identity };
-        self.complete_login(
-            view,
-            &login.transaction,
-            (identity, AssertionTimes::default()),
-            visitor,
-        )
-        .await
-        .map(Some)
+        self.complete_login(view, &login.transaction, identity, AssertionTimes::default(), visitor)
+            .await
+            .map(Some)
     }
 
-    /// `proxy_headers` are as in [`ConnectorCallback`].
+    /// Continues a login when the browser returns from the identity provider. `proxy_headers` are
+    /// as in [`ConnectorCallback`].
     pub async fn handle_callback(
         &self,
         view: &ProviderView,
         login: &PendingLogin,
-        (parameters, proxy_headers): (Parameters, Option<Vec<(String, String)>>),
+        parameters: Parameters,
+        proxy_headers: Option<Vec<(String, String)>>,
         visitor: &Visitor,
     ) -> Result<CallbackOutcome, LoginError> {
         let login = &login.transaction;
         let connector = self.connector(view, login)?;
-        let (result, times) = if connector.uses_assertions()
-            && parameters.get("error") == "access_denied"
-        {
-            (
-                Err(ConnectorError::Denied("the identity provider refused the user")),
-                AssertionTimes::default(),
-            )
-        } else if connector.uses_assertions() {
-            let (identity, times) = self.fetch_assertion(login, &parameters, visitor).await?;
-            (Ok(identity), times)
-        } else {
+
+        let mut times = AssertionTimes::default();
+        let result = if !connector.uses_assertions() {
             let ConnectorLoginRequest { callback, nonce, verifier, requirements, .. } =
                 connector_login_request(view, login);
             let query = parameters.into_pairs();
             let response =
                 ConnectorCallback { callback, query, proxy_headers, nonce, verifier, requirements };
-            (connector.identify(response).await, AssertionTimes::default())
+            connector.identify(response).await
+        } else if parameters.get("error") == "access_denied" {
+            Err(ConnectorError::Denied("the identity provider refused the user"))
+        } else {
+            let (identity, assertion_times) =
+                self.fetch_assertion(login, &parameters, visitor).await?;
+            times = assertion_times;
+            Ok(identity)
         };
+
         if result == Err(ConnectorError::CodeRejected) && !login.is_repeated {
             let now = self.0.server.replica.time();
             let retry = Transaction::new(login.request.clone(), &login.connector, now);
             let retry = Transaction { is_repeated: true, ..retry };
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
+
         let result = self.restrict(view, login, &connector, result, visitor).await;
-        // The time of the authentication comes from the identity provider, because the user could
-        // have removed `prompt` or `max_age` from the URL.
         let mut identity = view.check_denial(&login.request, result)?;
+        self.enforce_max_age(view, &login.request, &connector, &mut identity)?;
+
+        let signed_in = self.complete_login(view, login, identity, times, visitor).await?;
+        Ok(CallbackOutcome::SignedIn(signed_in))
+    }
+
+    /// Rejects a SAML authentication that is older than the request allows, and fills in a missing
+    /// time of authentication. The time comes from the identity provider, because the user could
+    /// have removed `prompt` or `max_age` from the URL.
+    fn enforce_max_age(
+        &self,
+        view: &ProviderView,
+        request: &AuthorizationRequest,
+        connector: &Connector,
+        identity: &mut ConnectorIdentity,
+    ) -> Result<(), LoginError> {
+        let Some(max_age) = request.max_age else { return Ok(()) };
+        if connector.is_stale(identity, max_age, self.now()) {
+            tracing::warn!(max_age, "sign-in rejected: the authentication is too old");
+            view.check_redirect_uri(request)?;
+            return Err(view.login_required(request));
+        }
+
         // With `max_age`, the ID token must have `auth_time` (OpenID Connect Core, section 2). Some
         // providers never send one; then this login is the only known authentication.
-        if let Some(max_age) = login.request.max_age {
-            if connector.is_stale(&identity, max_age, self.now()) {
-                tracing::warn!(max_age, "sign-in rejected: the authentication is too old");
-                view.check_redirect_uri(&login.request)?;
-                return Err(view.login_required(&login.request));
-            }
-            identity.authenticated_at.get_or_insert_with(|| self.now());
-        }
-        let signed_in = self.complete_login(view, login, (identity, times), visitor).await?;
-        Ok(CallbackOutcome::SignedIn(signed_in))
+        identity.authenticated_at.get_or_insert_with(|| self.now());
+        Ok(())
     }
 
     /// Applies the restrictions of a connector to its result, and records a refusal.
@@ -331,7 +347,8 @@ impl Provider {
         &self,
         view: &ProviderView,
         login: &Transaction,
-        (mut identity, times): (ConnectorIdentity, AssertionTimes),
+        mut identity: ConnectorIdentity,
+        times: AssertionTimes,
         visitor: &Visitor,
     ) -> Result<SignedIn, LoginError> {
         let key = self.data_key()?;
@@ -342,15 +359,18 @@ impl Provider {
         }
         let connectors = view.state.identity().connectors();
         drop_groups_of_other_connectors(&mut identity, &login.connector, connectors, key);
-        // A browser can hold back the answer that it carries from the identity provider.
+
+        // A browser can hold back the answer that it carries from the identity provider, so such
+        // claims count as being from the start of the login.
         let is_direct = self.connector(view, login)?.password_prompt().is_some();
         let asked = if is_direct { view.now } else { LogTime(login.started_us()) };
         let mut grant = grant_of(view, login, identity, asked, key)?;
         grant.person.get_or_insert_default().asserted_us = times.issued_us;
+
         let (cookie, session) =
             self.renew_session(view, login, &grant, times.session_end, visitor)?.unzip();
         grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
-        let url = self.issue_code(view, login, (grant, session), visitor).await?;
+        let url = self.issue_code(view, login, grant, session, visitor).await?;
         Ok(SignedIn { url, session: cookie.unwrap_or_default() })
     }
 
@@ -359,14 +379,15 @@ impl Provider {
         &self,
         view: &ProviderView,
         login: &Transaction,
-        (grant, session): (Grant, Option<BrowserSession>),
+        grant: Grant,
+        session: Option<BrowserSession>,
         visitor: &Visitor,
     ) -> Result<String, LoginError> {
         let request = &login.request;
         view.check_redirect_uri(request)?;
         if view.lacks_verified_address(&grant) {
             if let Some(person) = &grant.person {
-                // Its sessions may be from when the address was verified.
+                // The account may have sessions from when the address was verified.
                 self.record_refusal(
                     view,
                     AccountRef::of_grant(&grant),
@@ -378,6 +399,8 @@ impl Provider {
             return Err(LoginError::EmailUnverified);
         }
         self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &visitor.origin).await;
+
+        // A device already has its code, so the redirect contains none.
         let (code, digest, user_code) = if let Some(digest) = &request.device_code_digest {
             (String::new(), hex::decode(digest).unwrap_or_default(), request.state.clone())
         } else {
@@ -426,11 +449,9 @@ fn connector_login_request(view: &ProviderView, login: &Transaction) -> Connecto
 }
 
 pub(super) fn requirements_of_request(request: &AuthorizationRequest) -> LoginRequirements {
-    let anew = request.anew;
-    let max_age = request.max_age;
     LoginRequirements {
-        reauthenticate: anew,
-        max_age,
+        reauthenticate: request.anew,
+        max_age: request.max_age,
         ..requirements_of_scopes(&Scopes::parse(&request.scope))
     }
 }
@@ -505,6 +526,8 @@ pub(super) fn connector_identity(
         [] => None,
         sealed => Some(key.decrypt(CONNECTOR_DATA_PURPOSE, sealed)?),
     };
+    let signed_in_seconds = signed_in_us / 1_000_000;
+
     Ok(ConnectorIdentity {
         user_id: person.user_id,
         username: person.username,
@@ -513,7 +536,7 @@ pub(super) fn connector_identity(
         email_verified: person.email_verified,
         groups: person.groups,
         connector_data,
-        authenticated_at: Some(signed_in_us / 1_000_000).filter(|time| *time > 0),
+        authenticated_at: (signed_in_seconds > 0).then_some(signed_in_seconds),
         password_changed_us: person.password_changed_us,
         other_names: person.other_names,
         has_groups_overage: false,

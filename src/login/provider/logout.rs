@@ -66,6 +66,7 @@ impl ProviderView {
             self.state.last_session_of_browser(&hint.sid).clone_into(&mut request.session_id);
         }
         request.client_id.clone_from(&client);
+
         let uri = parameters.get("post_logout_redirect_uri");
         if uri.is_empty() {
             return request;
@@ -75,6 +76,7 @@ impl ProviderView {
         if !settings.is_some_and(|it| is_one_of(&it.post_logout_redirect_uris, uri, it.is_public)) {
             return LogoutRequest { error: Some(LogoutError::UnregisteredRedirectUri), ..request };
         }
+
         let redirect = match parameters.get("state") {
             "" => uri.to_owned(),
             state => {

@@ -51,6 +51,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+pub use self::assertions::RelayState;
 pub use self::login::{
     CallbackOutcome, ConnectorChoice, LoginError, PendingLogin, SignedIn, StartedTransaction,
     Visitor,
@@ -101,7 +102,7 @@ impl ProviderView {
         self.state.has(Feature::SignInRecords)
     }
 
-    /// Whether pages of this origin may call the endpoints: it is that of a public client.
+    /// Whether pages of this origin may call the endpoints. Only the origins of public clients may.
     pub fn allows_origin(&self, origin: &str) -> bool {
         let mut clients = self.state.identity().clients().public();
         clients.any(|client| authorization_request::has_origin(client, origin))

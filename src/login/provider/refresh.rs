@@ -24,25 +24,20 @@ impl Provider {
         client: &OidcClient,
         request: &TokenRequest<'_>,
     ) -> Result<TokenResponse, TokenError> {
-        let not_good = TokenError::InvalidGrant(INVALID_GRANT);
+        let invalid_grant = TokenError::InvalidGrant(INVALID_GRANT);
         let key = self.0.server.data_key().ok_or(TokenError::Unavailable)?;
         let (grant_id, generation) =
-            decode_refresh_token(request.form.get("refresh_token"), key).ok_or(not_good)?;
+            decode_refresh_token(request.form.get("refresh_token"), key).ok_or(invalid_grant)?;
         let now = self.0.server.now();
-        let family = view.state.identity().refresh_tokens().get(&grant_id, now).ok_or(not_good)?;
-        let grant = family.grant.as_ref().ok_or(not_good)?;
+        let family =
+            view.state.identity().refresh_tokens().get(&grant_id, now).ok_or(invalid_grant)?;
+        let grant = family.grant.as_ref().ok_or(invalid_grant)?;
         if grant.client_id != client.id {
-            return Err(not_good);
+            return Err(invalid_grant);
         }
-        let granted = Scopes::stored(&grant.scopes);
-        let scopes = match request.form.get("scope") {
-            "" => granted.clone(),
-            requested => Scopes::parse(requested),
-        };
-        if !scopes.is_subset_of(&granted) {
-            return Err(TokenError::InvalidScope);
-        }
+        let scopes = requested_scopes(request, grant)?;
         self.wait_for_signer(view, KeyUse::Applications, request.deadline).await?;
+
         let attempt = entropy::bytes::<ATTEMPT_BYTES>().to_vec().into();
         let lease =
             LeaseRefresh { grant_id: grant_id.clone(), generation, attempt, release: false };
@@ -63,6 +58,7 @@ impl Provider {
             }
             Some(person?)
         };
+
         self.extend_lock(view, &grant.connector_id, person.as_ref(), request.origin).await;
         let command = RefreshGrant { grant_id, generation, client_id: client.id.clone(), person };
         // The identity provider may have replaced its own refresh token, so the new one must be
@@ -117,11 +113,8 @@ impl Provider {
             .map_err(|_| TokenError::Unavailable)?;
         let requirements = login::requirements_of_scopes(&Scopes::stored(&grant.scopes));
         let email = identity.email.clone();
-        let claimed = match grant.person.as_ref().map_or(0, |person| person.claimed_us) {
-            _ if view.state.refresh_asks_provider(grant) => view.now,
-            0 => LogTime(family.created_us),
-            claimed => LogTime(claimed),
-        };
+        let claimed = claims_time(view, family, grant);
+
         match connector.refresh(identity, requirements).await {
             Ok(Some(mut refreshed)) => {
                 let connectors = view.state.identity().connectors();
@@ -140,7 +133,8 @@ impl Provider {
                 | ConnectorError::PasswordExpired
                 | ConnectorError::AccountExpired,
             ) => {
-                // A directory is asked at each use of a session, and a SAML provider was not asked.
+                // A recorded refusal ends the browser sessions. A password connector does not need
+                // that, as it is asked at each use of a session. A SAML provider was not asked.
                 let account = AccountRef::of_grant(grant);
                 if connector.password_prompt().is_none()
                     && !connector.uses_assertions()
@@ -152,6 +146,31 @@ impl Provider {
             }
             Err(error) => Err(refresh_error(&error)),
         }
+    }
+}
+
+/// The scopes for the new tokens. A request may ask for fewer than were granted, but not for more.
+fn requested_scopes(request: &TokenRequest<'_>, grant: &Grant) -> Result<Scopes, TokenError> {
+    let granted = Scopes::stored(&grant.scopes);
+    let scopes = match request.form.get("scope") {
+        "" => granted.clone(),
+        requested => Scopes::parse(requested),
+    };
+    if !scopes.is_subset_of(&granted) {
+        return Err(TokenError::InvalidScope);
+    }
+    Ok(scopes)
+}
+
+/// The time of the claims after a refresh. If the identity provider is not asked, the claims keep
+/// their time. Claims without a recorded time are as old as the grant.
+fn claims_time(view: &ProviderView, family: &RefreshRecord, grant: &Grant) -> LogTime {
+    if view.state.refresh_asks_provider(grant) {
+        return view.now;
+    }
+    match grant.person.as_ref().map_or(0, |person| person.claimed_us) {
+        0 => LogTime(family.created_us),
+        claimed_us => LogTime(claimed_us),
     }
 }
 

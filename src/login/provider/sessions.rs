@@ -32,6 +32,15 @@ fn session_id(cookie: &str) -> String {
     grant_id_of(&token_digest(cookie))
 }
 
+/// Whether two sessions have the same account and the same address.
+fn has_same_user(one: &BrowserSession, other: &BrowserSession) -> bool {
+    let one_id = one.person.as_ref().map(|person| &person.user_id);
+    let other_id = other.person.as_ref().map(|person| &person.user_id);
+    one.connector_id == other.connector_id
+        && one_id == other_id
+        && principal_of(one.person.as_ref()) == principal_of(other.person.as_ref())
+}
+
 impl ProviderView {
     /// The session of a cookie, if it can serve further logins.
     pub fn session(&self, cookie: &str) -> Option<&BrowserSession> {
@@ -69,7 +78,7 @@ impl ProviderView {
                 .verify_hint(hint)
                 .is_some_and(|it| it.sub == subject(user_id, &session.connector_id));
         let connector = self.state.identity().connectors().get(&session.connector_id);
-        // Its restrictions may have changed.
+        // The connector's restrictions may have changed.
         let is_unchanged = connector.is_some_and(|it| it.version == session.connector_version);
         !request.anew && !request.select_account && is_recent && is_hinted && is_unchanged
     }
@@ -81,8 +90,8 @@ impl Provider {
     }
 
     /// The cookie and the session of a user who has come from the connector. None without single
-    /// sign-on. The browser's session is continued if it is that of the same user. Otherwise the new
-    /// one remembers it, for the logout.
+    /// sign-on. The browser's session is continued if it belongs to the same user. Otherwise the
+    /// new session lists the previous one, so that a logout ends both.
     pub(super) fn renew_session(
         &self,
         view: &ProviderView,
@@ -94,10 +103,7 @@ impl Provider {
         if !self.has_sessions(view) {
             return Ok(None);
         }
-        let user = |it: &BrowserSession| {
-            let id = it.person.as_ref().map(|person| person.user_id.clone());
-            (it.connector_id.clone(), id, principal_of(it.person.as_ref()))
-        };
+
         let record = view.state.identity().connectors().get(&login.connector);
         let connector = self.connector(view, login)?;
         let mut person = grant.person.clone().unwrap_or_default();
@@ -105,7 +111,8 @@ impl Provider {
             // Refresh tokens of identity providers may rotate, so only one grant can have each.
             person.memory_sealed.clear();
         }
-        let own_end = view.now.plus_seconds(self.0.server.config.sso_lifetime.as_secs());
+
+        let configured_end = view.now.plus_seconds(self.0.server.config.sso_lifetime.as_secs());
         let user_agent = visitor.user_agent.chars().filter(|c| !c.is_control());
         let session = BrowserSession {
             connector_id: login.connector.clone(),
@@ -114,20 +121,18 @@ impl Provider {
             has_groups: requirements_of_request(&login.request).groups
                 || connector.uses_assertions(),
             signed_in_us: grant.signed_in_us,
-            ends_us: end.map_or(own_end, |end| end.min(own_end)).0,
-            kept_us: own_end
+            ends_us: end.map_or(configured_end, |end| end.min(configured_end)).0,
+            kept_us: configured_end
                 .plus_seconds(id_lifetime(view).max(refresh_lifetime(view)).as_secs())
                 .0,
             address: visitor.address.clone(),
             user_agent: user_agent.take(USER_AGENT_CHARS_MAX).collect(),
             ..BrowserSession::default()
         };
-        let cookie = if view.session(&visitor.session).is_some_and(|it| user(it) == user(&session))
-        {
-            visitor.session.clone()
-        } else {
-            self.new_cookie(login)?
-        };
+
+        let is_continued =
+            view.session(&visitor.session).is_some_and(|current| has_same_user(current, &session));
+        let cookie = if is_continued { visitor.session.clone() } else { self.new_cookie(login)? };
         let id = session_id(&cookie);
         let mut earlier_ids = self.earlier_sessions(view, visitor)?;
         earlier_ids.retain(|earlier| *earlier != id);
@@ -170,15 +175,18 @@ impl Provider {
         &self,
         view: &ProviderView,
         connector: &str,
-        (request, hint): (&AuthorizationRequest, &str),
+        request: &AuthorizationRequest,
+        hint: &str,
         visitor: &Visitor,
     ) -> Result<Option<String>, LoginError> {
-        let session = view.session(&visitor.session).filter(|it| {
-            self.has_sessions(view)
-                && it.connector_id == connector
-                && view.is_accepted(it, request, hint)
-        });
-        let Some(session) = session else { return Ok(None) };
+        let Some(session) = view.session(&visitor.session) else { return Ok(None) };
+        let can_resume = self.has_sessions(view)
+            && session.connector_id == connector
+            && view.is_accepted(session, request, hint);
+        if !can_resume {
+            return Ok(None);
+        }
+
         let login = Transaction::new(request.clone(), connector, self.0.server.replica.time());
         let connector = self.connector(view, &login)?;
         let Some((identity, claimed)) =
@@ -186,9 +194,10 @@ impl Provider {
         else {
             return Ok(None);
         };
+
         let grant = grant_of(view, &login, identity, claimed, self.data_key()?)?;
         let grant = Grant { session_id: session.id.clone(), ..grant };
-        match self.issue_code(view, &login, (grant, None), visitor).await {
+        match self.issue_code(view, &login, grant, None, visitor).await {
             // The session has just ended, or the user's address has changed.
             Err(LoginError::Call(CallError::Rejected(it)))
                 if it.kind() == RejectionKind::GrantInvalid =>
@@ -214,6 +223,7 @@ impl Provider {
         else {
             return Ok(None);
         };
+
         if known.connector_data.is_some() && !connector.uses_assertions() {
             let authenticated_at = known.authenticated_at;
             // After an error, the login at the connector tells the user what is wrong.
@@ -224,11 +234,15 @@ impl Provider {
             drop_groups_of_other_connectors(&mut identity, &session.connector_id, connectors, key);
             return Ok(Some((ConnectorIdentity { authenticated_at, ..identity }, view.now)));
         }
+
         let is_old = LogTime(session.confirmed_us).plus_seconds(CONFIRMED_SECONDS) < view.now;
         let needs_refresh_token = needs.offline_access && !connector.uses_assertions();
         let can_redirect = connector.password_prompt().is_none() && !request.is_silent;
-        let is_usable = (session.has_groups || !needs.groups)
-            && !(can_redirect && (is_old || needs_refresh_token));
-        Ok(is_usable.then_some((known, LogTime(session.confirmed_us))))
+        let lacks_groups = needs.groups && !session.has_groups;
+        let should_redirect = can_redirect && (is_old || needs_refresh_token);
+        if lacks_groups || should_redirect {
+            return Ok(None);
+        }
+        Ok(Some((known, LogTime(session.confirmed_us))))
     }
 }

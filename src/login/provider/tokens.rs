@@ -8,7 +8,7 @@ use muster_base::secrets::entropy;
 use muster_identity::device_client::DEVICE_CODE_GRANT;
 use muster_identity::keys::{TokenKind, TokenSigner};
 use muster_identity::{keys, pkce, secrets};
-use muster_log::{EndGrant, Granted, OidcClient, RedeemCode};
+use muster_log::{EndGrant, Grant, Granted, OidcClient, RedeemCode};
 use muster_replica::RETRY_DELAY;
 use muster_replica::{CallError, CallOrigin, Command};
 use muster_state::identity::clients::is_public;
@@ -208,8 +208,9 @@ impl Provider {
         if request.form.has_duplicate(&UNIQUE_PARAMETERS) {
             return Err(TokenError::InvalidRequest("a parameter occurs more than once"));
         }
-        let shown = client_auth::parse_credentials(request.authorization, request.form)?;
-        let client = view.state.identity().clients().get(&shown.client_id);
+        let credentials = client_auth::parse_credentials(request.authorization, request.form)?;
+
+        let client = view.state.identity().clients().get(&credentials.client_id);
         let secret = match (client, self.0.server.data_key()) {
             (Some(client), Some(key)) => {
                 secrets::decrypt_client_secret(client, key).map_err(|_| TokenError::Unavailable)?
@@ -220,11 +221,18 @@ impl Provider {
         let previous = client
             .filter(|it| view.now.0 <= it.previous_secret_until_us)
             .and_then(|it| secrets::decrypt_previous_client_secret(it, self.0.server.data_key()?));
-        let mut valid = previous.iter().chain([&secret]);
-        let is_shown = valid.any(|secret| client_auth::is_authenticated(&shown, client, secret));
-        client
-            .filter(|it| is_shown || (is_public(it) && shown.has_no_secret()))
-            .ok_or(TokenError::InvalidClient)
+
+        let mut valid_secrets = previous.iter().chain([&secret]);
+        let has_valid_secret =
+            valid_secrets.any(|secret| client_auth::is_authenticated(&credentials, client, secret));
+        match client {
+            Some(client)
+                if has_valid_secret || (is_public(client) && credentials.has_no_secret()) =>
+            {
+                Ok(client)
+            }
+            _ => Err(TokenError::InvalidClient),
+        }
     }
 
     async fn exchange_code(
@@ -237,11 +245,11 @@ impl Provider {
         if code.is_empty() {
             return Err(TokenError::InvalidRequest("code is missing"));
         }
-        // Its code may be from before the client became public.
+        // The code may be from before the client became public.
         if is_public(client) && request.form.get("code_verifier").is_empty() {
             return Err(TokenError::InvalidGrant("a public client needs a code_verifier"));
         }
-        self.redeem_code(view, client, request, (code, request.form.get("redirect_uri"))).await
+        self.redeem_code(view, client, request, code, request.form.get("redirect_uri")).await
     }
 
     pub(super) async fn redeem_code(
@@ -249,7 +257,8 @@ impl Provider {
         view: &ProviderView,
         client: &OidcClient,
         request: &TokenRequest<'_>,
-        (code, redirect_uri): (&str, &str),
+        code: &str,
+        redirect_uri: &str,
     ) -> Result<TokenResponse, TokenError> {
         let digest = token_digest(code);
         // Unknown codes are rejected without a Raft command.
@@ -262,12 +271,14 @@ impl Provider {
             ))?,
         };
         self.wait_after_revocation(view, grant).await;
+
         let attempt_bytes = entropy::bytes::<ATTEMPT_BYTES>().to_vec();
         let scopes = Scopes::stored(&grant.scopes);
         // No refresh token if the connector cannot refresh the identity.
         let is_refreshable = grant.person.as_ref().is_some_and(|it| !it.memory_sealed.is_empty());
         let has_refresh_token = scopes.has("offline_access") && is_refreshable;
         let refresh_seconds = if has_refresh_token { refresh_lifetime(view).as_secs() } else { 0 };
+
         let command = RedeemCode {
             code_digest: digest.to_vec().into(),
             client_id: client.id.clone(),
@@ -360,25 +371,19 @@ impl Provider {
     ) -> Result<TokenResponse, TokenError> {
         let Granted { grant, grant_id, generation } = granted;
         let grant = grant.ok_or(TokenError::Unavailable)?;
-        let clients = view.state.identity().clients();
-        if scopes.find_untrusting_peer(&grant.client_id, |id| clients.get(id)).is_some() {
-            return Err(TokenError::InvalidGrant(
-                "a requested audience no longer trusts this client",
-            ));
-        }
-        if view.lacks_verified_address(&grant) {
-            return Err(TokenError::InvalidGrant("the e-mail address of the user is not verified"));
-        }
+        check_still_permitted(view, &grant, scopes)?;
+
         let principal =
             if scopes.has("email") { String::new() } else { self.encrypt_principal(&grant)? };
         let person = grant.person.unwrap_or_default();
-        let about = UserClaims::new(&person, &grant.connector_id, scopes);
+        let user_claims = UserClaims::new(&person, &grant.connector_id, scopes);
         let sub = subject(&person.user_id, &grant.connector_id);
-        let groups_omitted = about.groups_bytes() > ACCESS_TOKEN_GROUPS_BYTES_MAX;
+
+        let groups_omitted = user_claims.groups_bytes() > ACCESS_TOKEN_GROUPS_BYTES_MAX;
         let (kind, access_claims) = if groups_omitted {
-            (TokenKind::AccessWithoutGroups, about.without_groups())
+            (TokenKind::AccessWithoutGroups, user_claims.without_groups())
         } else {
-            (TokenKind::Access, about.clone())
+            (TokenKind::Access, user_claims.clone())
         };
         let expires_in = match generation {
             0 if groups_omitted => ACCESS_WITHOUT_GROUPS_SECONDS,
@@ -399,7 +404,9 @@ impl Provider {
             user: access_claims.into_map(),
         };
         let access_token = signers.access.sign(kind, &access).map_err(signing_error)?;
+
         let audience = scopes.audience(&grant.client_id);
+        let auth_time = (grant.signed_in_us / 1_000_000).min(now);
         let id = IdTokenClaims {
             iss: view.issuer.text().to_owned(),
             sub,
@@ -407,22 +414,17 @@ impl Provider {
             aud: audience.into(),
             exp: now.saturating_add(id_lifetime(view).as_secs()),
             iat: now,
-            auth_time: Some((grant.signed_in_us / 1_000_000).min(now)).filter(|time| *time > 0),
-            claims_time_us: Some(person.claimed_us).filter(|time| *time > 0),
+            auth_time: (auth_time > 0).then_some(auth_time),
+            claims_time_us: (person.claimed_us > 0).then_some(person.claimed_us),
             nonce: grant.nonce,
             sid: grant.session_id,
             at_hash: token_hash(&access_token),
             c_hash: code.map(token_hash),
-            user: about,
+            user: user_claims,
         };
         let id_token = signers.id.sign(TokenKind::Id, &id).map_err(signing_error)?;
-        let refresh_token = match (generation, self.0.server.data_key()) {
-            (0, _) | (_, None) => None,
-            (_, Some(key)) => Some(
-                encode_refresh_token(&grant_id, generation, key)
-                    .map_err(|_| TokenError::Unavailable)?,
-            ),
-        };
+
+        let refresh_token = self.refresh_token_of(&grant_id, generation)?;
         let scope = match &refresh_token {
             Some(_) => scopes.text(),
             None => scopes.without("offline_access").text(),
@@ -431,11 +433,42 @@ impl Provider {
         Ok(TokenResponse { access_token, token_type, expires_in, refresh_token, id_token, scope })
     }
 
+    /// The refresh token of a grant. Generation 0 means that the grant has none.
+    fn refresh_token_of(
+        &self,
+        grant_id: &str,
+        generation: u64,
+    ) -> Result<Option<String>, TokenError> {
+        if generation == 0 {
+            return Ok(None);
+        }
+        let Some(key) = self.0.server.data_key() else { return Ok(None) };
+        encode_refresh_token(grant_id, generation, key)
+            .map(Some)
+            .map_err(|_| TokenError::Unavailable)
+    }
+
     /// Seconds since the Unix epoch, from this replica's clock: if the leader's clock is ahead, its
     /// tokens would not be valid yet at other replicas.
     pub(super) fn now(&self) -> u64 {
         self.0.server.replica.time().0 / 1_000_000
     }
+}
+
+/// Checks that all audiences still trust the client, and that the address is verified if it must be.
+fn check_still_permitted(
+    view: &ProviderView,
+    grant: &Grant,
+    scopes: &Scopes,
+) -> Result<(), TokenError> {
+    let clients = view.state.identity().clients();
+    if scopes.find_untrusting_peer(&grant.client_id, |id| clients.get(id)).is_some() {
+        return Err(TokenError::InvalidGrant("a requested audience no longer trusts this client"));
+    }
+    if view.lacks_verified_address(grant) {
+        return Err(TokenError::InvalidGrant("the e-mail address of the user is not verified"));
+    }
+    Ok(())
 }
 
 pub(super) fn grant_id_of(claims: &AccessTokenClaims) -> &str {

@@ -38,7 +38,8 @@ impl Provider {
     pub async fn count_wrong_password(
         &self,
         view: &ProviderView,
-        (connector, name): (&str, &str),
+        connector: &str,
+        name: &str,
         interval: Duration,
         visitor: &Visitor,
     ) {

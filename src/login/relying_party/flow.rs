@@ -85,7 +85,7 @@ impl fmt::Debug for AuthorizationResponse {
 
 impl LoginFlow {
     /// Checks that there is a provider at the issuer's URL. With `localhost_issuer` this server is
-    /// the provider, which may be configured before it is reachable, so it is not contacted (D-46).
+    /// the provider, which may be configured before it is reachable, so it is not contacted.
     pub async fn check_issuer(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
         if !configuration.require_email_verified {
             tracing::warn!(
@@ -109,6 +109,7 @@ impl LoginFlow {
     ) -> Result<StartedLogin, LoginFlowError> {
         let current = self.0.reader.read_linearizable(deadline).await?;
         let DecryptedOidcConfig(configuration) = self.oidc_config(&current)?;
+
         let state = entropy::url_secret();
         let nonce = entropy::url_secret();
         let verifier = entropy::pkce_verifier();
@@ -119,6 +120,7 @@ impl LoginFlow {
             Ok(authorization) => authorization?,
             Err(_) => return Err(OidcError::Timeout.into()),
         };
+
         let pkce_verifier_sealed =
             if authorization.uses_pkce { self.encrypt_verifier(&verifier)? } else { Vec::new() };
         let login = StartLogin {
@@ -164,6 +166,7 @@ impl LoginFlow {
             LoginProgress::Failed => return Ok(LoginOutcome::Rejected),
             LoginProgress::Started => (),
         }
+
         let user = match callback.code {
             None => match AuthorizationError::from_code(&callback.error.unwrap_or_default()) {
                 AuthorizationError::Denied => Err(LoginOutcome::Denied),
@@ -178,6 +181,7 @@ impl LoginFlow {
             Err(rejection) => (rejection, failed_login(&digest)),
             Ok(user) => (LoginOutcome::SignedIn, successful_login(&state, &digest, &user)),
         };
+
         match self.store_result(command, deadline).await {
             Ok(()) => Ok(outcome),
             // For example an e-mail address that is too long for a principal.
@@ -208,6 +212,7 @@ impl LoginFlow {
         };
         let response = CodeExchange { code, issuer, nonce: login.nonce, verifier };
         let user = self.0.relying_party.user_from_code(&configuration, response).await;
+
         let origin = CallOrigin::new(Context { rpc: CALLBACK.to_owned(), ..Context::default() });
         match &user {
             Ok(user) => self.report_groups_overage(user, &origin),
@@ -216,6 +221,7 @@ impl LoginFlow {
                 self.0.auditor.report_login(LoginProblem::Failed, &origin, resource);
             }
         }
+
         match user {
             Ok(person) => Ok(Ok(person)),
             Err(error) if error.is_temporary() => Err(error.into()),
@@ -291,7 +297,7 @@ impl LoginFlow {
 }
 
 /// Key of a login in the state. A digest of the whole `state` parameter, so that neither a part of
-/// it nor the duration of the lookup helps to guess one (D-29).
+/// it nor the duration of the lookup helps to guess one.
 pub(super) fn state_digest(state: &str) -> Result<Digest, CallError> {
     let is_ours = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if state.len() == STATE_CHARS && state.chars().all(is_ours) {
@@ -311,7 +317,7 @@ pub(super) fn groups_claim(state: &State, user: &OidcUser) -> GroupsClaim {
     if !state.has(Feature::Accounts) {
         return GroupsClaim { groups, ..GroupsClaim::default() };
     }
-    // That of another provider may be longer, and names no session here.
+    // The session ID of another provider may be longer, and names no session here.
     let session_id = user.session_id.chars().take(SESSION_ID_CHARS_MAX).collect();
     GroupsClaim { groups, claimed_us: user.claimed_us, session_id }
 }

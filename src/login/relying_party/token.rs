@@ -47,6 +47,7 @@ impl LoginFlow {
                 }
                 LoginProgress::Started => (),
             }
+
             if self.0.replica.is_draining() {
                 return Err(CallError::from(NotDone::Stopping).into());
             }
@@ -72,6 +73,7 @@ impl LoginFlow {
         let user =
             tokio::time::timeout_at(deadline, user).await.unwrap_or(Err(OidcError::Timeout))?;
         self.report_groups_overage(&user, origin);
+
         let now = Duration::from_micros(self.0.now().0);
         let remaining = Duration::from_secs(user.expires_at).saturating_sub(now);
         // A token without `iat` counts as older than any revocation.
@@ -83,6 +85,7 @@ impl LoginFlow {
             id_token_issued_us: if state.has(Feature::RevokedGrants) { issued_us } else { 0 },
             ..IssueUserToken::default()
         };
+
         match self.issue_token(command, origin, deadline).await {
             Err(CallError::Rejected(it)) if it.kind() == RejectionKind::TokenRevoked => {
                 Err(OidcError::InvalidToken(
@@ -106,10 +109,11 @@ impl LoginFlow {
         let token = entropy::uuid();
         let digest = token_digest(&token);
         let command = IssueUserToken { token_digest: digest.to_vec().into(), ..command };
+
         let mut is_uncertain = false;
         loop {
-            let attempt = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let call = Call::internal(Internal::AuthServer, attempt);
+            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+            let call = Call::internal(Internal::AuthServer, attempt_deadline);
             let call = Call { origin: origin.clone(), ..call };
             match self.0.session.send(call, command.clone()).await {
                 Ok(_) => return Ok(token),

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// Of one metric. A cluster can report a new value with each heartbeat, so older ones are dropped.
+/// The most former values that one metric keeps. A cluster can report a new value with each
+/// heartbeat, so older values are removed.
 pub(super) const FORMER_LABELS_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct FormerLabels<L> {
-    /// Those of the last update: the current ones, then the former ones, the latest first.
+    /// The values of the last update: the current ones, then the former ones, the latest first.
     shown: Mutex<Vec<L>>,
 }
 

@@ -16,14 +16,19 @@ pub(super) fn publish_incidents(state: &State) {
     let mut counts: BTreeMap<(&str, Severity, bool), u64> = BTreeMap::new();
     for problem in Problem::all() {
         for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
-            counts.extend([false, true].map(|known| ((problem.alert, severity, known), 0)));
+            counts.extend(
+                [false, true]
+                    .map(|is_acknowledged| ((problem.alert, severity, is_acknowledged), 0)),
+            );
         }
     }
+
     for incident in state.open_incidents() {
         let alert = Problem::of(incident.problem().kind()).alert;
         let series = (alert, incident.severity(), incident.acknowledgement().is_some());
         counts.entry(series).and_modify(|count| *count += 1);
     }
+
     for ((alert, severity, is_acknowledged), count) in counts {
         let labels = [
             ("alert", alert),

@@ -30,24 +30,18 @@ pub struct FleetGauges {
 }
 
 impl FleetGauges {
-    /// `is_current`: whether the state has all entries from before the start of the replica.
-    pub fn update(&self, state: &State, is_current: bool) {
+    pub fn update(&self, state: &State) {
         replaced_series::replace(Source::Scrape, || {
             self.update_clusters(state);
             self.update_disruptions(state);
         });
-        if is_current {
-            self.count_transitions(state.fleet().transitions());
-        }
         let events = state.fleet().monitoring().events().last();
         gauge!("muster_fleet_events").set(to_f64(events));
     }
 
     fn update_clusters(&self, state: &State) {
         let groups = state.fleet().counts().groups().map(|(region, tier, counts)| {
-            let mut clusters = [0; Status::ALL.len()];
-            let numbers = counts.by_status().map(|(_, number)| number);
-            clusters.iter_mut().zip(numbers).for_each(|(own, number)| *own = number);
+            let clusters = Status::ALL.map(|status| counts.of(status));
             ((region.to_owned(), tier.to_owned()), clusters)
         });
         for ((region, tier), clusters) in self.groups.sum(groups) {
@@ -75,7 +69,8 @@ impl FleetGauges {
         gauge!("muster_fleet_disrupted").set(disrupted);
     }
 
-    fn count_transitions(&self, transitions: &Transitions) {
+    /// `transitions` must come from a state with all entries from before the start of the replica.
+    pub fn count_transitions(&self, transitions: &Transitions) {
         let mut counted = self.transitions.lock();
         let Some(earlier) = counted.replace(transitions.clone()) else {
             // Prometheus needs the zeros to see the first change.

@@ -16,7 +16,7 @@ pub enum Source {
     Scan,
 }
 
-/// One for the process, like the global recorder.
+/// The rendered series of each source. Like the global recorder, they exist once in a process.
 static TEXTS: Mutex<BTreeMap<Source, String>> = Mutex::new(BTreeMap::new());
 
 /// Replaces the series of a source with those that `set_gauges` sets.
@@ -33,7 +33,7 @@ pub fn replace(source: Source, set_gauges: impl FnOnce()) {
     TEXTS.lock().insert(source, text);
 }
 
-/// The current series in the text format, to follow those of the global recorder.
+/// The current series in the text format, to be appended to the output of the global recorder.
 pub fn render() -> String {
     TEXTS.lock().values().map(String::as_str).collect()
 }

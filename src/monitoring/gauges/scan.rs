@@ -11,6 +11,7 @@ use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_replica::Reader;
 use muster_state::fleet::Cluster;
+use muster_state::monitoring::Monitoring;
 use muster_state::monitoring::status::Status;
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
@@ -29,9 +30,10 @@ const PAUSE_FACTOR: u32 = 99;
 /// The age brackets of last heartbeats, in seconds. A fixed list, which bounds the number of
 /// labels.
 const AGE_BRACKETS: [u64; 10] = [60, 300, 900, 1800, 3600, 4500, 8100, 11_700, 21_600, 86_400];
-/// Also counts older ones, and clusters that never sent a heartbeat.
+/// Two further brackets count older heartbeats, and clusters that never sent one.
 const AGES: usize = AGE_BRACKETS.len() + 2;
 
+/// The conditions that a cluster can have in addition to its state.
 const OVERLAYS: [&str; 5] = ["maintenance", "muted", "flapping", "suppressed", "rejected"];
 
 /// The states that are notified.
@@ -93,6 +95,7 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
     // `None` for the empty region, with which comparisons are slow on some processors.
     let mut ages: BTreeMap<Option<&str>, [u64; AGES]> = BTreeMap::new();
     let mut scan = FleetScan::default();
+
     for (_, cluster) in state.fleet().iter() {
         let region = cluster.region();
         let key = if region.is_empty() { None } else { Some(region) };
@@ -100,25 +103,10 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
         if let Some(count) = ages.get_mut(age_position(cluster, now)) {
             *count += 1;
         }
-        let health = &cluster.health;
-        let overlays = [
-            monitoring.maintenance_end(cluster, now).is_some(),
-            cluster.attributes.as_ref().is_some_and(|it| it.muted),
-            health.flapping,
-            health.status >= Status::Missing && !health.alerted,
-            monitoring.is_secret_rejected(cluster, now),
-        ];
-        for (count, applies) in scan.overlays.iter_mut().zip(overlays) {
-            *count += u64::from(applies);
-        }
-        if health.alerted {
-            let group = (cluster.region().to_owned(), cluster.tier().to_owned());
-            let counts = scan.alerted.entry(group).or_default();
-            for (count, status) in counts.iter_mut().zip(ALERTED) {
-                *count += u64::from(status == health.status);
-            }
-        }
+        scan.count_overlays(monitoring, cluster, now);
+        scan.count_alerted(cluster);
     }
+
     let ages = ages.into_iter().map(|(region, it)| (region.unwrap_or_default().to_owned(), it));
     scan.ages = ages.collect();
     scan
@@ -134,6 +122,32 @@ fn age_position(cluster: &Cluster, now: LogTime) -> usize {
 }
 
 impl FleetScan {
+    fn count_overlays(&mut self, monitoring: &Monitoring, cluster: &Cluster, now: LogTime) {
+        let health = &cluster.health;
+        let overlays = [
+            monitoring.maintenance_end(cluster, now).is_some(),
+            cluster.attributes.as_ref().is_some_and(|it| it.muted),
+            health.flapping,
+            health.status >= Status::Missing && !health.alerted,
+            monitoring.is_secret_rejected(cluster, now),
+        ];
+        for (count, applies) in self.overlays.iter_mut().zip(overlays) {
+            *count += u64::from(applies);
+        }
+    }
+
+    fn count_alerted(&mut self, cluster: &Cluster) {
+        if !cluster.health.alerted {
+            return;
+        }
+
+        let group = (cluster.region().to_owned(), cluster.tier().to_owned());
+        let counts = self.alerted.entry(group).or_default();
+        for (count, status) in counts.iter_mut().zip(ALERTED) {
+            *count += u64::from(status == cluster.health.status);
+        }
+    }
+
     fn publish(self, labels: &ScanLabels) {
         let brackets = AGE_BRACKETS.iter().map(ToString::to_string);
         let brackets: Vec<String> =
@@ -144,9 +158,11 @@ impl FleetScan {
                 gauge!("muster_cluster_heartbeat_age_clusters", &labels).set(to_f64(clusters));
             }
         }
+
         for (overlay, clusters) in OVERLAYS.into_iter().zip(self.overlays) {
             gauge!("muster_clusters_overlay", "overlay" => overlay).set(to_f64(clusters));
         }
+
         for ((region, tier), alerted) in labels.groups.sum(self.alerted) {
             for (status, clusters) in ALERTED.into_iter().zip(alerted) {
                 let labels = [

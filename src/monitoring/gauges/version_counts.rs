@@ -35,6 +35,7 @@ impl VersionLabels {
         }
         let mut by_frequency: Vec<(&str, u64)> = counts.into_iter().collect();
         by_frequency.sort_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(b.0)));
+
         let mut labels = BTreeMap::from([(OTHER.to_owned(), 0)]);
         for (rank, (version, count)) in by_frequency.into_iter().enumerate() {
             let label = if rank < VERSIONS_PER_SCRAPE_MAX { version } else { OTHER };

@@ -86,6 +86,7 @@ impl AuditLine {
             .map_err(|_| AuditLineError::Field("time"))?;
         let time_us = u64::try_from(time.unix_timestamp_nanos() / 1000)
             .map_err(|_| AuditLineError::Field("time"))?;
+
         let digest = |name, text: &str| {
             let bytes = hex::decode(text).map_err(|_| AuditLineError::Field(name))?;
             Digest::try_from(bytes).map_err(|_| AuditLineError::Field(name))
@@ -106,6 +107,7 @@ impl AuditLine {
                 count: fields.count,
             },
         };
+
         let is_same = line.text().trim_end_matches('\n') == text.trim_end_matches('\n');
         if is_same { Ok(line) } else { Err(AuditLineError::Format) }
     }

@@ -141,7 +141,7 @@ impl Replica {
         peers
     }
 
-    /// `HOST:PORT` of each member's API by its ID. The host is that of its peer address.
+    /// `HOST:PORT` of each member's API by its ID. The host comes from its peer address.
     pub fn api_addresses(&self) -> BTreeMap<String, String> {
         let members = self.group.status().members;
         let mut ports = self.flags.health.api_ports.lock();

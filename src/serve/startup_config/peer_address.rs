@@ -22,12 +22,15 @@ pub(super) async fn update_peer_address(server: &'static ServerContext) {
             let Some(address) = startup::current_peer_address(&server.config, recorded) else {
                 return;
             };
+
             // A group with several initial members records all their addresses once, so that later
             // starts do not need them as settings.
-            let is_written = record.revision > 0 || record.members.len() < 2;
-            if is_written && (record.revision == 0 || *recorded == address) {
+            let needs_update =
+                if record.revision == 0 { record.members.len() > 1 } else { *recorded != address };
+            if !needs_update {
                 return;
             }
+
             let Err(error) = group.set_address(me, &address, deadline).await else { return };
             if warned.is_none_or(|at| at.elapsed() > REMINDER_INTERVAL) {
                 tracing::warn!(

@@ -243,12 +243,14 @@ async fn apply_oidc_config(
     server.session.send(call_as(Internal::AuthServer), command).await
 }
 
-/// Sets the cluster role bindings; those of root and of the server itself are kept.
+/// Sets the cluster role bindings. Root and the server itself keep their roles. A rejected binding
+/// does not stop the others, and the first rejection is returned at the end.
 async fn apply_role_bindings(
     server: &'static ServerContext,
     configured: &[(String, Vec<String>)],
 ) -> Result<(), CallError> {
     let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+
     let mut outcome = Ok(());
     for (principal, roles) in changed_bindings(&state, configured) {
         let resource = Resource { r#type: ResourceType::Cluster.into(), name: String::new() };

@@ -24,6 +24,7 @@ pub(crate) fn record_of(state: &State, command: &Command) -> Option<AuditRecord>
     let caller = command.caller.as_ref();
     let is_internal = caller.is_some_and(|caller| matches!(caller.who, Some(Who::Internal(_))));
     let audited = command::audited_command(command.kind.as_ref()?, is_internal, state)?;
+
     let mut resource = audited.resource;
     if state.has(Feature::VisibleNames) {
         resource = escape(&resource).into_owned();
@@ -32,15 +33,17 @@ pub(crate) fn record_of(state: &State, command: &Command) -> Option<AuditRecord>
         Some(user) => sanitized(&user, limits::PRINCIPAL_BYTES_MAX),
         None => super::principal_name(state.auth(), caller),
     };
+
     let context = command.context.clone().unwrap_or_default();
-    let or = |given: String, other: &str| if given.is_empty() { other.to_owned() } else { given };
-    let request_id = or(context.request_id, &command.request_id);
+    let rpc = if context.rpc.is_empty() { audited.name } else { context.rpc.as_str() };
+    let request_id =
+        if context.request_id.is_empty() { &command.request_id } else { &context.request_id };
     Some(AuditRecord {
         principal,
         peer: sanitized(&context.peer, limits::AUDIT_PEER_BYTES_MAX),
-        rpc: sanitized(&or(context.rpc, audited.name), limits::AUDIT_RPC_BYTES_MAX),
+        rpc: sanitized(rpc, limits::AUDIT_RPC_BYTES_MAX),
         resource: sanitized(&resource, limits::AUDIT_RESOURCE_BYTES_MAX),
-        request_id: sanitized(&request_id, limits::REQUEST_ID_BYTES_MAX),
+        request_id: sanitized(request_id, limits::REQUEST_ID_BYTES_MAX),
         count: 1,
         ..AuditRecord::default()
     })

@@ -6,7 +6,7 @@
 //!
 //! Each successful change has its own record. Rejected calls, commands that change nothing and
 //! repeated reads of a secret are recorded at first and then counted, see `aggregation` and
-//! `command_records`. A record that those of other principals displace from the chain is kept in
+//! `command_records`. A record that other principals' records displace from the chain is kept in
 //! the `reserve`. So no caller can delete the records of others by repetition.
 
 mod aggregation;

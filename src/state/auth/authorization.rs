@@ -1,3 +1,5 @@
+//! Finds the principal of a caller, and decides which permissions its roles give it.
+
 use std::sync::Arc;
 
 use muster_hooks::mutant;
@@ -27,7 +29,7 @@ pub struct Authorization {
 pub struct EffectivePermissions {
     /// Ordered by name.
     pub roles: Vec<&'static Role>,
-    /// Ordered by number, without duplicates (D-40).
+    /// Ordered by number, without duplicates.
     pub permissions: Vec<Permission>,
 }
 
@@ -36,16 +38,17 @@ impl State {
     pub fn authorize_caller(
         &self,
         caller: Option<&Caller>,
-        need: AccessRule,
+        rule: AccessRule,
         now: LogTime,
     ) -> Result<Principal, Rejection> {
         let who = caller.and_then(|caller| caller.who.as_ref());
-        if let Some(Who::Internal(part)) = who {
-            let part =
-                muster_log::Internal::try_from(*part).unwrap_or(muster_log::Internal::Unspecified);
-            return Ok(Principal::Internal(part));
+        if let Some(Who::Internal(component)) = who {
+            let component = muster_log::Internal::try_from(*component)
+                .unwrap_or(muster_log::Internal::Unspecified);
+            return Ok(Principal::Internal(component));
         }
-        let permission = match need {
+
+        let permission = match rule {
             AccessRule::Open => return Ok(Principal::Unauthenticated),
             AccessRule::Internal => return Err(rejection::new(RejectionKind::InternalOnly)),
             AccessRule::TokenIfAuthOn | AccessRule::PermissionIfAuthOn(_) | AccessRule::View(_)
@@ -58,9 +61,11 @@ impl State {
             | AccessRule::PermissionIfAuthOn(permission)
             | AccessRule::View(permission) => Some(permission),
         };
+
         let token = self.find_valid_token(who, now)?;
         let principal = Principal::TokenOwner(Arc::clone(&token.subject));
-        let is_viewer = matches!(need, AccessRule::View(_))
+        // The role `fleetViewer` passes every `View` rule, whichever permission the rule names.
+        let is_viewer = matches!(rule, AccessRule::View(_))
             && self
                 .auth
                 .roles_on(&Resource::Cluster, &token.subject)
@@ -93,14 +98,18 @@ impl State {
             .ok()
             .and_then(|digest| self.auth.tokens.get(&digest))
             .ok_or_else(|| rejection::new(RejectionKind::TokenUnknown))?;
+
         let now = now.max(self.time);
         let enterprise_state = self.enterprise.state(now);
-        let may_renew = enterprise_state != LicenseState::Active
+        // From feature level 5, an administrator through a group can work without an active
+        // license, and so can renew it.
+        let is_exempt_by_group = enterprise_state != LicenseState::Active
             && self.has(Feature::GroupAdministrators)
             && self.auth.has_admin_group(&token.subject, None);
-        if !may_renew {
+        if !is_exempt_by_group {
             self.auth.require_enterprise(&token.subject, enterprise_state)?;
         }
+
         if token.is_expired(now) {
             return Err(rejection::new(RejectionKind::TokenExpired));
         }
@@ -177,15 +186,17 @@ impl AuthState {
         let mut missing = requested.to_vec();
         missing.sort_by_key(|permission| i32::from(*permission));
         missing.dedup();
+
         let mut satisfied = Vec::new();
-        for level in resource.hierarchy() {
-            for role in self.roles_on(&level, principal) {
-                satisfied.extend(missing.extract_if(.., |it| role.permits(*it)));
+        for scope in resource.hierarchy() {
+            for role in self.roles_on(&scope, principal) {
+                satisfied.extend(missing.extract_if(.., |permission| role.permits(*permission)));
             }
             if missing.is_empty() {
                 break;
             }
         }
+
         if !missing.is_empty() && self.bindings.get(resource).is_none() {
             return Err(resource.rejection(RejectionKind::RoleBindingAbsent));
         }
@@ -204,18 +215,19 @@ impl AuthState {
         if resource.r#type != i32::from(ResourceType::SpecRepo) {
             return self.authorize(principal, requested, &Resource::from_proto(resource)?);
         }
+
         let repo = Resource::repo(&resource.name)?;
-        let (open, guarded): (Vec<Permission>, Vec<Permission>) =
+        let (reader_permissions, other_permissions): (Vec<Permission>, Vec<Permission>) =
             requested.iter().partition(|permission| roles::REPO_READER.permits(**permission));
-        let mut decided = if guarded.is_empty() {
+        let mut authorization = if other_permissions.is_empty() {
             Authorization::default()
         } else {
-            self.authorize(principal, &guarded, &repo)?
+            self.authorize(principal, &other_permissions, &repo)?
         };
-        decided.satisfied.extend(open);
-        decided.satisfied.sort_by_key(|permission| i32::from(*permission));
-        decided.satisfied.dedup();
-        Ok(decided)
+        authorization.satisfied.extend(reader_permissions);
+        authorization.satisfied.sort_by_key(|permission| i32::from(*permission));
+        authorization.satisfied.dedup();
+        Ok(authorization)
     }
 
     /// The principal's roles that apply to this resource type, and their permissions. Fails if the
@@ -228,14 +240,16 @@ impl AuthState {
         if self.bindings.get(resource).is_none() {
             return Err(resource.rejection(RejectionKind::RoleBindingAbsent));
         }
+
         let mut roles: Vec<&'static Role> = resource
             .hierarchy()
             .iter()
-            .flat_map(|level| self.roles_on(level, principal))
+            .flat_map(|scope| self.roles_on(scope, principal))
             .filter(|role| role.returned_for.contains(&resource.kind()))
             .collect();
         roles.sort_by_key(|role| role.name);
         roles.dedup();
+
         let permissions = roles::PERMISSIONS
             .iter()
             .copied()

@@ -19,9 +19,10 @@ pub enum Resource {
     Repo(Arc<str>, Arc<str>),
 }
 
+/// The roles on one resource, by principal.
 pub type Binding = OrdMap<Arc<str>, Roles>;
 
-/// Ordered by name, without duplicates, not empty.
+/// At least one role, ordered by name and without duplicates.
 pub type Roles = Arc<[&'static Role]>;
 
 #[derive(Clone, Debug, Default)]
@@ -119,6 +120,7 @@ impl Bindings {
         self.by_resource.entry(resource).or_default();
     }
 
+    /// Replaces the roles of a principal. Nothing happens if the resource has no role binding.
     pub(crate) fn set(&mut self, resource: &Resource, principal: &str, roles: Vec<&'static Role>) {
         let Some(binding) = self.by_resource.get_mut(resource) else {
             return;
@@ -131,24 +133,40 @@ impl Bindings {
     }
 }
 
+/// The roles that a binding may name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RoleSet {
+    /// Only the roles that Pachyderm has.
+    Pachyderm,
+    /// Pachyderm's roles and Muster's `fleetViewer`.
+    All,
+}
+
+impl RoleSet {
+    fn find(self, name: &str) -> Option<&'static Role> {
+        let role = roles::role(name)?;
+        if self == RoleSet::Pachyderm && *role == roles::FLEET_VIEWER {
+            return None;
+        }
+        Some(role)
+    }
+}
+
 /// Checks the spelling of a principal and its roles, as the newest feature level does.
 pub fn check_names_on_cluster(principal: &str, roles: &[String]) -> Result<(), Rejection> {
     super::principal::check_bindable(principal)?;
-    let has_viewer = true;
-    find_roles(roles, ResourceType::Cluster, has_viewer).map(drop)
+    find_roles(roles, ResourceType::Cluster, RoleSet::All).map(drop)
 }
 
-/// Finds roles by name. Rejects unknown ones and those that do not apply to this resource type
-/// (D-31).
+/// Finds roles by name. Rejects unknown ones and those that do not apply to this resource type.
 pub(crate) fn find_roles(
     names: &[String],
     kind: ResourceType,
-    has_viewer: bool,
+    role_set: RoleSet,
 ) -> Result<Vec<&'static Role>, Rejection> {
     let mut roles = Vec::new();
     for name in names {
-        let Some(role) = roles::role(name).filter(|it| has_viewer || **it != roles::FLEET_VIEWER)
-        else {
+        let Some(role) = role_set.find(name) else {
             limits::check_text("role", name, limits::PRINCIPAL_BYTES_MAX)?;
             return Err(rejection::with_subject(RejectionKind::RoleUnknown, name));
         };
@@ -160,11 +178,13 @@ pub(crate) fn find_roles(
         }
         roles.push(role);
     }
+
     roles.sort_by_key(|role| role.name);
     roles.dedup();
     Ok(roles)
 }
 
+/// A resource as the audit log names it.
 pub(super) fn describe(resource: Option<&muster_log::Resource>) -> String {
     let Some(resource) = resource else { return String::new() };
     let kind = ResourceType::try_from(resource.r#type).unwrap_or_default().as_str_name();

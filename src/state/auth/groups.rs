@@ -1,3 +1,7 @@
+//! The groups of the principals at this server. A membership comes from an administrator, or from a
+//! *claim*, which is the list of groups that the identity provider gave at a login. A claim
+//! replaces only the memberships from earlier claims.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,17 +23,17 @@ pub struct GroupMemberships {
     by_principal: OrdMap<Arc<str>, OrdMap<Arc<str>, MembershipSource>>,
     members: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
     memberships: usize,
-    /// The time of the newest groups claim of a principal; below feature level 4, of the last one that
-    /// removed a group.
-    pub(super) claims_reduced: OrdMap<Arc<str>, LogTime>,
+    /// For each principal, the time before which a claim is outdated. From feature level 4, every
+    /// applied claim sets this time. At level 3, only a claim that removes a group does.
+    pub(super) claim_times: OrdMap<Arc<str>, LogTime>,
 }
 
-/// Sources of a membership; at least one of both (D-43).
+/// Why a principal is in a group. A stored membership has at least one of both sources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MembershipSource {
-    /// An administrator.
+    /// An administrator has added the member.
     pub by_hand: bool,
-    /// The groups claim of the last login.
+    /// The claim of the last login has the group.
     pub by_claim: bool,
 }
 
@@ -39,7 +43,7 @@ impl GroupMemberships {
         self.by_principal.get(principal).into_iter().flat_map(OrdMap::keys)
     }
 
-    /// The members of a group, ordered by name; empty for an unknown group (D-41).
+    /// The members of a group, ordered by name; empty for an unknown group.
     pub fn members(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
         self.members.get(group).into_iter().flatten()
     }
@@ -83,13 +87,14 @@ impl GroupMemberships {
         }
     }
 
-    /// Ends the other memberships that a login gave. No older claim brings them back.
+    /// Ends the memberships that come from a claim and are not in `kept`. No claim from before
+    /// `now` brings them back.
     pub(crate) fn keep_claimed(&mut self, principal: &str, kept: &BTreeSet<String>, now: LogTime) {
-        for group in self.names_of(principal) {
+        for group in self.copy_groups_of(principal) {
             let source = self.source(principal, &group);
             if source.by_claim && !kept.contains(&*group) {
                 self.set(principal, &group, MembershipSource { by_claim: false, ..source });
-                self.claims_reduced.insert(Arc::from(principal), now);
+                self.claim_times.insert(Arc::from(principal), now);
             }
         }
     }
@@ -108,7 +113,7 @@ impl GroupMemberships {
         groups.and_then(|groups| groups.get(group)).copied().unwrap_or_default()
     }
 
-    fn names_of(&self, principal: &str) -> Vec<Arc<str>> {
+    fn copy_groups_of(&self, principal: &str) -> Vec<Arc<str>> {
         self.of(principal).map(Arc::clone).collect()
     }
 
@@ -163,7 +168,7 @@ impl ReplicatedCommand for SetGroups {
         groups.check_capacity(self.groups.len() + 1)?;
 
         groups.add_principal(&self.principal);
-        for group in groups.names_of(&self.principal) {
+        for group in groups.copy_groups_of(&self.principal) {
             groups.set(&self.principal, &group, MembershipSource::default());
         }
         for group in &self.groups {
@@ -195,8 +200,8 @@ impl ReplicatedCommand for ModifyMembers {
         state.auth.require_on()?;
         let groups = &mut state.auth.groups;
         check_group(&self.group)?;
-        let named = self.add.len() + self.remove.len();
-        if named > limits::MEMBERS_PER_COMMAND_MAX {
+        let member_count = self.add.len() + self.remove.len();
+        if member_count > limits::MEMBERS_PER_COMMAND_MAX {
             return Err(rejection::too_many("members", limits::MEMBERS_PER_COMMAND_MAX));
         }
         for name in self.add.iter().chain(&self.remove) {
@@ -207,7 +212,8 @@ impl ReplicatedCommand for ModifyMembers {
                 return Err(rejection::too_many("groups", limits::GROUPS_PER_PRINCIPAL_MAX));
             }
         }
-        groups.check_capacity(named * 2)?;
+        // Each member can add one principal and one membership.
+        groups.check_capacity(member_count * 2)?;
 
         for name in &self.add {
             let source = groups.source(name, &self.group);
@@ -225,8 +231,8 @@ fn groups_changed<'a>(
     after: &State,
     principals: impl IntoIterator<Item = &'a String>,
 ) -> bool {
-    let of = |state: &State, name: &str| state.auth.groups.names_of(name);
-    principals.into_iter().any(|name| of(before, name) != of(after, name))
+    let groups_in = |state: &State, name: &str| state.auth.groups.copy_groups_of(name);
+    principals.into_iter().any(|name| groups_in(before, name) != groups_in(after, name))
 }
 
 pub(super) fn check_claim(groups: &GroupMemberships, claim: &GroupsClaim) -> Result<(), Rejection> {
@@ -242,34 +248,47 @@ pub(super) fn apply_newest_claim(
     claim: &GroupsClaim,
     time: LogTime,
 ) {
-    if groups.claims_reduced.get(principal).is_none_or(|newest| *newest <= time) {
+    if groups.claim_times.get(principal).is_none_or(|newest| *newest <= time) {
         groups.add_principal(principal);
-        groups.claims_reduced.insert(Arc::from(principal), time);
-        apply_claim(groups, principal, claim, None);
+        groups.claim_times.insert(Arc::from(principal), time);
+        apply_claim(groups, principal, claim);
     }
 }
 
-/// Replaces the memberships of the previous claim. Those set by administrators stay.
-/// `issued` is the time of the claim, if the feature level compares these times.
-pub(super) fn apply_claim(
+/// The rule of feature level 3: an ID token from before the last removal of a group adds no group, so
+/// that it cannot undo the removal.
+pub(super) fn apply_claim_keeping_removals(
     groups: &mut GroupMemberships,
     principal: &str,
     claim: &GroupsClaim,
-    issued: Option<LogTime>,
+    issued: LogTime,
 ) {
     let mut claimed: BTreeSet<&str> = claim.groups.iter().map(String::as_str).collect();
-    if let Some(issued) = issued {
-        let is_claimed = |group: &str| groups.source(principal, group).by_claim;
-        let reduced = groups.claims_reduced.get(principal).copied().unwrap_or(LogTime::NEVER);
-        // An ID token from before a removal must not give the group back. Its time has whole seconds.
-        if issued.0 / 1_000_000 < reduced.0 / 1_000_000 {
-            claimed.retain(|group| is_claimed(group));
-        }
-        if groups.of(principal).any(|group| is_claimed(group) && !claimed.contains(&**group)) {
-            groups.claims_reduced.insert(Arc::from(principal), reduced.max(issued));
-        }
+    let was_claimed = |group: &str| groups.source(principal, group).by_claim;
+    let last_removal = groups.claim_times.get(principal).copied().unwrap_or(LogTime::NEVER);
+
+    // The time of an ID token has only whole seconds.
+    let is_outdated = issued.0 / 1_000_000 < last_removal.0 / 1_000_000;
+    if is_outdated {
+        claimed.retain(|group| was_claimed(group));
     }
-    for group in groups.names_of(principal) {
+
+    let removes_group =
+        groups.of(principal).any(|group| was_claimed(group) && !claimed.contains(&**group));
+    if removes_group {
+        groups.claim_times.insert(Arc::from(principal), last_removal.max(issued));
+    }
+    replace_claimed(groups, principal, claimed);
+}
+
+/// Applies a claim, however old it is.
+pub(super) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
+    replace_claimed(groups, principal, claim.groups.iter().map(String::as_str).collect());
+}
+
+/// Replaces the memberships from the previous claim. Memberships from administrators stay.
+fn replace_claimed(groups: &mut GroupMemberships, principal: &str, claimed: BTreeSet<&str>) {
+    for group in groups.copy_groups_of(principal) {
         let source = groups.source(principal, &group);
         let by_claim = claimed.contains(group.as_ref());
         groups.set(principal, &group, MembershipSource { by_claim, ..source });

@@ -1,3 +1,10 @@
+//! The OIDC logins to this server that are in progress. They are replicated, so each step can reach
+//! another replica:
+//!
+//! 1. `StartLogin` stores the login before the browser goes to the provider.
+//! 2. `FinishLogin` stores the provider's response.
+//! 3. `IssueUserToken` exchanges the finished login for a token, and deletes the login.
+
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -16,7 +23,7 @@ use crate::secret::Digest;
 use crate::time::LogTime;
 use crate::{State, limits, rejection, secret};
 
-/// Pending logins by the digest of their OIDC `state` parameter (D-29).
+/// Pending logins by the digest of their OIDC `state` parameter.
 #[derive(Clone, Debug, Default)]
 pub struct OidcLogins {
     by_digest: OrdMap<Digest, OidcLogin>,
@@ -48,13 +55,13 @@ pub enum LoginProgress {
         /// The groups at the provider; none if the stored ones stay.
         groups: Option<GroupsClaim>,
     },
-    /// The provider rejected the login, its response was invalid (D-35), or the user's tokens were
+    /// The provider rejected the login, its response was invalid, or the user's tokens were
     /// revoked.
     Failed,
 }
 
 impl OidcLogins {
-    /// The pending login with this digest. Fails if the login is unknown or expired (D-35).
+    /// The pending login with this digest. Fails if the login is unknown or expired.
     pub fn find(&self, digest: &Digest, now: LogTime) -> Result<&OidcLogin, Rejection> {
         self.by_digest
             .get(digest)
@@ -72,9 +79,10 @@ impl OidcLogins {
     }
 
     pub fn has_expired(&self, now: LogTime) -> bool {
-        self.by_expiry.get_min().is_some_and(|(end, _)| *end < now)
+        self.by_expiry.get_min().is_some_and(|(expires, _)| *expires < now)
     }
 
+    /// The number of unfinished logins from this network address.
     pub fn unfinished(&self, address: &str) -> usize {
         self.unfinished.count(address)
     }
@@ -88,8 +96,8 @@ impl OidcLogins {
     }
 
     fn delete_expired(&mut self, now: LogTime) {
-        while let Some((end, digest)) = self.by_expiry.get_min().copied()
-            && end < now
+        while let Some((expires, digest)) = self.by_expiry.get_min().copied()
+            && expires < now
         {
             self.remove(&digest);
         }
@@ -164,9 +172,9 @@ impl OidcLogins {
 }
 
 /// The digest of a nonce. Older releases stored the nonce in plaintext.
-fn read_nonce(clear: &str, digest: &[u8]) -> Result<Digest, Rejection> {
-    if digest.is_empty() && !clear.is_empty() {
-        return Ok(secret::nonce_digest(clear));
+fn read_nonce(plaintext: &str, digest: &[u8]) -> Result<Digest, Rejection> {
+    if digest.is_empty() && !plaintext.is_empty() {
+        return Ok(secret::nonce_digest(plaintext));
     }
     secret::read("nonce_digest", digest)
 }
@@ -196,8 +204,9 @@ impl ReplicatedCommand for StartLogin {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        // When there are too many logins, a new one replaces an unfinished one.
-        let replaces = state.has(Feature::ReplacedLogins);
+        // From feature level 2, a new login replaces an unfinished one if the table is full. Below
+        // that level, the new login is rejected, and no addresses are stored.
+        let can_replace = state.has(Feature::ReplacedLogins);
         let now = state.time;
         let logins = &mut state.auth.logins;
         let digest = secret::read("login_digest", &self.login_digest)?;
@@ -208,22 +217,23 @@ impl ReplicatedCommand for StartLogin {
                 "pkce_verifier_sealed",
             ));
         }
+
         if logins.len() >= limits::LOGINS_MAX {
             logins.delete_expired(now);
         }
         let is_full = logins.len() >= limits::LOGINS_MAX;
-        let replaced = if replaces { logins.unfinished.replaceable() } else { None };
-        if is_full && replaced.is_none() {
+        let replaceable_login = if can_replace { logins.unfinished.replaceable() } else { None };
+        if is_full && replaceable_login.is_none() {
             return Err(rejection::too_many("logins", limits::LOGINS_MAX));
         }
         if logins.by_digest.contains_key(&digest) {
             return Err(rejection::new(RejectionKind::TokenTaken));
         }
 
-        if is_full && let Some(replaced) = replaced {
-            logins.remove(&replaced);
+        if is_full && let Some(replaceable_login) = replaceable_login {
+            logins.remove(&replaceable_login);
         }
-        let address = if replaces { self.address.as_str() } else { "" };
+        let address = if can_replace { self.address.as_str() } else { "" };
         let login = OidcLogin {
             nonce,
             pkce_verifier_sealed: self.pkce_verifier_sealed.clone(),
@@ -249,12 +259,15 @@ impl ReplicatedCommand for FinishLogin {
         let logins = &mut state.auth.logins;
         let digest = secret::read("login_digest", &self.login_digest)?;
         logins.find(&digest, now)?;
+
         let progress = if self.subject.is_empty() {
             LoginProgress::Failed
         } else {
             principal::check(&self.subject)?;
             state.management.locks().require_unlocked(&self.subject)?;
             if let Some(claim) = &self.groups {
+                // Only the claim itself is checked here. `IssueUserToken` checks the room for its
+                // memberships.
                 groups::check_claim(&groups::GroupMemberships::default(), claim)?;
             }
             LoginProgress::SignedIn { subject: self.subject.clone(), groups: self.groups.clone() }

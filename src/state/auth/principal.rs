@@ -33,7 +33,7 @@ pub enum Principal {
     Unauthenticated,
     /// The owner of a valid token.
     TokenOwner(Arc<str>),
-    /// A component of the server itself; has all permissions without a role binding (D-32).
+    /// A component of the server itself; has all permissions without a role binding.
     Internal(Internal),
 }
 

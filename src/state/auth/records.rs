@@ -1,3 +1,5 @@
+//! Writes the auth state to the records of a snapshot, and loads it from them.
+
 use std::sync::Arc;
 
 use muster_log::record::Kind;
@@ -7,7 +9,7 @@ use muster_log::{
     TokenRecords,
 };
 
-use crate::auth::bindings::Resource;
+use crate::auth::bindings::{Resource, RoleSet};
 use crate::auth::groups::MembershipSource;
 use crate::auth::revocation_list::RevokedToken;
 use crate::auth::{AuthState, bindings};
@@ -28,29 +30,34 @@ impl AuthState {
             .map(|memberships| Kind::Memberships(MembershipRecords { memberships }));
         let logins = RecordChunks::of(self.logins.records())
             .map(|logins| Kind::Logins(LoginRecords { logins }));
-        let ended = RecordChunks::of(self.revocation_list_records())
+        let revocation_list = RecordChunks::of(self.revocation_list_records())
             .map(|tokens| Kind::EndedTokens(EndedTokenRecords { tokens }));
-        let tokens = revocations.chain(tokens).chain(ended);
-        let unused = self.unused_root.map(|unused| Kind::UnusedRootToken(unused.record()));
+        let unused_root =
+            self.unused_root.map(|unused_root| Kind::UnusedRootToken(unused_root.record()));
+
         configuration
             .into_iter()
             .chain(bindings)
+            .chain(revocations)
             .chain(tokens)
+            .chain(revocation_list)
             .chain(memberships)
             .chain(logins)
-            .chain(unused)
+            .chain(unused_root)
     }
 
+    /// Each resource starts with a record without a principal, so that an empty binding is saved
+    /// too.
     fn binding_records(&self) -> impl Iterator<Item = BindingRecord> {
         self.bindings.iter().flat_map(|(resource, binding)| {
-            let own =
+            let header =
                 BindingRecord { resource: Some(resource.to_proto()), ..BindingRecord::default() };
             let entries = binding.iter().map(|(principal, roles)| BindingRecord {
                 resource: Some(resource.to_proto()),
                 principal: principal.as_ref().to_owned(),
                 roles: roles.iter().map(|role| role.name.to_owned()).collect(),
             });
-            std::iter::once(own).chain(entries)
+            std::iter::once(header).chain(entries)
         })
     }
 
@@ -64,25 +71,26 @@ impl AuthState {
     }
 
     fn subject_revocation_records(&self) -> impl Iterator<Item = RevocationRecord> {
-        self.tokens.subject_revocations().iter().map(|(subject, it)| RevocationRecord {
+        self.tokens.subject_revocations().iter().map(|(subject, revocation)| RevocationRecord {
             subject: subject.as_ref().to_owned(),
-            before_index: it.before_index,
+            before_index: revocation.before_index,
         })
     }
 
     fn revocation_list_records(&self) -> impl Iterator<Item = EndedTokenRecord> {
-        self.tokens.revocation_list().iter().map(|(digest, end)| EndedTokenRecord {
+        self.tokens.revocation_list().iter().map(|(digest, token)| EndedTokenRecord {
             digest: digest.to_vec().into(),
-            expires_us: end.expires.0,
-            revoked_index: end.revoked_index,
+            expires_us: token.expires.0,
+            revoked_index: token.revoked_index,
         })
     }
 
+    /// Each principal starts with a record without a group, which holds the time of its claim.
     fn membership_records(&self) -> impl Iterator<Item = MembershipRecord> {
         self.groups.iter().flat_map(|(principal, groups)| {
-            let own = MembershipRecord {
+            let header = MembershipRecord {
                 principal: principal.as_ref().to_owned(),
-                claim_reduced_us: self.groups.claims_reduced.get(principal).map_or(0, |it| it.0),
+                claim_reduced_us: self.groups.claim_times.get(principal).map_or(0, |time| time.0),
                 ..MembershipRecord::default()
             };
             let memberships = groups.iter().map(|(group, source)| MembershipRecord {
@@ -92,7 +100,7 @@ impl AuthState {
                 by_claim: source.by_claim,
                 claim_reduced_us: 0,
             });
-            std::iter::once(own).chain(memberships)
+            std::iter::once(header).chain(memberships)
         })
     }
 
@@ -106,7 +114,7 @@ impl AuthState {
                 self.bindings.create(resource);
                 continue;
             }
-            let roles = bindings::find_roles(&record.roles, resource.kind(), true)
+            let roles = bindings::find_roles(&record.roles, resource.kind(), RoleSet::All)
                 .map_err(|_| StateLoadError::FieldDamaged("roles"))?;
             self.bindings.set(&resource, &record.principal, roles);
         }
@@ -125,7 +133,8 @@ impl AuthState {
         Ok(())
     }
 
-    /// Must be loaded before the tokens, which are then counted as valid or revoked.
+    /// Revocations must be loaded before the tokens, so that each token is counted as valid or
+    /// revoked.
     pub(crate) fn load_subject_revocations(
         &mut self,
         records: RevocationRecords,
@@ -164,8 +173,8 @@ impl AuthState {
             if record.group.is_empty() {
                 self.groups.add_principal(&record.principal);
                 if record.claim_reduced_us > 0 {
-                    let reduced = LogTime(record.claim_reduced_us);
-                    self.groups.claims_reduced.insert(Arc::from(record.principal), reduced);
+                    let claim_time = LogTime(record.claim_reduced_us);
+                    self.groups.claim_times.insert(Arc::from(record.principal), claim_time);
                 }
             } else {
                 let source =

@@ -11,7 +11,7 @@ use crate::time::LogTime;
 pub(super) struct RevocationList {
     tokens: OrdMap<Digest, RevokedToken>,
     by_revocation: OrdSet<(u64, Digest)>,
-    /// Without tokens that never expire.
+    /// The tokens that expire, ordered by that time.
     by_expiry: OrdSet<(LogTime, Digest)>,
 }
 
@@ -40,12 +40,12 @@ impl RevocationList {
     }
 
     /// Adds an entry; deletes the oldest one beyond the limit.
-    pub(super) fn insert(&mut self, digest: Digest, end: RevokedToken) {
+    pub(super) fn insert(&mut self, digest: Digest, token: RevokedToken) {
         self.remove(&digest);
-        self.tokens.insert(digest, end);
-        self.by_revocation.insert((end.revoked_index, digest));
-        if end.expires != LogTime::NEVER {
-            self.by_expiry.insert((end.expires, digest));
+        self.tokens.insert(digest, token);
+        self.by_revocation.insert((token.revoked_index, digest));
+        if token.expires != LogTime::NEVER {
+            self.by_expiry.insert((token.expires, digest));
         }
         self.keep_newest(limits::REVOCATION_LIST_MAX);
     }
@@ -59,9 +59,9 @@ impl RevocationList {
     }
 
     pub(super) fn remove(&mut self, digest: &Digest) {
-        if let Some(end) = self.tokens.remove(digest) {
-            self.by_revocation.remove(&(end.revoked_index, *digest));
-            self.by_expiry.remove(&(end.expires, *digest));
+        if let Some(token) = self.tokens.remove(digest) {
+            self.by_revocation.remove(&(token.revoked_index, *digest));
+            self.by_expiry.remove(&(token.expires, *digest));
         }
     }
 
@@ -79,7 +79,7 @@ impl RevocationList {
 
     /// Whether the indexes agree, the limit holds, and no revocation is later than `index`.
     pub(super) fn is_consistent(&self, index: u64) -> bool {
-        let expiring = self.tokens.values().filter(|it| it.expires != LogTime::NEVER).count();
+        let expiring = self.tokens.values().filter(|token| token.expires != LogTime::NEVER).count();
         self.by_revocation.len() == self.len()
             && self.by_expiry.len() == expiring
             && self.len() <= limits::REVOCATION_LIST_MAX
@@ -93,16 +93,16 @@ mod tests {
 
     #[test]
     fn oldest_revocations_are_deleted_beyond_the_limit() {
-        let mut ended = RevocationList::default();
+        let mut list = RevocationList::default();
         for (number, revoked, expires) in [(1, 7, 0), (2, 5, 90), (3, 6, 0), (4, 8, 10)] {
-            ended.insert(
+            list.insert(
                 [number; 32],
                 RevokedToken { expires: LogTime(expires), revoked_index: revoked },
             );
         }
-        ended.keep_newest(2);
-        let left: Vec<u8> = ended.iter().map(|(digest, _)| digest[0]).collect();
+        list.keep_newest(2);
+        let left: Vec<u8> = list.iter().map(|(digest, _)| digest[0]).collect();
         assert_eq!(left, [1, 4]);
-        assert!(ended.is_consistent(8) && !ended.is_consistent(7));
+        assert!(list.is_consistent(8) && !list.is_consistent(7));
     }
 }

@@ -8,7 +8,9 @@ use muster_pachyderm::auth_v2::{Permission as P, ResourceType};
 pub struct Role {
     /// Name of the role; case-sensitive.
     pub name: &'static str,
+    /// The roles whose permissions this role has too.
     includes: &'static [&'static Role],
+    /// The permissions in addition to the included roles.
     adds: &'static [P],
     /// Resource types on which the role can be bound.
     pub bindable: &'static [ResourceType],

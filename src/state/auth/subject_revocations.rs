@@ -20,6 +20,7 @@ pub(super) struct SubjectRevocations {
 pub(super) struct SubjectRevocation {
     /// Tokens that were issued before this log index are revoked.
     pub(super) before_index: u64,
+    /// How many of the revoked tokens are still stored.
     pub(super) undeleted: usize,
 }
 
@@ -46,9 +47,10 @@ impl SubjectRevocations {
     }
 
     pub(super) fn undeleted_tokens(&self) -> usize {
-        self.by_subject.values().map(|it| it.undeleted).sum()
+        self.by_subject.values().map(|revocation| revocation.undeleted).sum()
     }
 
+    /// Whether a revocation of this subject can be stored without exceeding the limit.
     pub(super) fn is_within_limit(&self, subject: &str) -> bool {
         self.len() < limits::SUBJECT_REVOCATIONS_MAX || self.by_subject.contains_key(subject)
     }
@@ -58,12 +60,12 @@ impl SubjectRevocations {
         token.issued_index < revocation.before_index || mutant!(RevocationSpreads)
     }
 
-    /// Revokes the tokens that were issued before an index: `more` tokens in addition to those that
-    /// were revoked earlier.
-    pub(super) fn revoke(&mut self, subject: Arc<str>, before: u64, more: usize) {
+    /// Revokes the tokens that were issued before an index. `token_count` is the number of these
+    /// tokens that no earlier revocation has counted.
+    pub(super) fn revoke(&mut self, subject: Arc<str>, before_index: u64, token_count: usize) {
         let revocation = self.by_subject.entry(subject).or_default();
-        revocation.before_index = before;
-        revocation.undeleted += more;
+        revocation.before_index = before_index;
+        revocation.undeleted += token_count;
     }
 
     /// Counts the deletion of a revoked token. After the last one, the revocation is deleted.

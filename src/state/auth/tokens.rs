@@ -1,4 +1,8 @@
-//! Auth tokens, stored by digest.
+//! Auth tokens, stored by digest. The *subject* of a token is the principal that owns it.
+//!
+//! A single revoked token is deleted at once. When all tokens of a subject are revoked, they become
+//! invalid at once, but are deleted in batches, see `subject_revocations.rs`. In both cases the
+//! digest moves to the *revocation list*, so that the token cannot be restored from a backup.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,9 +23,9 @@ pub struct AuthTokens {
     by_digest: OrdMap<Digest, AuthToken>,
     /// Ordered by subject and issue index, so that revoked tokens of a subject come first.
     by_subject: OrdSet<SubjectKey>,
-    /// Without tokens that never expire.
+    /// The tokens that expire, ordered by that time.
     by_expiry: OrdSet<(LogTime, Digest)>,
-    /// Number of unrevoked tokens of each subject, at least one.
+    /// The number of unrevoked tokens of each subject that has any.
     unrevoked_counts: OrdMap<Arc<str>, usize>,
     subject_revocations: SubjectRevocations,
     /// Revoked tokens that are deleted; none of them is in `by_digest`.
@@ -121,11 +125,15 @@ impl AuthTokens {
         after: Option<(&str, u64, Digest)>,
     ) -> impl Iterator<Item = (&'a Digest, &'a AuthToken)> {
         let after = after.filter(|(subject, ..)| *subject >= prefix);
-        let after = after.map(|(subject, issued, digest)| (Arc::from(subject), issued, digest));
-        let first =
-            after.as_ref().map_or_else(|| Arc::from(prefix), |it: &SubjectKey| Arc::clone(&it.0));
+        let after: Option<SubjectKey> =
+            after.map(|(subject, issued, digest)| (Arc::from(subject), issued, digest));
+        let first_subject: Arc<str> = match &after {
+            Some((subject, ..)) => Arc::clone(subject),
+            None => Arc::from(prefix),
+        };
+
         self.unrevoked_counts
-            .range(first..)
+            .range(first_subject..)
             .map(|(subject, _)| subject)
             .take_while(move |subject| subject.starts_with(prefix))
             .flat_map(move |subject| self.subject_range(self.range_start(subject, after.as_ref())))
@@ -134,21 +142,22 @@ impl AuthTokens {
 
     /// Start of the unrevoked tokens of one subject that follow `after`.
     fn range_start(&self, subject: &Arc<str>, after: Option<&SubjectKey>) -> Bound<SubjectKey> {
-        let before =
+        let first_valid_index =
             self.subject_revocations.get(subject).map_or(0, |revocation| revocation.before_index);
-        match after.filter(|(owner, issued, _)| owner == subject && *issued >= before) {
-            Some(place) => Bound::Excluded(place.clone()),
-            None => Bound::Included((Arc::clone(subject), before, Digest::default())),
+        match after.filter(|(owner, issued, _)| owner == subject && *issued >= first_valid_index) {
+            Some(key) => Bound::Excluded(key.clone()),
+            None => Bound::Included((Arc::clone(subject), first_valid_index, Digest::default())),
         }
     }
 
-    fn subject_range(&self, beginning: Bound<SubjectKey>) -> impl Iterator<Item = &SubjectKey> {
-        let subject = match &beginning {
-            Bound::Included(place) | Bound::Excluded(place) => Some(Arc::clone(&place.0)),
+    /// The keys from `start` to the last token of the same subject.
+    fn subject_range(&self, start: Bound<SubjectKey>) -> impl Iterator<Item = &SubjectKey> {
+        let subject = match &start {
+            Bound::Included(key) | Bound::Excluded(key) => Some(Arc::clone(&key.0)),
             Bound::Unbounded => None,
         };
         self.by_subject
-            .range((beginning, Bound::Unbounded))
+            .range((start, Bound::Unbounded))
             .take_while(move |(owner, ..)| Some(owner) == subject.as_ref())
     }
 
@@ -195,6 +204,9 @@ impl AuthTokens {
         if expires != LogTime::NEVER {
             self.by_expiry.insert((expires, digest));
         }
+
+        // A token from a snapshot may be revoked already, and then counts as waiting for its
+        // deletion.
         if self.subject_revocations.covers(&token) {
             let before = self
                 .subject_revocations
@@ -215,17 +227,17 @@ impl AuthTokens {
         }
     }
 
-    /// Revokes a token with the log entry at index `at`. Returns whether the token was valid or
+    /// Revokes a token with the log entry at `index`. Returns whether the token was valid or
     /// expired, but not revoked.
-    pub(crate) fn revoke(&mut self, digest: &Digest, at: u64) -> bool {
-        self.get(digest).is_some() && self.remove_revoked(digest, at)
+    pub(crate) fn revoke(&mut self, digest: &Digest, index: u64) -> bool {
+        self.get(digest).is_some() && self.remove_revoked(digest, index)
     }
 
     /// As [`AuthTokens::remove`], and adds the token to the revocation list.
-    fn remove_revoked(&mut self, digest: &Digest, revoked: u64) -> bool {
+    fn remove_revoked(&mut self, digest: &Digest, revoked_index: u64) -> bool {
         if let Some(token) = self.get_stored(digest) {
             self.revocation_list
-                .insert(*digest, RevokedToken { expires: token.expires, revoked_index: revoked });
+                .insert(*digest, RevokedToken { expires: token.expires, revoked_index });
         }
         self.remove(digest)
     }
@@ -273,9 +285,13 @@ impl AuthTokens {
         let Some(revocation) = self.subject_revocations.get(&subject) else {
             return 0;
         };
-        let from = (Arc::clone(&subject), 0, Digest::default());
-        let to = (subject, revocation.before_index, Digest::default());
-        let revoked = self.by_subject.range(from..to).take(max).map(|(_, _, digest)| *digest);
+        let first_key = (Arc::clone(&subject), 0, Digest::default());
+        let first_valid_key = (subject, revocation.before_index, Digest::default());
+        let revoked = self
+            .by_subject
+            .range(first_key..first_valid_key)
+            .take(max)
+            .map(|(_, _, digest)| *digest);
         let revoked: Vec<Digest> = revoked.collect();
         for digest in &revoked {
             self.remove_revoked(digest, revocation.before_index);
@@ -293,14 +309,14 @@ impl AuthTokens {
         TokensRemoved { number, more: self.has_revoked(), refresh_tokens: 0 }
     }
 
-    /// Deletes all tokens except those of one subject. The revocation list stays.
+    /// Deletes the tokens of all other subjects. The revocation list stays.
     pub(super) fn delete_all_except(&mut self, subject: &str) {
         for _ in 0..self.subject_revocations.len() {
             self.delete_revoked(usize::MAX);
         }
-        let others = self.by_digest.iter().filter(|(_, token)| *token.subject != *subject);
-        let others: Vec<Digest> = others.map(|(digest, _)| *digest).collect();
-        for digest in &others {
+        let other_tokens = self.by_digest.iter().filter(|(_, token)| *token.subject != *subject);
+        let other_tokens: Vec<Digest> = other_tokens.map(|(digest, _)| *digest).collect();
+        for digest in &other_tokens {
             self.remove(digest);
         }
     }
@@ -317,8 +333,8 @@ impl AuthTokens {
         }
     }
 
-    pub(super) fn load_revoked_token(&mut self, digest: Digest, end: RevokedToken) {
-        self.revocation_list.insert(digest, end);
+    pub(super) fn load_revoked_token(&mut self, digest: Digest, token: RevokedToken) {
+        self.revocation_list.insert(digest, token);
     }
 
     /// Deletes up to `max` expired tokens, oldest first, including those in the revocation list.
@@ -327,7 +343,13 @@ impl AuthTokens {
         let mut due = self.by_expiry.iter().take_while(|(expires, _)| *expires < now);
         let digests: Vec<Digest> = due.by_ref().take(max).map(|(_, digest)| *digest).collect();
         let more = due.next().is_some();
-        let number = digests.iter().filter(|digest| self.remove(digest)).count();
+
+        let mut number: usize = 0;
+        for digest in &digests {
+            if self.remove(digest) {
+                number += 1;
+            }
+        }
         self.revocation_list.delete_expired(now, max.saturating_sub(digests.len()));
         TokensRemoved {
             number: u64::try_from(number).unwrap_or(u64::MAX),
@@ -337,9 +359,10 @@ impl AuthTokens {
     }
 
     pub(crate) fn is_consistent(&self) -> bool {
-        let expiring = self.by_digest.values().filter(|it| it.expires != LogTime::NEVER).count();
+        let expiring =
+            self.by_digest.values().filter(|token| token.expires != LogTime::NEVER).count();
         let revoked =
-            self.by_digest.values().filter(|it| self.subject_revocations.covers(it)).count();
+            self.by_digest.values().filter(|token| self.subject_revocations.covers(token)).count();
         let unrevoked: usize = self.unrevoked_counts.values().sum();
         self.by_subject.len() == self.len()
             && self.by_expiry.len() == expiring
@@ -353,7 +376,7 @@ impl AuthTokens {
             && self
                 .subject_revocations
                 .iter()
-                .all(|(_, it)| it.undeleted > 0 && it.before_index <= index)
+                .all(|(_, revocation)| revocation.undeleted > 0 && revocation.before_index <= index)
     }
 
     /// Whether the revocation list is consistent, and none of its tokens is stored.

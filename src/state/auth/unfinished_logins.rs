@@ -12,20 +12,28 @@ use crate::time::LogTime;
 /// Logins of one address, ordered by expiry.
 type AddressLogins = OrdSet<(LogTime, Digest)>;
 
+/// The address with the most logins ranks highest. In a tie, the earlier expiry ranks higher.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    login_count: usize,
+    first_expiry: Reverse<LogTime>,
+    address: Arc<str>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnfinishedLogins {
     by_address: OrdMap<Arc<str>, AddressLogins>,
-    /// Number of logins and earliest expiry of each address. The last entry is replaced first.
-    replacement_order: OrdSet<(usize, Reverse<LogTime>, Arc<str>)>,
+    /// The address with the highest rank has a login replaced first.
+    replacement_order: OrdSet<Rank>,
 }
 
 impl UnfinishedLogins {
-    pub(super) fn add(&mut self, address: &Arc<str>, end: LogTime, digest: Digest) {
-        self.change(address, |logins| logins.insert((end, digest)));
+    pub(super) fn add(&mut self, address: &Arc<str>, expires: LogTime, digest: Digest) {
+        self.change(address, |logins| logins.insert((expires, digest)));
     }
 
-    pub(super) fn remove(&mut self, address: &Arc<str>, end: LogTime, digest: Digest) {
-        self.change(address, |logins| logins.remove(&(end, digest)));
+    pub(super) fn remove(&mut self, address: &Arc<str>, expires: LogTime, digest: Digest) {
+        self.change(address, |logins| logins.remove(&(expires, digest)));
     }
 
     pub(super) fn count(&self, address: &str) -> usize {
@@ -34,24 +42,29 @@ impl UnfinishedLogins {
 
     /// The login to replace when the limit is reached.
     pub(super) fn replaceable(&self) -> Option<Digest> {
-        let (.., address) = self.replacement_order.get_max()?;
+        let Rank { address, .. } = self.replacement_order.get_max()?;
         self.by_address.get(address)?.get_min().map(|(_, digest)| *digest)
     }
 
+    /// Changes the logins of an address and updates its rank. An address without logins is deleted.
     fn change<T>(&mut self, address: &Arc<str>, change: impl FnOnce(&mut AddressLogins) -> T) {
         let mut logins = self.by_address.remove(address).unwrap_or_default();
-        if let Some(key) = key(address, &logins) {
-            self.replacement_order.remove(&key);
+        if let Some(rank) = rank_of(address, &logins) {
+            self.replacement_order.remove(&rank);
         }
         change(&mut logins);
-        if let Some(key) = key(address, &logins) {
-            self.replacement_order.insert(key);
+        if let Some(rank) = rank_of(address, &logins) {
+            self.replacement_order.insert(rank);
             self.by_address.insert(Arc::clone(address), logins);
         }
     }
 }
 
-fn key(address: &Arc<str>, logins: &AddressLogins) -> Option<(usize, Reverse<LogTime>, Arc<str>)> {
-    let (end, _) = logins.get_min()?;
-    Some((logins.len(), Reverse(*end), Arc::clone(address)))
+fn rank_of(address: &Arc<str>, logins: &AddressLogins) -> Option<Rank> {
+    let (expires, _) = logins.get_min()?;
+    Some(Rank {
+        login_count: logins.len(),
+        first_expiry: Reverse(*expires),
+        address: Arc::clone(address),
+    })
 }

@@ -66,19 +66,18 @@ impl AuthState {
     /// Replaces an unused root token.
     pub(super) fn repeat_activation(
         &mut self,
-        at: AppliedEntry,
+        entry: AppliedEntry,
         command: &ActivateAuth,
     ) -> Result<(), Rejection> {
-        let unused = self
-            .unused_root
-            .filter(|it| at.time <= it.until && self.is_unchanged_since_activation(&it.digest));
-        let Some(unused) = unused else {
-            return Err(rejection::new(RejectionKind::AuthAlreadyActivated));
-        };
+        let already_activated = || rejection::new(RejectionKind::AuthAlreadyActivated);
+        let unused = self.unused_root.ok_or_else(already_activated)?;
+        if entry.time > unused.until || !self.is_unchanged_since_activation(&unused.digest) {
+            return Err(already_activated());
+        }
         let digest = secret::read("root_token_digest", &command.root_token_digest)?;
 
-        self.tokens.revoke(&unused.digest, at.index);
-        self.tokens.insert(digest, principal::ROOT, LogTime::NEVER, at.index);
+        self.tokens.revoke(&unused.digest, entry.index);
+        self.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
         // A repeated activation does not extend the time limit.
         self.unused_root = command.root_token_generated.then_some(UnusedRoot { digest, ..unused });
         Ok(())

@@ -12,7 +12,7 @@ use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
 use crate::{LogTime, State, rejection};
 
-/// The brake never holds this many accounts, so that a small team can lose some.
+/// The percentage applies only above this many removals, so that people can leave a small team.
 pub const ALWAYS_ALLOWED: usize = 10;
 
 /// From this many accounts on, a search that finds none of them is taken for a wrong search.
@@ -26,7 +26,7 @@ const VERSION_BYTES: usize = 6;
 /// The pending removals of a connector.
 #[derive(Debug, Default)]
 pub struct Review {
-    /// The user IDs of those to carry out.
+    /// The user IDs of the accounts whose removals are to be carried out.
     pub due: Vec<String>,
     pub held: Vec<HeldRemoval>,
 }
@@ -38,7 +38,8 @@ pub struct HeldRemoval {
 }
 
 impl Review {
-    /// A digest of the held removals, so that a decision applies to no others.
+    /// A digest of the held removals, so that a decision applies only to what the operator has
+    /// seen.
     pub fn version(&self) -> String {
         let mut hash = Sha256::new();
         for removal in &self.held {
@@ -49,20 +50,25 @@ impl Review {
 }
 
 impl State {
-    /// The limit is in the connector's encrypted configuration, so the caller supplies it.
+    /// Decides which pending removals are due, and which the brake holds. The limit `percent_max`
+    /// is in the connector's encrypted configuration, so the caller supplies it.
     pub fn review_removals(&self, connector: &str, percent_max: u8) -> Review {
         let mut review = self.sort_removals(connector);
-        if !self.is_mass_removal(connector, &review.held, percent_max) {
-            let released = std::mem::take(&mut review.held);
-            // The first findings of a mass removal must not pass before the others are stored.
-            if self.directory(connector).is_some_and(|it| !it.status.expects_more) {
-                review.due.extend(released.into_iter().map(|removal| removal.finding.user_id));
-            }
+        if self.is_mass_removal(connector, &review.held, percent_max) {
+            return review;
+        }
+
+        // The findings of one round can take several commands. Until the last of these, a removal is
+        // neither held nor due, because it may be the beginning of a mass removal.
+        let released = std::mem::take(&mut review.held);
+        if self.directory(connector).is_some_and(|directory| !directory.status.expects_more) {
+            review.due.extend(released.into_iter().map(|removal| removal.finding.user_id));
         }
         review
     }
 
-    /// The review as it is while the brake holds.
+    /// Divides the pending removals as if the brake held. A removal is due even then if it is
+    /// approved, is certain, or no longer ends any access.
     fn sort_removals(&self, connector: &str) -> Review {
         let mut review = Review::default();
         let Some(directory) = self.directory(connector) else { return review };
@@ -77,6 +83,12 @@ impl State {
         review
     }
 
+    /// Whether the brake holds the `pending` removals. A limit of 100 percent turns the brake off.
+    /// Otherwise it holds in two cases:
+    ///
+    /// 1. The search has found none of the connector's accounts, see [`WHOLE_TEAM_MIN`].
+    /// 2. The pending and the recent removals together affect more than [`ALWAYS_ALLOWED`]
+    ///    accounts, and more than `percent_max` of all accounts.
     fn is_mass_removal(&self, connector: &str, pending: &[HeldRemoval], percent_max: u8) -> bool {
         let Some(oldest) = pending.iter().map(|removal| removal.since).min() else { return false };
         if percent_max >= 100 {
@@ -84,27 +96,33 @@ impl State {
         }
 
         // The window ends at the oldest pending removal, so that waiting does not release the brake.
-        let approved_us = self.directory(connector).map_or(0, |it| it.status.approved_us);
-        let start_us = oldest.0.saturating_sub(WINDOW_US).max(approved_us);
-        let mut accounts = 0;
-        let mut affected = pending.len();
+        let approved_us =
+            self.directory(connector).map_or(0, |directory| directory.status.approved_us);
+        let window_start_us = oldest.0.saturating_sub(WINDOW_US).max(approved_us);
+
+        let mut account_count = 0;
+        let mut affected_count = pending.len();
         for account in self.accounts_at(connector) {
-            let last = account.last_removal.as_ref();
-            let is_recent = last.is_some_and(|it| it.counts_for_brake && it.removed_us > start_us);
+            let last_removal = account.last_removal.as_ref();
+            let is_recent = last_removal.is_some_and(|removal| {
+                removal.counts_for_brake && removal.removed_us > window_start_us
+            });
+            // The percentage refers to the accounts that were present before the recent removals.
             if is_recent || !is_absent(account) {
-                accounts += 1;
+                account_count += 1;
             }
             if is_recent && self.pending_removal(AccountRef::of_row(account)).is_none() {
-                affected += 1;
+                affected_count += 1;
             }
         }
 
-        let vanished =
-            pending.iter().filter(|it| it.finding.absence() == Absence::NotFound).count();
-        if vanished == accounts && accounts >= WHOLE_TEAM_MIN {
+        let not_found_count =
+            pending.iter().filter(|removal| removal.finding.absence() == Absence::NotFound).count();
+        if not_found_count == account_count && account_count >= WHOLE_TEAM_MIN {
             return true;
         }
-        affected > ALWAYS_ALLOWED && affected * 100 > accounts * usize::from(percent_max)
+        affected_count > ALWAYS_ALLOWED
+            && affected_count * 100 > account_count * usize::from(percent_max)
     }
 }
 

@@ -29,12 +29,14 @@ pub fn ends_access(finding: &Finding) -> bool {
     finding.absence() != Absence::None || !finding.lost_groups.is_empty()
 }
 
-/// Whether the user's own entry states it. Any other finding may come from a wrong setting.
+/// Whether the user's own directory entry states the absence. Any other finding may come from a
+/// wrong setting, and so must pass the brake.
 pub fn is_certain(finding: &Finding) -> bool {
     matches!(finding.absence(), Absence::Disabled | Absence::Expired)
 }
 
-/// Locks and audit records store this text, so rewording it changes a replicated rule.
+/// The reason for a removal. Locks and audit records store this text, so rewording it changes a
+/// replicated rule.
 pub fn reason(finding: &Finding) -> String {
     let text = match finding.absence() {
         Absence::Disabled => "disabled in the directory",
@@ -60,19 +62,23 @@ pub(super) enum Source {
 }
 
 impl State {
-    /// What the pending removal of an account would still end. That is nothing if there is none.
+    /// The part of an account's pending removal that still applies. The finding is empty if no
+    /// removal is pending, or if the removal is outdated.
     pub fn pending_finding(&self, key: AccountRef<'_>) -> Finding {
-        let nothing = Finding { user_id: key.user_id.to_owned(), ..Finding::default() };
-        let Some(removal) = self.pending_removal(key) else { return nothing };
-        let Some(account) = self.stored_account(key) else { return nothing };
+        let empty_finding = Finding { user_id: key.user_id.to_owned(), ..Finding::default() };
+        let Some(removal) = self.pending_removal(key) else { return empty_finding };
+        let Some(account) = self.stored_account(key) else { return empty_finding };
 
-        // The new settings may be the correction of those that have caused the finding.
-        let version = self.identity.connectors.get(key.connector).map(|it| it.version);
+        // A change of the connector voids the findings of its searches, because the change may
+        // correct the setting that has caused them.
+        let version =
+            self.identity.connectors.get(key.connector).map(|connector| connector.version);
         if removal.connector_version.is_some() && removal.connector_version != version {
-            return nothing;
+            return empty_finding;
         }
 
-        let mut finding = removal.finding.clone().unwrap_or(nothing);
+        let mut finding = removal.finding.clone().unwrap_or(empty_finding);
+        // The account has got newer groups since the finding.
         if account.claimed_us > removal.found_us {
             finding.lost_groups.clear();
         }
@@ -83,18 +89,21 @@ impl State {
         self.directory(key.connector)?.pending.get(key.user_id)
     }
 
-    /// Replaces the pending removal of an account.
+    /// Replaces the pending removal of an account, or deletes it if the finding takes nothing away.
+    /// Only groups that the account has can be removed.
     pub(super) fn set_pending(&mut self, connector: &str, mut finding: Finding, source: Source) {
         let user_id = finding.user_id.clone();
         let key = AccountRef { connector, user_id: &user_id };
         let Some(account) = self.stored_account(key) else { return };
-        let lost = account.groups.iter().filter(|group| finding.lost_groups.contains(group));
-        finding.lost_groups = lost.cloned().collect();
+        let removed_groups =
+            account.groups.iter().filter(|group| finding.lost_groups.contains(group));
+        finding.lost_groups = removed_groups.cloned().collect();
 
         if is_absent(account) || !ends_access(&finding) {
             self.directory_mut(connector).pending.remove(&user_id);
             return;
         }
+        // A repeated finding keeps the approval and the log index of its removal.
         if finding == self.pending_finding(key) {
             return;
         }
@@ -119,7 +128,7 @@ impl ReplicatedCommand for RecordFindings {
     /// Leavers must be removed when a disk is nearly full, and each account has one finding.
     const GROWS_STATE: bool = false;
 
-    /// Each effect on an account has its own record.
+    /// The command is not audited, because each effect on an account gets its own audit record.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
@@ -156,7 +165,8 @@ impl ReplicatedCommand for RecordFindings {
     }
 }
 
-/// Whether a login, or the round of another leader, has asked the directory later.
+/// Whether a login or a removal has changed the account since the directory was `asked`, so that
+/// the answer may be outdated. Such a removal can come from the round of another leader.
 fn has_news_since(account: &Account, asked: LogTime) -> bool {
     let login_us = current_address(account).map_or(0, |address| address.seen_us);
     let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);

@@ -6,7 +6,11 @@
 //! SCIM ── ChangeScimResource ─┘   removals           └─► held ── DecideRemovals
 //! ```
 //!
-//! Only `RemoveAccess` ends access. A user who returns needs no review, so that applies at once.
+//! A *finding* says how an account differs from the directory: its user is *absent*, or has left
+//! groups. The finding is stored as a *pending removal*, which the leader reviews. A removal is then
+//! either *due*, or *held* by the [`brake`] for an operator's decision.
+//!
+//! Only `RemoveAccess` ends access. The return of a user needs no review, and applies at once.
 
 pub mod brake;
 pub mod findings;
@@ -25,7 +29,7 @@ use crate::identity::accounts::AccountRef;
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
     pub status: DirectoryStatus,
-    /// By the user ID of the account.
+    /// The pending removals, by the user ID of their account.
     pending: OrdMap<String, PendingRemoval>,
     pub scim: ScimTable,
 }
@@ -36,7 +40,8 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
-    /// Keeps only what identity providers have sent, because they do not send it again.
+    /// Deletes the status and the pending removals when the clock is reset. The SCIM users and
+    /// groups stay, because identity providers do not send them again.
     pub(crate) fn forget_times(&mut self) {
         for (id, directory) in self.by_connector.clone() {
             self.by_connector

@@ -16,10 +16,10 @@ use crate::{State, limits, rejection};
 
 impl ReplicatedCommand for RemoveAccess {
     const ACCESS: AccessRule = AccessRule::Internal;
-    /// As a revocation, it must work when a disk is nearly full.
+    /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
 
-    /// Each account gets its own record.
+    /// The command is not audited, because each removal gets its own audit record.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
@@ -33,19 +33,20 @@ impl ReplicatedCommand for RemoveAccess {
         for user_id in &self.user_ids {
             let key = AccountRef { connector: &self.connector_id, user_id };
             let Some(removal) = state.pending_removal(key) else { continue };
+            // A removal that has changed since the leader's review has not passed the brake.
             if removal.index > self.reviewed_index {
                 continue;
             }
 
             let finding = state.pending_finding(key);
-            let past = PastRemoval {
+            let past_removal = PastRemoval {
                 counts_for_brake: !removal.is_approved && !is_certain(&finding),
                 finding: Some(finding.clone()),
                 removed_us: state.time.0,
             };
             state.directory_mut(key.connector).pending.remove(user_id);
             if ends_access(&finding) {
-                state.carry_out(key, &finding, past);
+                state.carry_out_removal(key, &finding, past_removal);
             }
         }
         Ok(DONE)
@@ -53,9 +54,16 @@ impl ReplicatedCommand for RemoveAccess {
 }
 
 impl State {
-    fn carry_out(&mut self, key: AccountRef<'_>, finding: &Finding, past: PastRemoval) {
+    /// Takes the groups in the finding from the account, and locks the account if its user is
+    /// absent.
+    fn carry_out_removal(
+        &mut self,
+        key: AccountRef<'_>,
+        finding: &Finding,
+        past_removal: PastRemoval,
+    ) {
         let Some(mut account) = self.stored_account(key).cloned() else { return };
-        account.last_removal = Some(past);
+        account.last_removal = Some(past_removal);
         if !finding.lost_groups.is_empty() {
             account.groups.retain(|group| !finding.lost_groups.contains(group));
             // Sessions and refresh tokens with older claims then take the groups of the account.
@@ -73,7 +81,8 @@ impl State {
         }
     }
 
-    /// The user can sign in again, unless an administrator has locked them.
+    /// Runs when the directory has the user of an account. A removed user can then sign in again,
+    /// unless an administrator has locked them or another directory has removed them.
     pub(super) fn readmit(&mut self, key: AccountRef<'_>) {
         if let Some(account) = self.stored_account(key)
             && is_absent(account)

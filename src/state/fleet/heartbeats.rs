@@ -21,7 +21,7 @@ use crate::time::LogTime;
 use crate::{State, limits, rejection, secret};
 
 /// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
-/// entry. Without a license nothing is recorded (D-08).
+/// entry. Without a license nothing is recorded.
 impl ReplicatedCommand for RecordHeartbeats {
     /// Each heartbeat has its own credentials: ID and secret.
     const ACCESS: AccessRule = Open;

@@ -218,13 +218,17 @@ impl Fleet {
         self.recount(&id, Some(before), Some(after));
     }
 
-    /// Like a heartbeat, a mere renewal is no change for those who watch the fleet.
-    pub(super) fn set_protection(&mut self, id: &str, protection: Protection, is_news: bool) {
+    /// Stores the protection, and notes that the cluster has changed.
+    pub(super) fn set_protection(&mut self, id: &str, protection: Protection) {
         let Some((id, cluster)) = self.clusters.get_key_value_mut(id) else { return };
         Arc::make_mut(cluster).health.set_protection(protection);
-        if is_news {
-            self.changes.add(id);
-        }
+        self.changes.add(id);
+    }
+
+    /// Like a heartbeat, a mere renewal is no change for those who watch the fleet.
+    pub(super) fn renew_protection(&mut self, id: &str, protection: Protection) {
+        let Some((_, cluster)) = self.clusters.get_key_value_mut(id) else { return };
+        Arc::make_mut(cluster).health.set_protection(protection);
     }
 
     /// Updates the counts, and notes that the cluster has changed.

@@ -215,7 +215,7 @@ pub(crate) fn upsert(
     }
 }
 
-/// Changes the given fields of a registered cluster (D-02: an unknown ID is an error).
+/// Changes the given fields of a registered cluster. An unknown ID is an error.
 impl ReplicatedCommand for UpdateCluster {
     const ACCESS: AccessRule = PermissionIfAuthOn(Permission::ClusterLicenseUpdateCluster);
 

@@ -14,14 +14,14 @@ pub(super) const NO_SECRET: Digest = [0; 32];
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OtherSecrets {
     pub(crate) previous: Option<PreviousSecret>,
-    /// Of `muster agent`, so that the agent and pachd never replace each other's secret.
+    /// The secret of `muster agent`. The agent and pachd never replace each other's secret.
     pub(crate) agent: Option<Digest>,
-    /// No longer valid, although pachd has not used a newer one. It tells the rejected heartbeats
-    /// of the cluster from those of other callers.
+    /// A secret that is no longer valid, although pachd has not used a newer one. A rejected
+    /// heartbeat with this secret is known to come from the cluster itself.
     pub(crate) retired: Option<Digest>,
 }
 
-/// A replaced secret that is still valid (D-09): the cluster must not lose its license between the
+/// A replaced secret that is still valid: the cluster must not lose its license between the
 /// change in the server and the change in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PreviousSecret {
@@ -30,7 +30,7 @@ pub(crate) struct PreviousSecret {
 }
 
 impl PreviousSecret {
-    /// Whether an unfinished rotation keeps it: nothing else makes it valid for so long.
+    /// Whether an unfinished rotation keeps this secret valid. Nothing else sets so late an end.
     fn is_held(&self, now: LogTime) -> bool {
         self.valid_until > now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX)
     }
@@ -43,15 +43,13 @@ impl OtherSecrets {
     }
 
     /// Invalidates the previous secret. Of several, pachd has the oldest.
-    fn retire_previous(&mut self, has_agent_secrets: bool) {
+    fn retire_previous(&mut self) {
         let previous = self.previous.take();
-        if has_agent_secrets {
-            self.retired = self.retired.or(previous.map(|it| it.secret));
-        }
+        self.retired = self.retired.or(previous.map(|it| it.secret));
     }
 }
 
-fn is(known: Option<Digest>, secret: &Digest) -> bool {
+fn is_secret(known: Option<Digest>, secret: &Digest) -> bool {
     known.is_some_and(|known| secret::is_same(&known, secret))
 }
 
@@ -61,14 +59,15 @@ impl Cluster {
             || mutant!(BeatUnchecked)
             || self.other_secrets.as_deref().is_some_and(|other| {
                 let previous = other.previous.filter(|it| now <= it.valid_until);
-                is(other.agent, secret) || is(previous.map(|it| it.secret), secret)
+                is_secret(other.agent, secret) || is_secret(previous.map(|it| it.secret), secret)
             })
     }
 
     /// Whether this was the secret of the cluster, which has not used a newer one.
     pub(crate) fn had_secret(&self, secret: &Digest) -> bool {
         self.other_secrets.as_deref().is_some_and(|other| {
-            is(other.retired, secret) || is(other.previous.map(|it| it.secret), secret)
+            is_secret(other.retired, secret)
+                || is_secret(other.previous.map(|it| it.secret), secret)
         })
     }
 
@@ -86,7 +85,9 @@ impl Cluster {
             // an older one, this secret was only the agent's.
             let was_used_by_pachd = other.previous.is_none() && other.retired.is_none();
             other.agent.take_if(|it| was_used_by_pachd && secret::is_same(it, &previous.secret));
-            other.retire_previous(has_agent_secrets);
+            if has_agent_secrets {
+                other.retire_previous();
+            }
             other.previous = Some(previous);
         });
     }
@@ -99,7 +100,7 @@ impl Cluster {
     }
 
     pub(crate) fn is_agent_secret(&self, secret: &Digest) -> bool {
-        self.other_secrets.as_deref().is_some_and(|other| is(other.agent, secret))
+        self.other_secrets.as_deref().is_some_and(|other| is_secret(other.agent, secret))
     }
 
     pub(crate) fn set_agent_secret(&mut self, secret: Digest) {
@@ -129,14 +130,14 @@ impl Cluster {
     pub(super) fn use_secret(&mut self, secret: &Digest, by_agent: bool, now: LogTime) {
         let Some(other) = &self.other_secrets else { return };
         if !secret::is_same(&self.secret, secret)
-            || (by_agent && is(other.agent, secret))
+            || (by_agent && is_secret(other.agent, secret))
             || other.previous.is_some_and(|it| it.is_held(now))
         {
             return;
         }
         self.change_other_secrets(|other| {
             if by_agent {
-                other.retire_previous(true);
+                other.retire_previous();
             } else {
                 other.previous = None;
                 other.retired = None;

@@ -1,5 +1,12 @@
-//! Accounts: the users as their connectors identify them. An account has the newest claims of its
-//! identity provider, so that no session or refresh token brings older ones back.
+//! Accounts: the users as their connectors identify them.
+//!
+//! *Claims* are what the identity provider behind a connector says about a user, such as the
+//! address and the groups. Each session, code and refresh token has a copy of the claims of its
+//! login. The account has the newest claims, so that no such copy brings older ones back, such as a
+//! group from which the user was removed.
+//!
+//! In this file, the *provider* is that upstream identity provider. A `Person` is one copy of the
+//! claims, and `claimed_us` is when the provider gave them, or 0 if that is unknown.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -46,7 +53,7 @@ impl Row for Account {
     }
 }
 
-/// The ID of a connector, and its ID for a user.
+/// The key of an account: the ID of a connector, and the ID that this connector gives the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AccountRef<'a> {
     pub connector: &'a str,
@@ -83,10 +90,20 @@ impl<'a> AccountRef<'a> {
         AccountId { connector_id: self.connector.to_owned(), user_id: self.user_id.to_owned() }
     }
 
-    /// Unique, because neither part has control characters.
+    /// The ID of the row in the table. No two keys have the same text, because neither part has
+    /// control characters.
     pub(crate) fn text(self) -> String {
         format!("{}\n{}", self.connector, self.user_id)
     }
+}
+
+/// Where the claims in a grant come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClaimsSource {
+    /// The identity provider has given the claims for this request.
+    Provider,
+    /// The claims are a copy from an earlier login or refresh.
+    Stored,
 }
 
 impl State {
@@ -98,8 +115,9 @@ impl State {
         self.identity.sign_ins.accounts.remove(&key.text());
     }
 
-    /// The stored or a new account, with the expiry that a login gives it.
-    pub(super) fn account(&self, key: AccountRef<'_>) -> Account {
+    /// A copy of the stored account, or a new account, with its expiry counted from now. The caller
+    /// must store the result to change anything.
+    pub(super) fn account_or_new(&self, key: AccountRef<'_>) -> Account {
         let id = key.text();
         let known = self.identity.sign_ins.accounts.get(&id, self.time).cloned();
         let ends_us = self.time.plus_seconds(limits::ACCOUNT_SECONDS).0;
@@ -108,6 +126,7 @@ impl State {
 
     fn is_saml(&self, grant: &Grant) -> bool {
         self.identity.connectors.get(&grant.connector_id).is_some_and(|connector| {
+            // Lower levels do not recognize the type's other name, `samlExperimental`.
             if self.has(Feature::Accounts) {
                 ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Saml)
             } else {
@@ -116,45 +135,48 @@ impl State {
         })
     }
 
-    /// Whether a refresh of this grant asks the identity provider, instead of repeating its claims.
+    /// Whether a refresh of this grant asks the provider, instead of repeating the stored claims.
+    /// To ask, the connector needs the data that it has saved at the login, in `memory_sealed`.
     pub fn refresh_asks_provider(&self, grant: &Grant) -> bool {
-        let has_data = grant.person.as_ref().is_some_and(|person| !person.memory_sealed.is_empty());
-        has_data && !self.is_saml(grant)
+        let has_connector_data =
+            grant.person.as_ref().is_some_and(|person| !person.memory_sealed.is_empty());
+        has_connector_data && !self.is_saml(grant)
     }
 
     /// Whether the last answer of the identity provider about this account was a refusal.
     pub fn is_refused(&self, account: AccountRef<'_>) -> bool {
-        let account = self.identity.sign_ins.accounts.get(&account.text(), self.time);
-        account.is_some_and(|account| account.is_refused)
+        self.stored_account(account).is_some_and(|account| account.is_refused)
     }
 
     /// The groups that the identity provider last gave an account, if that is known.
     pub fn newest_groups(&self, account: AccountRef<'_>) -> Option<&[String]> {
-        let account = self.identity.sign_ins.accounts.get(&account.text(), self.time)?;
+        let account = self.stored_account(account)?;
         (account.claimed_us > 0).then_some(&account.groups)
     }
 
-    /// Rejects stored claims after a refusal, or after a change of the address. `are_new`: the identity
-    /// provider has just given them.
-    pub(super) fn check_claims(&self, grant: &Grant, are_new: bool) -> Result<(), Rejection> {
-        let account = self.account(AccountRef::of_grant(grant));
+    /// Rejects the stored claims of a grant if the account has been refused since, or if its
+    /// address has changed.
+    pub(super) fn check_stored_claims(&self, grant: &Grant) -> Result<(), Rejection> {
+        let account = self.account_or_new(AccountRef::of_grant(grant));
         let newest = current_address(&account);
         let has_changed = newest.zip(grant.person.as_ref()).is_some_and(|(newest, person)| {
             !case::is_same(&newest.email, &person.email)
                 || newest.is_verified != person.email_verified
         });
-        if !are_new && (account.is_refused || has_changed) {
+        if account.is_refused || has_changed {
             return Err(grant_invalid("account"));
         }
         Ok(())
     }
 
-    /// Stores new claims in the account, or replaces stored ones by those of the account.
-    pub(super) fn order_claims(&mut self, grant: &mut Grant, mut are_new: bool) {
+    /// Makes a grant and its account agree. Claims from the identity provider update the account.
+    /// If the account has newer groups than the grant, the grant is corrected first.
+    pub(super) fn reconcile_claims(&mut self, grant: &mut Grant, mut source: ClaimsSource) {
         if !self.has(Feature::Accounts) {
             return;
         }
-        let mut account = self.account(AccountRef::of_grant(grant));
+        let mut account = self.account_or_new(AccountRef::of_grant(grant));
+        // A SAML assertion has the groups even if the application has not asked for them.
         let has_groups = self.is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups");
         let is_for_cluster = self.is_for_cluster(&grant.client_id, &grant.scopes);
         let connector = self.identity.connectors.get(&grant.connector_id);
@@ -162,32 +184,37 @@ impl State {
         let Some(person) = &mut grant.person else { return };
 
         if has_groups && account.claimed_us > person.claimed_us {
-            are_new = settle_overtaken_claims(person, are_new, &account, version);
+            source = reconcile_groups(person, source, &account, version);
         }
-        if are_new {
+
+        let is_from_provider = source == ClaimsSource::Provider;
+        if is_from_provider {
             person.claimed_us = self.time.0;
             account.is_refused = false;
         }
-        if are_new && has_groups {
+        if is_from_provider && has_groups {
             account.groups.clone_from(&person.groups);
             account.asserted_us = person.asserted_us;
             account.claimed_us = self.time.0;
             account.connector_version = version;
         }
-        if are_new || account.addresses.is_empty() {
+        if is_from_provider || account.addresses.is_empty() {
             add_address(&mut account, &person.email, person.email_verified, self.time);
         }
+
+        // Lower levels lack the fields that are set below, and derive nothing from an account.
         if !self.has(Feature::People) {
             self.identity.sign_ins.accounts.set(account);
             return;
         }
 
-        if are_new {
+        if is_from_provider {
             account.other_names = other_names(person);
             account.refused_address.clear();
         }
-        // An administrator has ended the lock of the directory, which can remove the user again.
-        if are_new && is_absent(&account) {
+        // A user who is absent from the directory was locked, so this login shows that the lock has
+        // ended. Deleting the record of the removal lets the directory lock the user again.
+        if is_from_provider && is_absent(&account) {
             account.last_removal = None;
         }
         if is_for_cluster && has_groups {
@@ -199,10 +226,10 @@ impl State {
     /// Stores an account, and derives all that depends on its addresses and groups.
     fn store_account(&mut self, mut account: Account) {
         let before = self.stored_account(AccountRef::of_row(&account));
-        let mut lost_groups: BTreeSet<String> =
+        let mut removed_groups: BTreeSet<String> =
             before.iter().flat_map(|it| &it.groups).cloned().collect();
         for group in &account.groups {
-            lost_groups.remove(group);
+            removed_groups.remove(group);
         }
 
         note_first_uses(&mut account);
@@ -212,38 +239,46 @@ impl State {
         }
         self.note_login(&account);
         self.link_to_scim_user(&account);
-        self.derive_groups(AccountRef::of_row(&account), &lost_groups);
+        self.derive_groups(AccountRef::of_row(&account), &removed_groups);
         self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX);
     }
 }
 
-/// The account has got claims after those of `person` were asked for. Corrects the groups of `person`,
-/// and returns whether its claims still count as new.
-fn settle_overtaken_claims(
+/// Corrects the groups of `person`, whose claims were requested before the account's last update.
+/// Returns `source`, or `Stored` if the claims turn out to be older than the account's claims.
+///
+/// A group that the identity provider has removed must not come back:
+///
+/// 1. Two SAML assertions are ordered by the provider's own clock, because a browser can hold an
+///    assertion back. A later assertion stays as it is, and an earlier one counts as stored.
+/// 2. Other claims from the provider may be older or newer than the account, and another version
+///    of the connector may have other restrictions. Then only the common groups remain.
+/// 3. Otherwise, the stored claims get the groups of the account.
+fn reconcile_groups(
     person: &mut Person,
-    mut are_new: bool,
+    mut source: ClaimsSource,
     account: &Account,
     connector_version: i64,
-) -> bool {
-    // The browser may have held an assertion back. The provider's own clock tells.
-    if are_new && person.asserted_us.min(account.asserted_us) > 0 {
+) -> ClaimsSource {
+    let are_both_assertions = person.asserted_us > 0 && account.asserted_us > 0;
+    if source == ClaimsSource::Provider && are_both_assertions {
         match person.asserted_us.cmp(&account.asserted_us) {
-            Ordering::Greater => return true,
-            Ordering::Less => are_new = false,
+            Ordering::Greater => return ClaimsSource::Provider,
+            Ordering::Less => source = ClaimsSource::Stored,
             Ordering::Equal => {}
         }
     }
 
-    if are_new || account.connector_version != connector_version {
-        // Either may be the newer or the more restricted one.
+    if source == ClaimsSource::Provider || account.connector_version != connector_version {
         person.groups.retain(|group| account.groups.contains(group));
     } else {
         person.groups.clone_from(&account.groups);
     }
     person.claimed_us = account.claimed_us;
-    are_new
+    source
 }
 
+/// The login names and aliases by which an administrator can name the user, besides the address.
 fn other_names(person: &Person) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     for name in std::iter::once(&person.preferred_username).chain(&person.other_names) {
@@ -260,14 +295,17 @@ fn other_names(person: &Person) -> Vec<String> {
     names
 }
 
+/// Records that the identity provider, the connector's restrictions or a lock has refused a user.
+///
 /// The browser sessions of the account expire. Its refresh tokens are kept, and work again once the
 /// provider accepts the user: otherwise a short misconfiguration would sign all users out.
 impl ReplicatedCommand for RecordRefusal {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
+    /// A user without any role can cause a refusal.
     const NEEDS_ROLE: bool = false;
 
-    /// The refused login is audited itself.
+    /// The refused login has its own audit record.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
@@ -275,27 +313,42 @@ impl ReplicatedCommand for RecordRefusal {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::Accounts)?;
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
+
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
         state.extend_lock(&format!("{USER_PREFIX}{}", self.email), key.to_id());
 
-        let now = state.time;
-        let mut account = state.account(key);
+        let mut account = state.account_or_new(key);
         if state.has(Feature::People) && state.management.locks.is_account_locked(key) {
             account.refused_address.clone_from(&self.email);
         }
-        let sessions = state.identity.sign_ins.sessions.clone();
         let emails = account.addresses.iter().map(|address| &address.email).chain([&self.email]);
-        for user in emails.map(|email| format!("{USER_PREFIX}{email}")) {
-            let own = sessions.of_owner(&user).filter_map(|id| sessions.get(id, now));
-            for session in own.filter(|session| AccountRef::of_session(session) == key) {
-                let ends_us = session.ends_us.min(now.0.saturating_sub(1));
-                state.identity.sign_ins.sessions.set(BrowserSession { ends_us, ..session.clone() });
-            }
-        }
-        // Strangers get no row, which could displace that of a user.
-        if !account.addresses.is_empty() {
+        expire_sessions(state, key, emails);
+
+        // A user who has never logged in gets no account, which could displace another account.
+        let has_logged_in = !account.addresses.is_empty();
+        if has_logged_in {
             state.identity.sign_ins.accounts.set(Account { is_refused: true, ..account });
         }
         Ok(DONE)
+    }
+}
+
+/// Lets the sessions that an account has under these addresses expire. An expired session serves
+/// no further login, but stays in the table for a logout.
+fn expire_sessions<'a>(
+    state: &mut State,
+    account: AccountRef<'_>,
+    emails: impl Iterator<Item = &'a String>,
+) {
+    let now = state.time;
+    let table = state.identity.sign_ins.sessions.clone();
+    for email in emails {
+        let user = format!("{USER_PREFIX}{email}");
+        let sessions = table.of_owner(&user).filter_map(|id| table.get(id, now));
+        for session in sessions.filter(|session| AccountRef::of_session(session) == account) {
+            // A session is still valid at `ends_us`, so that time must be before now.
+            let ends_us = session.ends_us.min(now.0.saturating_sub(1));
+            state.identity.sign_ins.sessions.set(BrowserSession { ends_us, ..session.clone() });
+        }
     }
 }

@@ -1,7 +1,12 @@
-//! Which accounts hold an e-mail address. To a cluster, a user is only an address.
+//! Which accounts hold an e-mail address. A cluster knows a user only by the address, so whoever
+//! logs in with an address has its roles.
 //!
-//! An account holds each verified address with which it has logged in, until that address is passed
-//! on. All holders of one address are one person.
+//! - An account *holds* each verified address with which it has logged in, even after a move to
+//!   another address. All holders of one address are one person.
+//! - An address is *passed on* when its holder has moved to another address, and another account
+//!   then logs in with it. From then on, the first account no longer holds it.
+//! - *Spellings* of an address differ only in upper and lower case.
+//! - A *link* records that two accounts are one person, after their common address was passed on.
 
 use muster_log::{Account, AccountAddress, AccountId};
 use muster_text::case;
@@ -20,6 +25,7 @@ pub(crate) fn held_addresses(account: &Account) -> impl Iterator<Item = &Account
     account.addresses.iter().filter(is_held)
 }
 
+/// Records a login of the account with this spelling of an address.
 pub(super) fn add_address(account: &mut Account, email: &str, is_verified: bool, now: LogTime) {
     let mut address = AccountAddress {
         email: email.to_owned(),
@@ -28,18 +34,23 @@ pub(super) fn add_address(account: &mut Account, email: &str, is_verified: bool,
         ..AccountAddress::default()
     };
     if let Some(known) = account.addresses.iter_mut().find(|known| known.email == email) {
+        // An address that returns after it was passed on counts as new.
         if !known.is_passed_on {
             address.first_seen_us = known.first_seen_us;
         }
         *known = address;
         return;
     }
+
+    // A full list keeps the first address and the newest ones.
     if account.addresses.len() >= limits::ACCOUNT_ADDRESSES_MAX {
         account.addresses.remove(1);
     }
     account.addresses.push(address);
 }
 
+/// Sets the time of the first use where an address has none yet. This is not part of
+/// [`add_address`], because the field must stay empty below `Feature::People`.
 pub(super) fn note_first_uses(account: &mut Account) {
     for address in account.addresses.iter_mut().filter(|address| address.first_seen_us == 0) {
         address.first_seen_us = address.seen_us;
@@ -54,20 +65,24 @@ pub(crate) struct Holder<'a> {
 }
 
 impl Holder<'_> {
-    /// Whether this account has moved to another address, and `other` has got this one afterwards.
+    /// Whether this account has moved away from `self.address`, and the account of `other` began to
+    /// use that address afterwards.
     fn has_passed_to(self, other: Holder<'_>) -> bool {
         let Some(current) = current_address(self.account) else { return false };
-        if other.account.id == self.account.id || case::is_same(&current.email, &self.address.email)
-        {
+        let has_moved = !case::is_same(&current.email, &self.address.email);
+        if other.account.id == self.account.id || !has_moved {
             return false;
         }
 
         // A connector gives an address to one user at a time.
-        if AccountRef::of_row(self.account).connector == AccountRef::of_row(other.account).connector
-        {
+        let is_same_connector = AccountRef::of_row(self.account).connector
+            == AccountRef::of_row(other.account).connector;
+        if is_same_connector {
             return other.address.first_seen_us > self.address.seen_us;
         }
-        // At another connector, a use before the move is that of the same person.
+
+        // At another connector, an account that had the address before the move belongs to the same
+        // person. The time of the move is the first use of the next address.
         let first_uses = self.account.addresses.iter().map(|address| address.first_seen_us);
         let moved_us = first_uses.filter(|first| *first > self.address.seen_us).min();
         other.address.first_seen_us > moved_us.unwrap_or(current.seen_us)
@@ -75,7 +90,7 @@ impl Holder<'_> {
 }
 
 impl State {
-    /// The holders of an address in any case.
+    /// The holders of all spellings of an address.
     pub(crate) fn holders_of(&self, email: &str) -> Vec<Holder<'_>> {
         let mut holders = Vec::new();
         for account in self.accounts_named(email) {
@@ -91,8 +106,9 @@ impl State {
         self.identity.sign_ins.accounts.named(&case::fold(name))
     }
 
-    /// Takes an address from the holders who have passed it on. Returns its last use by one of them.
-    fn drop_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
+    /// Takes an address from the holders who have passed it on. Returns the last use of the address
+    /// by such a holder, or none if the address has no new owner.
+    fn take_from_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
         let holders = self.holders_of(email);
         let has_passed_on =
             |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));
@@ -100,11 +116,12 @@ impl State {
         let last_use =
             earlier.iter().map(|holder| holder.address).max_by_key(|it| it.seen_us)?.clone();
 
-        // The other accounts of the earlier owner may not have shown the move yet.
-        let is_successor =
+        // The earlier owner may have further accounts, which have not logged in since the move. So
+        // the address is taken from every account that last used it before the new owner came.
+        let is_new_owner =
             |other: &&Holder<'_>| earlier.iter().all(|holder| holder.has_passed_to(**other));
         let handover_us =
-            holders.iter().filter(is_successor).map(|it| it.address.first_seen_us).min()?;
+            holders.iter().filter(is_new_owner).map(|it| it.address.first_seen_us).min()?;
         let outdated = holders.iter().filter(|holder| holder.address.seen_us < handover_us);
         let accounts: Vec<_> =
             outdated.map(|holder| AccountRef::of_row(holder.account).to_id()).collect();
@@ -112,11 +129,13 @@ impl State {
         Some(last_use)
     }
 
-    /// If an address has a new owner, the tokens of the earlier one end. They would have the roles of
-    /// the new owner, and no lock of the earlier one could end them.
+    /// If an address has a new owner, ends the tokens that the earlier owner has under that
+    /// address. These tokens would have the new owner's roles, and no lock of the earlier owner
+    /// would end them.
     pub(super) fn hand_over_address(&mut self, email: &str) {
-        let Some(last_use) = self.drop_earlier_holders(email) else { return };
-        if self.time > LogTime(last_use.seen_us).plus_seconds(limits::CLUSTER_SESSION_SECONDS) {
+        let Some(last_use) = self.take_from_earlier_holders(email) else { return };
+        let tokens_expire = LogTime(last_use.seen_us).plus_seconds(limits::CLUSTER_SESSION_SECONDS);
+        if self.time > tokens_expire {
             return;
         }
 
@@ -125,18 +144,22 @@ impl State {
         self.sign_out_of_clusters(&name, LogTime(last_use.seen_us), "the address has a new owner");
     }
 
-    /// Takes an address from the accounts of one person, which stay linked without it.
+    /// Takes an address from the accounts of one person. The address no longer shows that these
+    /// accounts belong together, so they get links to each other.
     pub(crate) fn take_address(&mut self, accounts: &[AccountId], email: &str) {
         for id in accounts {
             let Some(mut account) = self.stored_account(AccountRef::of_id(id)).cloned() else {
                 continue;
             };
             for address in &mut account.addresses {
-                address.is_passed_on |= case::is_same(&address.email, email);
+                if case::is_same(&address.email, email) {
+                    address.is_passed_on = true;
+                }
             }
             account.other_names.retain(|name| !case::is_same(name, email));
 
-            // Two accounts of one connector may as well be two earlier owners.
+            // Accounts of the same connector get no link, because they may be two different people
+            // who had the address one after the other.
             for other in accounts.iter().filter(|other| other.connector_id != id.connector_id) {
                 if !account.linked.contains(other)
                     && account.linked.len() < limits::LOCK_ACCOUNTS_MAX

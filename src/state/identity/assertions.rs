@@ -1,15 +1,18 @@
-//! SAML assertions that were posted. An assertion answers one login, so its record only has to last
-//! as long as a login can.
+//! SAML assertions that browsers have posted. The record of an assertion has two purposes:
+//!
+//! - No replica accepts the same assertion again.
+//! - The record holds the verified user between two requests. The response to the post gives the
+//!   browser a random *ticket*, with which its next request continues the login.
 
 use muster_log::{AcceptAssertion, AssertionRecord, Grant, Rejection, reply};
 
 use super::codes;
 use super::grants::{grant_invalid, principal_of};
-use super::sign_ins::require_feature;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -30,27 +33,33 @@ impl Row for AssertionRecord {
     }
 }
 
-/// Idempotent for one ticket, so that a replica can repeat it after a leader failure.
+/// Stores an assertion, and rejects one that was posted before. A retry with the same ticket
+/// succeeds, so that a replica can repeat the command after a leader failure.
 impl ReplicatedCommand for AcceptAssertion {
     const ACCESS: AccessRule = AccessRule::Internal;
+    /// A user needs no role to post an assertion.
     const NEEDS_ROLE: bool = false;
 
-    /// The login is audited with its code.
+    /// The login is audited later, by `IssueCode`.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        state.require(Feature::SignInRecords)?;
+        // The SAML connector accepts an assertion for less than this time, so an assertion cannot
+        // be replayed after its record has expired.
         let ends_us = state.time.plus_seconds(limits::CODE_RETENTION_SECONDS).0;
         let assertion = AssertionRecord { ends_us, ..self.assertion.clone().unwrap_or_default() };
+        // The user becomes part of a grant later, so the limits of a grant apply.
         codes::check(&Grant { person: assertion.person.clone(), ..Grant::default() })?;
+
         let assertions = &mut state.identity.sign_ins.assertions;
         if let Some(known) = assertions.get(&assertion.id, state.time) {
-            let is_repeated = known.ticket_digest == assertion.ticket_digest;
-            return is_repeated.then_some(DONE).ok_or_else(|| grant_invalid("assertion"));
+            let is_retry = known.ticket_digest == assertion.ticket_digest;
+            return if is_retry { Ok(DONE) } else { Err(grant_invalid("assertion")) };
         }
-        // An assertion whose record is displaced would work again.
+        // No record may be displaced, because its assertion could then be replayed.
         if !assertions.has_room_for(&assertion) {
             return Err(rejection::too_many("logins", limits::ASSERTIONS_MAX));
         }

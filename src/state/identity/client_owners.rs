@@ -4,6 +4,10 @@
 //! interruption it sends the same request again, but so does another cluster with the same flags.
 //! `muster` names the deployment in its request. pachctl does not, so it gets only a client that
 //! shows no sign of use.
+//!
+//! The *owner* of a client records who uses its secret: the deployment (an installation of
+//! Pachyderm) that requested the client, and the last cluster whose heartbeat named the client.
+//! `unused_until_us` is the deadline for repeating the creation, and the first use sets it to 0.
 
 use muster_log::{ClientOwner, OidcClient};
 
@@ -16,12 +20,16 @@ const DEFAULT_ID: &str = "pachd";
 
 /// How long the creation of an unused client with a chosen ID can be repeated: enough to correct
 /// what interrupted the activation, such as the route from the cluster to the issuer.
-const UNUSED_SECONDS: u64 = 24 * 60 * 60;
+const CHOSEN_ID_RETRY_SECONDS: u64 = 24 * 60 * 60;
 
-/// The owner of a client whose secret the caller of `requested` gets now.
+/// The owner to record when the sender of the request gets the secret of the client.
 pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
-    let seconds =
-        if requested.id == DEFAULT_ID { limits::ACTIVATION_RETRY_SECONDS } else { UNUSED_SECONDS };
+    // Any other cluster may ask for the default ID too, so its time is short.
+    let seconds = if requested.id == DEFAULT_ID {
+        limits::ACTIVATION_RETRY_SECONDS
+    } else {
+        CHOSEN_ID_RETRY_SECONDS
+    };
     ClientOwner {
         deployment_id: deployment_id(requested).to_owned(),
         cluster_id: String::new(),
@@ -30,50 +38,65 @@ pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
     }
 }
 
-/// Empty = unknown.
+/// The deployment for which the client was requested; empty if that is unknown.
 pub(super) fn deployment_id(client: &OidcClient) -> &str {
     client.owner.as_ref().map_or("", |it| &it.deployment_id)
 }
 
 impl State {
-    /// The owner of `known` after its creation is repeated; none if the caller must not get it.
+    /// The owner of the stored client `known` after its creation is repeated. None if the caller
+    /// must not get the secret.
+    ///
+    /// A caller must not get a secret that this server or another cluster uses. So the creation can
+    /// be repeated only in these cases:
+    ///
+    /// 1. The caller names the deployment that owns the client.
+    /// 2. The request is the same, and the cluster that used the client now uses another one.
+    /// 3. The request is the same, and the client is recent, unused and of no known deployment.
     pub(super) fn owner_after_repetition(
         &self,
         known: &OidcClient,
         requested: &OidcClient,
     ) -> Option<ClientOwner> {
-        if self.auth.configuration().is_some_and(|own| own.client_id == known.id) {
+        let is_used_by_this_server =
+            self.auth.configuration().is_some_and(|login| login.client_id == known.id);
+        if is_used_by_this_server {
             return None;
         }
         let owner = known.owner.as_ref()?;
+
         let cluster = self.fleet.get(&owner.cluster_id);
-        let caller = deployment_id(requested);
-        let is_owner = !caller.is_empty()
-            && (owner.deployment_id == caller
-                || cluster.is_some_and(|it| it.deployment_id() == caller));
-        // Trusted peers are added later, such as for Console.
-        let is_same = known.name == requested.name
+        let deployment = deployment_id(requested);
+        let is_owner = !deployment.is_empty()
+            && (owner.deployment_id == deployment
+                || cluster.is_some_and(|it| it.deployment_id() == deployment));
+
+        // The stored client may have got further trusted peers since, such as Console.
+        let is_same_request = known.name == requested.name
             && known.settings == requested.settings
             && known.redirect_uris == requested.redirect_uris
             && known.trusted_peers.starts_with(&requested.trusted_peers);
         let is_unused = owner.deployment_id.is_empty() && self.time.0 < owner.unused_until_us;
-        // A cluster that was registered again has named no client yet, but may still use this one.
-        let is_released = cluster
-            .is_some_and(|it| it.created_at.0 <= owner.named_us && it.client_id() != known.id);
+        let is_released = cluster.is_some_and(|cluster| {
+            // A new registration has named no client yet, but may still use the stored client.
+            let was_registered_again = cluster.created_at.0 > owner.named_us;
+            !was_registered_again && cluster.client_id() != known.id
+        });
 
-        let new = new_owner(requested, self.time);
-        if is_owner || (is_same && is_released) {
-            Some(new)
-        } else {
-            // A repetition does not extend the time limit.
-            let unused_until_us = owner.unused_until_us;
-            (is_same && is_unused).then_some(ClientOwner { unused_until_us, ..new })
+        let next_owner = new_owner(requested, self.time);
+        if is_owner || (is_same_request && is_released) {
+            return Some(next_owner);
         }
+        if is_same_request && is_unused {
+            // A repetition does not extend the time limit.
+            return Some(ClientOwner { unused_until_us: owner.unused_until_us, ..next_owner });
+        }
+        None
     }
 }
 
 impl OidcClients {
-    /// Records that a user logs in with the client.
+    /// Records that a user logs in with the client, which then no longer counts as unused.
     pub(super) fn record_login(&mut self, id: &str) {
         let is_unused = |owner: &ClientOwner| owner.unused_until_us != 0;
         if self.get(id).and_then(|it| it.owner.as_ref()).is_some_and(is_unused) {
@@ -83,9 +106,10 @@ impl OidcClients {
 
     /// Records that the heartbeat of a cluster names the client.
     pub(crate) fn record_heartbeat(&mut self, id: &str, cluster_id: &str, now: LogTime) {
-        let is_new =
-            |it: &OidcClient| it.owner.as_ref().is_none_or(|it| it.cluster_id != cluster_id);
-        if self.get(id).is_some_and(is_new) {
+        let changes_cluster = |client: &OidcClient| {
+            client.owner.as_ref().is_none_or(|owner| owner.cluster_id != cluster_id)
+        };
+        if self.get(id).is_some_and(changes_cluster) {
             self.change_owner(id, |owner| {
                 cluster_id.clone_into(&mut owner.cluster_id);
                 owner.named_us = now.0;

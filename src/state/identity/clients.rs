@@ -1,3 +1,11 @@
+//! OIDC clients: the applications that may request tokens from the identity provider.
+//!
+//! Secrets are encrypted deterministically, so equal secrets have equal values of `secret_sealed`.
+//! In a command, `secret_generated` means that the caller gave no secret, so a replica chose one.
+//!
+//! The *owner* of a client records which installation of Pachyderm uses its generated secret. That
+//! decides who may repeat the creation, and so get the secret again (see `client_owners`).
+
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -9,13 +17,12 @@ use muster_pachyderm::auth_v2::Permission;
 use prost::Message as _;
 
 use super::client_owners::{deployment_id, new_owner};
-use super::sign_ins::require_feature;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::level::Feature;
 use crate::names::check_visible;
-use crate::{State, limits, rejection};
+use crate::{LogTime, State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct OidcClients {
@@ -28,7 +35,7 @@ impl OidcClients {
         self.by_id.get(id).map(Arc::as_ref)
     }
 
-    /// All clients, ordered by ID (D-67).
+    /// All clients, ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = &OidcClient> {
         self.by_id.values().map(Arc::as_ref)
     }
@@ -46,8 +53,8 @@ impl OidcClients {
         self.by_id.is_empty()
     }
 
-    /// Adds or replaces the given clients. If several replicas generate a secret for a client, the
-    /// first secret stays.
+    /// Returns a copy in which the given clients are added or replaced. If several replicas
+    /// generate a secret for a client, the first secret stays.
     pub(super) fn with_upserted(&self, given: &[CreateClient]) -> Result<OidcClients, Rejection> {
         let mut next = self.clone();
         for command in given {
@@ -57,7 +64,8 @@ impl OidcClients {
             {
                 client.secret_sealed.clone_from(&known.secret_sealed);
             }
-            // The start of a replica does not interrupt the change of a secret.
+            // Each start of a replica sends the clients again. That must not end the period in
+            // which the previous secret is still valid.
             if let Some(known) = next.get(&client.id)
                 && known.secret_sealed == client.secret_sealed
             {
@@ -107,7 +115,8 @@ pub fn check(client: &OidcClient) -> Result<(), Rejection> {
     }
     limits::check_encrypted("secret", &client.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
     limits::check_text("deployment_id", deployment_id(client), limits::TEXT_BYTES_MAX)?;
-    // Without the owner, which heartbeats change.
+
+    // The owner does not count, because heartbeats change it without this check.
     let bytes = OidcClient { owner: None, ..client.clone() }.encoded_len();
     limits::check_size("client", bytes, limits::CLIENT_BYTES_MAX)
 }
@@ -117,15 +126,15 @@ pub(super) fn describe(id: &str) -> String {
 }
 
 fn validated(command: &CreateClient) -> Result<&OidcClient, Rejection> {
-    let client = command.client.as_ref();
-    let client = client
-        .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "client"))?;
+    let Some(client) = &command.client else {
+        return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "client"));
+    };
     check(client)?;
     Ok(client)
 }
 
-/// The client after a request that repeats its creation with a generated secret, as the first
-/// response may have been lost. None if this is no repetition.
+/// The client to store when a request creates the existing client `known` again, as a caller does
+/// who got no response. None if the request does not count as such a repetition.
 fn after_repetition(
     state: &State,
     known: &OidcClient,
@@ -135,6 +144,8 @@ fn after_repetition(
         let owner = state.owner_after_repetition(known, requested)?;
         return Some(OidcClient { owner: Some(owner), ..known.clone() });
     }
+
+    // Lower levels record no owner. Level 2 accepts every identical request, and level 1 none.
     let repeated = OidcClient { secret_sealed: known.secret_sealed.clone(), ..requested.clone() };
     (state.has(Feature::RepeatedActivations) && *known == repeated).then_some(repeated)
 }
@@ -148,10 +159,9 @@ impl ReplicatedCommand for CreateClient {
     }
 
     fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        self.client.as_ref().map_or(Ok(()), |it| {
-            check_visible("id", &it.id)?;
-            check_visible("name", &it.name)
-        })
+        let Some(client) = &self.client else { return Ok(()) };
+        check_visible("id", &client.id)?;
+        check_visible("name", &client.name)
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -171,6 +181,7 @@ impl ReplicatedCommand for CreateClient {
         } else if clients.len() >= limits::CLIENTS_MAX {
             return Err(rejection::too_many("clients", limits::CLIENTS_MAX));
         } else {
+            // The owner decides who may repeat the creation, which needs a generated secret.
             let has_owner = self.secret_generated && state.has(Feature::CompletedActivations);
             OidcClient {
                 owner: has_owner.then(|| new_owner(requested, state.time)),
@@ -184,6 +195,7 @@ impl ReplicatedCommand for CreateClient {
     }
 }
 
+/// Changes the fields that are present in the command.
 impl ReplicatedCommand for UpdateClient {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateOidcClient);
 
@@ -212,11 +224,14 @@ impl ReplicatedCommand for UpdateClient {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        // Despite its name, `SignInRecords` also covers the settings and previous secrets of
+        // clients. Replicas of a lower level do not know these fields.
         if self.settings.is_some() || self.previous_secret_seconds.is_some() {
-            require_feature(state)?;
+            state.require(Feature::SignInRecords)?;
         }
         let clients = &mut state.identity.clients;
         let mut client = require(clients, &self.id)?.clone();
+
         if !self.name.is_empty() {
             client.name.clone_from(&self.name);
         }
@@ -230,28 +245,34 @@ impl ReplicatedCommand for UpdateClient {
             let is_default = *settings == ClientSettings::default();
             client.settings = if is_default { None } else { Some(settings.clone()) };
         }
-
-        let mut previous_seconds = self.previous_secret_seconds;
-        if !self.secret_sealed.is_empty() && self.secret_sealed != client.secret_sealed {
-            client.previous_secret_sealed =
-                std::mem::replace(&mut client.secret_sealed, self.secret_sealed.clone());
-            previous_seconds.get_or_insert(0);
-        } else if client.previous_secret_until_us < state.time.0 {
-            // An expired secret never becomes valid again.
-            previous_seconds = previous_seconds.map(|_| 0);
-        }
-        match previous_seconds {
-            Some(0) => {
-                client.previous_secret_sealed.clear();
-                client.previous_secret_until_us = 0;
-            }
-            Some(seconds) => client.previous_secret_until_us = state.time.plus_seconds(seconds).0,
-            None => (),
-        }
+        update_secrets(self, &mut client, state.time);
         check(&client)?;
 
         clients.set(client);
         Ok(DONE)
+    }
+}
+
+/// Replaces the secret if the command has a new one, and sets how long the previous secret stays
+/// valid. A replaced secret ends at once, unless the command gives it a time.
+fn update_secrets(command: &UpdateClient, client: &mut OidcClient, now: LogTime) {
+    let has_new_secret =
+        !command.secret_sealed.is_empty() && command.secret_sealed != client.secret_sealed;
+    let overlap_seconds = if has_new_secret {
+        client.previous_secret_sealed =
+            std::mem::replace(&mut client.secret_sealed, command.secret_sealed.clone());
+        command.previous_secret_seconds.unwrap_or(0)
+    } else {
+        let Some(seconds) = command.previous_secret_seconds else { return };
+        // An expired secret never becomes valid again.
+        if client.previous_secret_until_us < now.0 { 0 } else { seconds }
+    };
+
+    if overlap_seconds == 0 {
+        client.previous_secret_sealed.clear();
+        client.previous_secret_until_us = 0;
+    } else {
+        client.previous_secret_until_us = now.plus_seconds(overlap_seconds).0;
     }
 }
 
@@ -269,12 +290,14 @@ impl ReplicatedCommand for DeleteClient {
 
         clients.by_id.remove(self.id.as_str());
         clients.public.remove(self.id.as_str());
-        // Pachyderm's chart deletes and creates the client at each start of pachd.
+
+        // With `Feature::Conditions`, the ID stays linked to its cluster, because Pachyderm's chart
+        // deletes and creates the client at each start of pachd.
         if !state.has(Feature::Conditions) {
             state.management.clusters.unlink(&self.id);
         }
         if state.has(Feature::SignInRecords) {
-            state.end_orphans();
+            state.end_logins_without_client_or_connector();
         }
         Ok(DONE)
     }

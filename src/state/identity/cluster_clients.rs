@@ -1,4 +1,5 @@
-//! Which clients belong to Pachyderm clusters.
+//! Which OIDC clients belong to Pachyderm clusters. An ID token for such a client lets its user
+//! into a cluster, so a lock must be able to end that token (see `id_tokens`).
 
 use crate::State;
 use crate::fleet::OWN_ID;
@@ -9,7 +10,7 @@ pub const AUDIENCE_PREFIX: &str = "audience:server:client_id:";
 /// The path at which pachd receives logins, which cannot be configured.
 pub(super) const PACHD_CALLBACK: &str = "/authorization-code/callback";
 
-/// The clients that accept the ID tokens which a client gets with these scopes.
+/// The clients that accept an ID token: the clients that the scopes name, and the requesting one.
 pub(super) fn audience<'a>(client: &'a str, scopes: &'a [String]) -> impl Iterator<Item = &'a str> {
     scopes.iter().filter_map(|scope| scope.strip_prefix(AUDIENCE_PREFIX)).chain([client])
 }
@@ -20,18 +21,19 @@ impl State {
         audience(client, scopes).any(|id| self.is_client_of_cluster(id))
     }
 
-    /// It is linked to a cluster, a heartbeat has named it, or it redirects to a pachd.
+    /// Whether the client is linked to a cluster, was named by a cluster's heartbeat, or redirects
+    /// to a pachd.
     pub fn is_client_of_cluster(&self, id: &str) -> bool {
         let Some(client) = self.identity.clients.get(id) else { return false };
-        let own = self.auth.configuration().filter(|own| own.client_id == id);
-        let is_of_pachd = |uri: &String| {
-            uri.contains(PACHD_CALLBACK) && own.is_none_or(|own| own.redirect_uri != *uri)
+        let is_linked = self.management.clusters.of_client(id).is_some();
+        let named_by = client.owner.as_ref().map_or("", |owner| &owner.cluster_id);
+        let is_named_by_cluster = !named_by.is_empty() && named_by != OWN_ID;
+
+        // The login to this server has the same callback path as a pachd, and does not count.
+        let own_login = self.auth.configuration().filter(|login| login.client_id == id);
+        let leads_to_pachd = |uri: &String| {
+            uri.contains(PACHD_CALLBACK) && own_login.is_none_or(|login| login.redirect_uri != *uri)
         };
-        self.management.clusters.of_client(id).is_some()
-            || client
-                .owner
-                .as_ref()
-                .is_some_and(|owner| !["", OWN_ID].contains(&&*owner.cluster_id))
-            || client.redirect_uris.iter().any(is_of_pachd)
+        is_linked || is_named_by_cluster || client.redirect_uris.iter().any(leads_to_pachd)
     }
 }

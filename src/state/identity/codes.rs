@@ -1,15 +1,18 @@
+//! Authorization codes. When a user has logged in, `IssueCode` stores the grant under the digest of
+//! a code. The application then redeems the code for tokens, see `grants`.
+
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{CodeRecord, Grant, IssueCode, Rejection, RejectionKind, reply};
 use prost::Message as _;
 
-use super::accounts::AccountRef;
-use super::grants::{grant_id_of, user_of};
-use super::sign_ins::require_feature;
+use super::accounts::{AccountRef, ClaimsSource};
+use super::grants::{grant_id_of, grant_invalid, user_of};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::secret::Digest;
 use crate::time::LogTime;
 use crate::{State, limits, rejection, secret};
@@ -28,9 +31,11 @@ impl AuthorizationCodes {
 
     /// The code of a grant, if it is not deleted yet.
     pub fn of_grant(&self, id: &str) -> Option<&CodeRecord> {
-        let mut first = Digest::default();
-        hex::decode_to_slice(id, first.get_mut(..id.len() / 2)?).ok()?;
-        let (digest, code) = self.by_digest.range(first..).next()?;
+        // A grant ID is the start of its code's digest, in hex. Padded with zeros, it is the lowest
+        // digest that the code can have.
+        let mut lowest_digest = Digest::default();
+        hex::decode_to_slice(id, lowest_digest.get_mut(..id.len() / 2)?).ok()?;
+        let (digest, code) = self.by_digest.range(lowest_digest..).next()?;
         (grant_id_of(digest) == id).then_some(code.as_ref())
     }
 
@@ -57,6 +62,17 @@ impl AuthorizationCodes {
         }
     }
 
+    /// Deletes expired codes if the table is full. Fails if the table is still full then.
+    fn make_room(&mut self, now: LogTime) -> Result<(), Rejection> {
+        if self.len() >= limits::CODES_MAX {
+            self.delete_expired(now);
+        }
+        if self.len() >= limits::CODES_MAX {
+            return Err(rejection::too_many("logins", limits::CODES_MAX));
+        }
+        Ok(())
+    }
+
     pub(super) fn set(&mut self, digest: Digest, code: CodeRecord) {
         self.by_issue_time.insert((LogTime(code.issued_us), digest));
         self.by_digest.insert(digest, Arc::new(code));
@@ -71,7 +87,7 @@ impl AuthorizationCodes {
         self.by_digest.values().map(|code| code.as_ref().clone())
     }
 
-    pub(super) fn last(&self) -> Option<&Digest> {
+    pub(super) fn last_digest(&self) -> Option<&Digest> {
         self.by_digest.get_max().map(|(digest, _)| digest)
     }
 
@@ -84,11 +100,14 @@ fn deletion_time(issued: LogTime) -> LogTime {
     issued.plus_seconds(limits::CODE_RETENTION_SECONDS)
 }
 
+/// Whether the code is unused and has not expired.
 pub(super) fn is_redeemable(code: &CodeRecord, now: LogTime) -> bool {
-    code.attempt.is_empty()
-        && now <= LogTime(code.issued_us).plus_seconds(limits::CODE_VALID_SECONDS)
+    // `attempt` is the ID of the request that has redeemed the code.
+    let is_unused = code.attempt.is_empty();
+    is_unused && now <= LogTime(code.issued_us).plus_seconds(limits::CODE_VALID_SECONDS)
 }
 
+/// Checks that a grant has a user, and is within the limits of size.
 pub(super) fn check(grant: &Grant) -> Result<(), Rejection> {
     let incomplete = |field| rejection::with_subject(RejectionKind::CommandIncomplete, field);
     let person = grant.person.as_ref().ok_or_else(|| incomplete("person"))?;
@@ -109,17 +128,16 @@ pub(super) fn check(grant: &Grant) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Issues a code for a login. Idempotent until the code is redeemed, so that a lost response can be
-/// repeated.
+/// Issues a code for a login. Until the code is redeemed, a retry of the command succeeds and
+/// changes nothing.
 impl ReplicatedCommand for IssueCode {
     const ACCESS: AccessRule = AccessRule::Internal;
+    /// A user needs no role to log in, so the audit log aggregates frequent logins.
     const NEEDS_ROLE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        let (client, connector) = self
-            .grant
-            .as_ref()
-            .map_or(("", ""), |it| (it.client_id.as_str(), it.connector_id.as_str()));
+        let client = self.grant.as_ref().map_or("", |grant| &grant.client_id);
+        let connector = self.grant.as_ref().map_or("", |grant| &grant.connector_id);
         Some(format!("login to client:{client} by connector:{connector}"))
     }
 
@@ -129,57 +147,40 @@ impl ReplicatedCommand for IssueCode {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         if self.grant.as_ref().is_some_and(|grant| !grant.session_id.is_empty()) {
-            require_feature(state)?;
+            state.require(Feature::SignInRecords)?;
         }
         let now = state.time;
         let identity = &state.identity;
         let digest = secret::read("code_digest", &self.code_digest)?;
-        let grant = self.grant.as_ref();
-        let grant = grant
-            .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "grant"))?;
+        let Some(grant) = &self.grant else {
+            return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "grant"));
+        };
         check(grant)?;
-        state.management.locks().require_unlocked(&user_of(grant))?;
-        if state.management.locks().is_account_locked(AccountRef::of_grant(grant))
-            || state.is_first_login_of_leaver(grant)
-        {
-            return Err(rejection::new(RejectionKind::UserLocked));
+
+        check_not_locked(state, grant)?;
+        let source = claims_source(self, state, grant);
+        if source == ClaimsSource::Stored {
+            state.check_stored_claims(grant)?;
         }
-        let is_new_login = grant.session_id.is_empty() || self.session.is_some();
-        let was_asked = is_new_login || state.refresh_asks_provider(grant);
-        state.check_claims(grant, was_asked)?;
-        let invalid = || rejection::with_subject(RejectionKind::GrantInvalid, "login");
         if !identity.has_client_and_connector(grant) {
-            return Err(invalid());
+            return Err(grant_invalid("login"));
         }
         if let Some(known) = identity.codes.get(&digest) {
-            return if is_redeemable(known, now) && is_same_login(known, self) {
-                Ok(DONE)
-            } else {
-                Err(invalid())
-            };
+            let is_retry = is_redeemable(known, now) && is_same_login(known, self);
+            return if is_retry { Ok(DONE) } else { Err(grant_invalid("login")) };
         }
-        let device = identity.sign_ins.device_logins.get(&self.user_code, now);
-        let is_pending =
-            device.is_some_and(|it| it.code_digest == self.code_digest && !it.is_denied);
-        if !self.user_code.is_empty() && !is_pending {
-            return Err(invalid());
-        }
+        check_device_login(self, state)?;
+
         let session = identity.session_after_login(
             grant,
             grant_id_of(&digest),
             self.session.as_deref(),
             now,
         )?;
-        let codes = &mut state.identity.codes;
-        if codes.len() >= limits::CODES_MAX {
-            codes.delete_expired(now);
-        }
-        if codes.len() >= limits::CODES_MAX {
-            return Err(rejection::too_many("logins", limits::CODES_MAX));
-        }
+        state.identity.codes.make_room(now)?;
 
         let mut grant = grant.clone();
-        state.order_claims(&mut grant, was_asked);
+        state.reconcile_claims(&mut grant, source);
         let code = CodeRecord {
             digest: self.code_digest.clone(),
             grant: Some(grant.clone()),
@@ -189,22 +190,58 @@ impl ReplicatedCommand for IssueCode {
             ..CodeRecord::default()
         };
         state.identity.codes.set(digest, code);
+
         if let Some(session) = session {
             state.store_session(session);
         }
         state.identity.sign_ins.device_logins.remove(&self.user_code);
         state.identity.clients.record_login(&grant.client_id);
-        state.record_user(&grant, was_asked);
+        state.record_user(&grant, source);
         Ok(DONE)
     }
 }
 
-fn is_same_login(known: &CodeRecord, command: &IssueCode) -> bool {
-    fn grant_owner(grant: Option<&Grant>) -> Option<(&str, &str, &str)> {
-        let grant = grant?;
-        let user = grant.person.as_ref()?.user_id.as_str();
-        Some((&grant.client_id, &grant.connector_id, user))
+/// Rejects a user whose address or account is locked, or whom the directory has deactivated.
+fn check_not_locked(state: &State, grant: &Grant) -> Result<(), Rejection> {
+    let locks = state.management.locks();
+    locks.require_unlocked(&user_of(grant))?;
+    if locks.is_account_locked(AccountRef::of_grant(grant)) || state.is_first_login_of_leaver(grant)
+    {
+        return Err(rejection::new(RejectionKind::UserLocked));
     }
-    grant_owner(known.grant.as_ref()) == grant_owner(command.grant.as_ref())
-        && (&known.redirect_uri, &known.challenge) == (&command.redirect_uri, &command.challenge)
+    Ok(())
+}
+
+/// A login that resumes a browser session repeats the claims of that session, unless the connector
+/// can refresh them. In every other login, the user has just come from the connector.
+fn claims_source(command: &IssueCode, state: &State, grant: &Grant) -> ClaimsSource {
+    let resumes_session = !grant.session_id.is_empty() && command.session.is_none();
+    if resumes_session && !state.refresh_asks_provider(grant) {
+        ClaimsSource::Stored
+    } else {
+        ClaimsSource::Provider
+    }
+}
+
+/// If the code is for a device, the login of that device must still be pending.
+fn check_device_login(command: &IssueCode, state: &State) -> Result<(), Rejection> {
+    if command.user_code.is_empty() {
+        return Ok(());
+    }
+    match state.identity.sign_ins.device_logins.get(&command.user_code, state.time) {
+        Some(login) if login.code_digest == command.code_digest && !login.is_denied => Ok(()),
+        _ => Err(grant_invalid("login")),
+    }
+}
+
+fn is_same_login(known: &CodeRecord, command: &IssueCode) -> bool {
+    client_and_account(known.grant.as_ref()) == client_and_account(command.grant.as_ref())
+        && known.redirect_uri == command.redirect_uri
+        && known.challenge == command.challenge
+}
+
+fn client_and_account(grant: Option<&Grant>) -> Option<(&str, AccountRef<'_>)> {
+    let grant = grant?;
+    let person = grant.person.as_ref()?;
+    Some((&grant.client_id, AccountRef::new(&grant.connector_id, Some(person))))
 }

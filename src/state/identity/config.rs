@@ -29,9 +29,8 @@ impl ReplicatedCommand for ConfigureIdentity {
             ("rotation token expiry", rotation_token_expiry),
         ];
         let given = fields.iter().filter(|(_, value)| !value.is_empty());
-        given
-            .map(|(name, value)| format!("{name} {value}"))
-            .reduce(|all, next| format!("{all}, {next}"))
+        let parts: Vec<String> = given.map(|(name, value)| format!("{name} {value}")).collect();
+        if parts.is_empty() { None } else { Some(parts.join(", ")) }
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -39,9 +38,9 @@ impl ReplicatedCommand for ConfigureIdentity {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        let config = self.config.as_ref();
-        let config = config
-            .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "config"))?;
+        let Some(config) = &self.config else {
+            return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "config"));
+        };
         check(config)?;
         if let Some(login) = own_login_with_issuer(state, &config.issuer) {
             ConfigureAuth { configuration: Some(login) }.execute(state, caller)?;
@@ -52,16 +51,17 @@ impl ReplicatedCommand for ConfigureIdentity {
     }
 }
 
-/// The server's own login with a new issuer, if it uses this provider: it would fail with the
-/// previous one.
+/// The settings of the login to this server, changed to the new issuer. If that login uses the
+/// built-in provider, it would fail with the previous issuer. None if the settings stay as they
+/// are.
 fn own_login_with_issuer(state: &State, issuer: &str) -> Option<OidcConfig> {
     let login = state.auth.configuration()?;
     let provider = state.identity.config()?;
-    let follows = state.has(Feature::CompletedActivations)
-        && login.localhost_issuer
-        && login.issuer == provider.issuer
-        && !issuer.is_empty();
-    follows.then(|| OidcConfig { issuer: issuer.to_owned(), ..login.clone() })
+    let uses_built_in_provider = login.localhost_issuer && login.issuer == provider.issuer;
+    if !state.has(Feature::CompletedActivations) || !uses_built_in_provider || issuer.is_empty() {
+        return None;
+    }
+    Some(OidcConfig { issuer: issuer.to_owned(), ..login.clone() })
 }
 
 pub(super) fn check(config: &IdentityConfig) -> Result<(), Rejection> {

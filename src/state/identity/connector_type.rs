@@ -22,7 +22,7 @@ pub enum ConnectorType {
 }
 
 impl ConnectorType {
-    /// By its name in Dex.
+    /// Parses the name that Dex uses for a type. None if the type is unknown.
     pub fn parse(name: &str) -> Option<ConnectorType> {
         Some(match name {
             "ldap" => Self::Ldap,

@@ -25,7 +25,7 @@ impl ConnectorConfigs {
         self.by_id.get(id).map(Arc::as_ref)
     }
 
-    /// All connectors, ordered by ID (D-67).
+    /// All connectors, ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = &Connector> {
         self.by_id.values().map(Arc::as_ref)
     }
@@ -58,7 +58,8 @@ impl ConnectorConfigs {
         Ok(current)
     }
 
-    /// Replaces all connectors. Unchanged ones keep their version.
+    /// Returns a new set of exactly the given connectors. An unchanged connector keeps its version,
+    /// and a changed one gets the next version.
     pub(super) fn replaced_by(&self, given: &[Connector]) -> Result<ConnectorConfigs, Rejection> {
         let mut next = ConnectorConfigs::default();
         for connector in given {
@@ -67,6 +68,7 @@ impl ConnectorConfigs {
                 return Err(rejection::with_subject(RejectionKind::IdentityIdTaken, &connector.id));
             }
             check_capacity(&next)?;
+
             let version = match self.get(&connector.id) {
                 Some(current) if has_same_settings(current, connector) => current.version,
                 Some(current) => next_version(current),
@@ -91,8 +93,7 @@ fn next_version(connector: &Connector) -> i64 {
 }
 
 fn has_same_settings(one: &Connector, other: &Connector) -> bool {
-    (&one.name, &one.r#type, &one.config_sealed)
-        == (&other.name, &other.r#type, &other.config_sealed)
+    one.name == other.name && one.r#type == other.r#type && one.config_sealed == other.config_sealed
 }
 
 pub fn check(connector: &Connector) -> Result<(), Rejection> {
@@ -133,10 +134,9 @@ impl ReplicatedCommand for CreateConnector {
     }
 
     fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        self.connector.as_ref().map_or(Ok(()), |it| {
-            check_visible("id", &it.id)?;
-            check_visible("name", &it.name)
-        })
+        let Some(connector) = &self.connector else { return Ok(()) };
+        check_visible("id", &connector.id)?;
+        check_visible("name", &connector.name)
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -192,7 +192,7 @@ impl ReplicatedCommand for DeleteConnector {
 
         connectors.by_id.remove(self.id.as_str());
         if state.has(Feature::SignInRecords) {
-            state.end_orphans();
+            state.end_logins_without_client_or_connector();
         }
         Ok(DONE)
     }

@@ -1,16 +1,18 @@
 //! Sessions of the web console. A session only holds a token for a browser, so it has the roles of
 //! that token, and ends when the token is revoked.
+//!
+//! A *link* is a row of the same table that can only be exchanged for a session, and only once.
 
 use muster_log::{
     ConsoleSession, EndConsoleSession, Rejection, RejectionKind, StartConsoleSession, reply,
 };
 use prost::Message as _;
 
-use super::sign_ins::require_feature;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -31,10 +33,12 @@ impl Row for ConsoleSession {
     }
 }
 
+/// Stores a session or a link for the caller. If the command names a link, that link is used up.
 impl ReplicatedCommand for StartConsoleSession {
     const ACCESS: AccessRule = AccessRule::Token;
     const NEEDS_ROLE: bool = false;
-    /// Operators need the console when a disk is nearly full, and the table has a limit.
+    /// The rows expire, so the growth is not permanent. With `true`, a nearly full disk would
+    /// reject this command, just when operators need the console.
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -43,19 +47,22 @@ impl ReplicatedCommand for StartConsoleSession {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        state.require(Feature::SignInRecords)?;
         let session = self.session.clone().unwrap_or_default();
         limits::check_size("token", session.encoded_len(), limits::TEXT_BYTES_MAX)?;
+        // The browser session of the login may have ended in the meantime.
         if state.identity.revoked_grants.contains_session(&session.browser_session_id) {
             return Err(rejection::new(RejectionKind::LoginUnknown));
         }
+
         let sessions = &mut state.identity.sign_ins.console_sessions;
-        if sessions.get(&session.id, state.time).is_some() {
+        let is_retry = sessions.get(&session.id, state.time).is_some();
+        if is_retry {
             return Ok(DONE);
         }
         let link = sessions.get(&self.link_id, state.time);
-        let is_own_link = link.is_some_and(|it| it.is_link && it.principal == caller.name());
-        if !self.link_id.is_empty() && !is_own_link {
+        let is_link_of_caller = link.is_some_and(|it| it.is_link && it.principal == caller.name());
+        if !self.link_id.is_empty() && !is_link_of_caller {
             return Err(rejection::new(RejectionKind::LoginUnknown));
         }
 
@@ -75,7 +82,8 @@ impl ReplicatedCommand for EndConsoleSession {
     const NEEDS_ROLE: bool = false;
 
     fn audited_resource(&self, state: &State) -> Option<String> {
-        self.audited_user(state).map(|_| "console session".to_owned())
+        let session_exists = self.audited_user(state).is_some();
+        session_exists.then(|| "console session".to_owned())
     }
 
     fn audited_user(&self, state: &State) -> Option<String> {

@@ -1,14 +1,18 @@
 //! Logins of devices without a browser (RFC 8628), from their start until a user has signed in.
+//!
+//! The device shows a short *user code*, which the user enters in a browser, and polls with a
+//! secret *device code*. When the user has signed in, `IssueCode` deletes the row, and the device
+//! code becomes an authorization code.
 
 use muster_log::{DenyDeviceLogin, DeviceLogin, Rejection, StartDeviceLogin, reply};
 use prost::Message as _;
 
 use super::grants::grant_invalid;
-use super::sign_ins::require_feature;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits};
 
@@ -24,28 +28,32 @@ impl Row for DeviceLogin {
         LogTime(self.ends_us)
     }
 
+    /// The user is not known yet, so the limit applies to the network of the device.
     fn owner(&self) -> Option<String> {
         Some(self.address.clone())
     }
 }
 
+/// Stores a pending login. A retry succeeds, but another device with the same user code is
+/// rejected.
 impl ReplicatedCommand for StartDeviceLogin {
     const ACCESS: AccessRule = AccessRule::Internal;
 
-    /// The login is audited with its code.
+    /// The login is audited later, by `IssueCode`.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        state.require(Feature::SignInRecords)?;
         let ends_us = state.time.plus_seconds(limits::DEVICE_LOGIN_SECONDS).0;
         let login = DeviceLogin { ends_us, ..self.login.clone().unwrap_or_default() };
         limits::check_size("request", login.encoded_len(), limits::TEXT_BYTES_MAX)?;
+
         let logins = &mut state.identity.sign_ins.device_logins;
         if let Some(known) = logins.get(&login.user_code, state.time) {
-            let is_repeated = known.code_digest == login.code_digest;
-            return is_repeated.then_some(DONE).ok_or_else(|| grant_invalid("user_code"));
+            let is_retry = known.code_digest == login.code_digest;
+            return if is_retry { Ok(DONE) } else { Err(grant_invalid("user_code")) };
         }
 
         logins.set(login);
@@ -53,6 +61,7 @@ impl ReplicatedCommand for StartDeviceLogin {
     }
 }
 
+/// Marks a login as denied. The row stays, so that the device gets this answer when it polls.
 impl ReplicatedCommand for DenyDeviceLogin {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;

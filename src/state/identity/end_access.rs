@@ -1,5 +1,8 @@
 //! Ends the access of a user. Locks, revocations, logouts, displaced sessions and deleted connectors
 //! all call [`State::end_access`]. The table in `docs/guides/login.md` shows the result.
+//!
+//! A user's *names* are their principals, such as `user:ann@example.com`. A *family* is the record
+//! of the refresh tokens of one grant.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +13,22 @@ use super::grants::{principal_of, user_of};
 use super::user::User;
 use crate::State;
 
-/// Tokens of one name that the entry deletes. Further ones are invalid, and are deleted later.
-const DELETED_AT_ONCE: usize = 128;
+/// How many tokens of one name the log entry deletes. Further tokens become invalid at once, and
+/// are deleted later.
+const TOKENS_DELETED_PER_NAME_MAX: usize = 128;
 
+/// Whose access ends, and how much of it.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope<'a> {
     /// All that a browser has got with the session of this ID, and with its earlier sessions.
     Browser(&'a str),
-    /// All that signs the user in at this server.
+    /// All sessions, grants and tokens that the user has at this server.
     AllSessions(&'a User),
-    /// Also what lets the user into a cluster.
+    /// As `AllSessions`, and also the user's ID tokens for clusters and enrollment tokens.
     Lock(&'a User),
 }
 
+/// Each kind of thing that gives a user access. [`State::end_access`] has a case for each kind.
 #[derive(Clone, Copy)]
 enum Credential {
     BrowserSession,
@@ -48,6 +54,7 @@ const CREDENTIALS: [Credential; 7] = [
     Credential::EnrollmentToken,
 ];
 
+/// What [`State::end_access`] has ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ended {
     pub(crate) sessions: u64,
@@ -60,42 +67,25 @@ pub(crate) struct Ended {
 type Sessions = BTreeMap<String, BrowserSession>;
 
 impl State {
-    /// Needs `Feature::Accounts`.
+    /// Ends all credentials in the scope. The caller must have checked for `Feature::Accounts`;
+    /// `level3` has the rules of lower levels.
     pub(crate) fn end_access(&mut self, scope: Scope<'_>) -> Ended {
         let user = match scope {
             Scope::Browser(_) => None,
             Scope::AllSessions(user) | Scope::Lock(user) => Some(user),
         };
         let sessions = self.sessions_in(scope);
-        let now = self.time;
-        let names = || user.into_iter().flat_map(|user| &user.names);
 
         let mut ended = Ended::default();
         for credential in CREDENTIALS {
             match credential {
-                Credential::BrowserSession => {
-                    for session in sessions.values() {
-                        self.identity.sign_ins.sessions.remove(&session.id);
-                        self.identity.queue_logout_notices(session, now);
-                        ended.sessions += 1;
-                    }
-                }
+                Credential::BrowserSession => ended.sessions = self.end_browser_sessions(&sessions),
                 Credential::Grant => ended.refresh_tokens = self.end_grants(&sessions, user),
                 Credential::ConsoleSession => self.end_console_sessions(&sessions, user),
-                Credential::LoginProof => {
-                    let until = self.id_token_expiry(now);
-                    for id in sessions.keys() {
-                        self.identity.revoked_grants.insert_session(id, until);
-                    }
-                    for name in names() {
-                        self.auth.logins.fail_finished(name);
-                        self.identity.revoked_grants.insert_all_spellings(name, now);
-                    }
-                }
+                Credential::LoginProof => self.end_login_proofs(&sessions, user),
                 Credential::Token => {
-                    for name in names() {
-                        ended.tokens +=
-                            self.auth.tokens.revoke_subject(name, self.index, DELETED_AT_ONCE);
+                    if let Some(user) = user {
+                        ended.tokens = self.end_server_tokens(user);
                     }
                 }
                 Credential::ClusterIdToken => {
@@ -137,53 +127,98 @@ impl State {
             .collect()
     }
 
-    /// Returns the number of refresh tokens. The revocation of a user's names covers those codes and
-    /// access tokens that have neither a session nor a refresh token.
+    /// Deletes the sessions, queues their logout notices, and returns their number.
+    fn end_browser_sessions(&mut self, sessions: &Sessions) -> u64 {
+        for session in sessions.values() {
+            self.identity.sign_ins.sessions.remove(&session.id);
+            self.identity.queue_logout_notices(session, self.time);
+        }
+        u64::try_from(sessions.len()).unwrap_or(u64::MAX)
+    }
+
+    /// Makes this server refuse the ID tokens of the sessions, and all signed tokens and finished
+    /// logins that the user has got until now.
+    fn end_login_proofs(&mut self, sessions: &Sessions, user: Option<&User>) {
+        let until = self.id_token_expiry(self.time);
+        for id in sessions.keys() {
+            self.identity.revoked_grants.insert_session(id, until);
+        }
+
+        let Some(user) = user else { return };
+        for name in &user.names {
+            self.auth.logins.fail_finished(name);
+            self.identity.revoked_grants.insert_all_spellings(name, self.time);
+        }
+    }
+
+    /// Revokes the user's tokens for this server, and returns their number.
+    fn end_server_tokens(&mut self, user: &User) -> u64 {
+        let mut revoked = 0;
+        for name in &user.names {
+            revoked +=
+                self.auth.tokens.revoke_subject(name, self.index, TOKENS_DELETED_PER_NAME_MAX);
+        }
+        revoked
+    }
+
+    /// Revokes the grants of the sessions and of the user, and returns the number of ended refresh
+    /// tokens. A grant with neither a session nor a refresh token is not found here. The revocation
+    /// of the user's names in `end_login_proofs` covers its code and access token.
     fn end_grants(&mut self, sessions: &Sessions, user: Option<&User>) -> u64 {
         let families = self.identity.refresh_tokens.clone();
         let now = self.time;
         let mut ids: Vec<&str> = Vec::new();
         for session in sessions.values() {
             ids.extend(session.grant_ids.iter().map(String::as_str));
-            // A session lists only its newest grants.
+            // A session lists only its newest grants. Older ones are found by their refresh tokens.
             let name = principal_of(session.person.as_ref());
-            let own = families.of_user(&name).filter_map(|id| families.get(id, now));
-            let own = own.filter(|family| {
+            let user_families = families.of_user(&name).filter_map(|id| families.get(id, now));
+            let session_families = user_families.filter(|family| {
                 family.grant.as_ref().is_some_and(|grant| grant.session_id == session.id)
             });
-            ids.extend(own.map(|family| family.grant_id.as_str()));
+            ids.extend(session_families.map(|family| family.grant_id.as_str()));
         }
 
         if let Some(user) = user {
-            let is_own = |grant: &Grant| {
+            let belongs_to_user = |grant: &Grant| {
                 user.has_account(AccountRef::of_grant(grant))
                     || user.names.contains(&user_of(grant))
             };
-            let own = families.iter().filter(|family| family.grant.as_ref().is_some_and(is_own));
-            ids.extend(own.map(|family| family.grant_id.as_str()));
+            let user_families =
+                families.iter().filter(|family| family.grant.as_ref().is_some_and(belongs_to_user));
+            ids.extend(user_families.map(|family| family.grant_id.as_str()));
         }
 
         let mut refresh_tokens = 0;
         for id in ids {
-            refresh_tokens += u64::from(self.identity.refresh_tokens.get(id, now).is_some());
+            // An ID can be listed twice, but its family is gone after the first revocation.
+            if self.identity.refresh_tokens.get(id, now).is_some() {
+                refresh_tokens += 1;
+            }
             self.identity.revoke_grant(id, now);
         }
         refresh_tokens
     }
 
+    /// Deletes the console sessions of the user, and the ones that came from these browser
+    /// sessions.
     fn end_console_sessions(&mut self, sessions: &Sessions, user: Option<&User>) {
         let table = self.identity.sign_ins.console_sessions.clone();
-        let is_ended = |console: &&ConsoleSession| {
-            user.is_some_and(|user| user.names.contains(&console.principal))
+        let must_end = |console: &&ConsoleSession| {
+            let belongs_to_user = user.is_some_and(|user| user.names.contains(&console.principal));
+            // A login at a lower feature level recorded no browser session, so it may have come
+            // from one of the sessions that end.
+            let is_from_login = console.owns_token;
+            let has_unknown_browser = is_from_login && console.browser_session_id.is_empty();
+            belongs_to_user
                 || sessions.contains_key(&console.browser_session_id)
-                // A login at a lower feature level recorded no browser, so it may have been this one.
-                || (console.owns_token && console.browser_session_id.is_empty())
+                || has_unknown_browser
         };
 
         let owners = sessions.values().map(|session| principal_of(session.person.as_ref()));
         for name in owners.chain(user.into_iter().flat_map(|user| user.names.clone())) {
-            let own = table.of_owner(&name).filter_map(|id| table.get(id, self.time));
-            for console in own.filter(is_ended) {
+            let consoles = table.of_owner(&name).filter_map(|id| table.get(id, self.time));
+            for console in consoles.filter(must_end) {
                 self.identity.sign_ins.console_sessions.remove(&console.id);
             }
         }

@@ -1,4 +1,8 @@
-//! Ends what the users of a deleted connector still have.
+//! Deletes the accounts of a deleted connector, and ends the access that their users still have at
+//! this server and at clusters.
+//!
+//! One command deletes a limited batch of accounts, and replies with their number. The caller
+//! repeats the command until no account is left.
 
 use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved, reply};
 
@@ -26,31 +30,37 @@ impl ReplicatedCommand for ForgetAccounts {
             return Err(invalid("connector", "it still exists, so delete it first"));
         }
 
-        let mut accounts: Vec<AccountRef<'_>> =
-            state.identity.sign_ins.accounts.iter().map(AccountRef::of_row).collect();
-        accounts.retain(|account| account.connector == self.connector_id);
-        // The caller's own token must last until the last entry.
-        let own = state.find_user(caller.name());
-        accounts.sort_by_key(|account| own.has_account(*account));
-        let batch: Vec<AccountId> = accounts
-            .into_iter()
-            .take(limits::FORGOTTEN_ACCOUNTS_MAX)
-            .map(AccountRef::to_id)
-            .collect();
+        let batch = next_batch(state, &self.connector_id, caller);
         if batch.is_empty() {
             return Ok(reply::Kind::TokensRemoved(TokensRemoved::default()));
         }
 
+        // One `User` stands for all people in the batch, so that their access ends in one pass.
         let users = state.user_with(batch, []);
         state.end_access(Scope::AllSessions(&users));
         state.withdraw_keys_of(&users);
         for name in &users.names {
             state.sign_out_of_clusters(name, state.time, "its connector was deleted");
         }
+
         for account in &users.accounts {
             state.delete_account(AccountRef::of_id(account));
         }
+        // In the reply to this command, `number` counts accounts, not tokens.
         let number = u64::try_from(users.accounts.len()).unwrap_or(u64::MAX);
         Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..TokensRemoved::default() }))
     }
+}
+
+/// The accounts of the connector that the next command deletes. The caller's accounts come last,
+/// because deleting them revokes the token with which the caller sends the further commands.
+fn next_batch(state: &State, connector: &str, caller: &Principal) -> Vec<AccountId> {
+    let mut accounts: Vec<AccountRef<'_>> =
+        state.identity.sign_ins.accounts.iter().map(AccountRef::of_row).collect();
+    accounts.retain(|account| account.connector == connector);
+
+    let calling_user = state.find_user(caller.name());
+    // `false` sorts before `true`.
+    accounts.sort_by_key(|account| calling_user.has_account(*account));
+    accounts.into_iter().take(limits::FORGOTTEN_ACCOUNTS_MAX).map(AccountRef::to_id).collect()
 }

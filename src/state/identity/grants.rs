@@ -1,5 +1,11 @@
-//! Grants: started with an authorization code, extended with refresh tokens, and revoked when a
-//! code or refresh token is reused, or with all tokens of their user.
+//! Grants. A grant is what one login gives to one application. It starts with an authorization
+//! code, and is extended with refresh tokens. It is revoked when a code or refresh token is reused,
+//! or with all tokens of its user.
+//!
+//! - The refresh tokens of a grant are a *family*. Each refresh starts the next *generation*.
+//! - An *attempt* is the random ID of one request, which tells a retry from another request.
+//! - A reuse is answered with the reply `GrantEnded` instead of a rejection, because a rejected
+//!   command must not change the state.
 
 use bytes::Bytes;
 use muster_log::{
@@ -7,7 +13,7 @@ use muster_log::{
     RedeemCode, RefreshGrant, RefreshRecord, Rejection, RejectionKind, reply,
 };
 
-use super::accounts::AccountRef;
+use super::accounts::{AccountRef, ClaimsSource};
 use super::{clients, codes};
 use crate::access::AccessRule;
 use crate::auth::principal::{Principal, USER_PREFIX};
@@ -63,19 +69,19 @@ impl ReplicatedCommand for RedeemCode {
         let now = state.time;
         let digest = secret::read("code_digest", &self.code_digest)?;
         let id = grant_id_of(&digest);
-        let code = state
-            .identity
-            .codes
-            .get(&digest)
-            .filter(|code| belongs_to_client(code, &self.client_id));
-        let mut code = code.ok_or_else(|| grant_invalid("code"))?.clone();
-        if is_user_refused(state, &code) {
+        let mut code = match state.identity.codes.get(&digest) {
+            Some(code) if belongs_to_client(code, &self.client_id) => code.clone(),
+            _ => return Err(grant_invalid("code")),
+        };
+        if is_user_locked_or_revoked(state, &code) {
             return Err(grant_invalid("code"));
         }
 
-        if !code.attempt.is_empty() {
-            if code.attempt == self.attempt {
-                return Ok(granted_reply(state, &code, id));
+        let is_redeemed = !code.attempt.is_empty();
+        if is_redeemed {
+            let is_retry = code.attempt == self.attempt;
+            if is_retry {
+                return Ok(record_token_and_reply(state, &code, id));
             }
             state.identity.revoke_grant(&id, now);
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
@@ -83,19 +89,19 @@ impl ReplicatedCommand for RedeemCode {
         check_first_use(self, state, &code, &id)?;
 
         if let Some(grant) = &mut code.grant {
-            state.order_claims(grant, false);
+            state.reconcile_claims(grant, ClaimsSource::Stored);
         }
         let has_refresh = issue_refresh_token(state, &code, &id, self.refresh_seconds);
         let code =
             CodeRecord { attempt: self.attempt.clone(), redeemed_us: now.0, has_refresh, ..code };
-        let reply = granted_reply(state, &code, id);
+        let reply = record_token_and_reply(state, &code, id);
         state.identity.codes.set(digest, code);
         Ok(reply)
     }
 }
 
-/// Whether a lock or a revocation of its user covers the code.
-fn is_user_refused(state: &State, code: &CodeRecord) -> bool {
+/// Whether the code is invalid because its user was locked, or the user's tokens were revoked.
+fn is_user_locked_or_revoked(state: &State, code: &CodeRecord) -> bool {
     let locks = state.management.locks();
     let grant = code.grant.as_ref();
     let user = grant.map(user_of).unwrap_or_default();
@@ -118,26 +124,28 @@ fn check_first_use(
     }
 
     let identity = &state.identity;
-    let is_known =
+    let has_client_and_connector =
         code.grant.as_ref().is_some_and(|grant| identity.has_client_and_connector(grant));
     let has_session = code.grant.as_ref().is_some_and(|grant| !grant.session_id.is_empty());
-    let is_signed_out =
+    // Below `Feature::Accounts`, a revocation stops an unused code only if the code has a session.
+    let is_revoked =
         (has_session || state.has(Feature::Accounts)) && identity.revoked_grants.contains(grant_id);
-    if !codes::is_redeemable(code, state.time) || !is_known || is_signed_out {
+    if !codes::is_redeemable(code, state.time) || !has_client_and_connector || is_revoked {
         return Err(grant_invalid("code"));
     }
 
     if code.redirect_uri != command.redirect_uri {
         return Err(grant_invalid("redirect_uri"));
     }
-    // PKCE (RFC 7636): the command has the challenge of the client's verifier.
+    // PKCE (RFC 7636): the proposing replica has computed `command.challenge` from the verifier.
     if code.challenge != command.challenge {
         return Err(grant_invalid("code_verifier"));
     }
     Ok(())
 }
 
-/// Returns whether the grant gets a refresh token. It gets none if `seconds` is 0.
+/// Starts a family that lasts for `seconds`, and returns whether it did. The grant gets no refresh
+/// token if `seconds` is 0, or if the table is full.
 fn issue_refresh_token(state: &mut State, code: &CodeRecord, grant_id: &str, seconds: u64) -> bool {
     let now = state.time;
     let identity = &mut state.identity;
@@ -166,8 +174,11 @@ fn belongs_to_client(code: &CodeRecord, client: &str) -> bool {
     code.grant.as_ref().is_some_and(|grant| grant.client_id == client)
 }
 
-fn granted_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> reply::Kind {
+/// Records that an ID token will be signed for the code. Returns the reply from which the proposing
+/// replica makes the tokens.
+fn record_token_and_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> reply::Kind {
     state.record_redeemed_code(code);
+    // The first refresh token has generation 1, and 0 means that there is none.
     let generation = u64::from(code.has_refresh);
     reply::Kind::Granted(Granted { grant: code.grant.clone(), grant_id, generation })
 }
@@ -201,12 +212,14 @@ impl ReplicatedCommand for RefreshGrant {
         if !identity.has_client_and_connector(&grant) {
             return Err(grant_invalid("refresh_token"));
         }
+        // `person` has the claims for the new tokens. The proposing replica leaves it out if it has
+        // seen that the refresh token is used already.
         if self.person.is_some() {
             grant.person.clone_from(&self.person);
             codes::check(&grant)?;
         }
 
-        // The user may have been revoked under an address that the grant gets only now.
+        // The refresh may have brought a new address, under which the user is revoked or locked.
         let user = user_of(&grant);
         let created = LogTime(family.created_us);
         if identity.revoked_grants.covers(&user, created)
@@ -216,24 +229,28 @@ impl ReplicatedCommand for RefreshGrant {
             return Err(grant_invalid("refresh_token"));
         }
 
-        let is_one_behind = self.generation.checked_add(1) == Some(family.generation);
+        let is_previous_token = self.generation.checked_add(1) == Some(family.generation);
         let grace_ends =
             LogTime(family.rotated_us).plus_seconds(limits::REFRESH_REUSE_GRACE_SECONDS);
-        let is_retry = is_one_behind && now <= grace_ends;
-        if self.generation < family.generation && !is_retry {
+        let is_retry = is_previous_token && now <= grace_ends;
+        let is_token_used = self.generation < family.generation;
+        if is_token_used && !is_retry {
             identity.revoke_grant(&self.grant_id, now);
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
         }
 
-        let was_asked = self.person.is_some() && state.refresh_asks_provider(&grant);
-        state.check_claims(&grant, was_asked || is_one_behind)?;
+        let has_asked_provider = self.person.is_some() && state.refresh_asks_provider(&grant);
+        if !has_asked_provider && !is_retry {
+            state.check_stored_claims(&grant)?;
+        }
 
-        state.order_claims(&mut grant, was_asked);
+        let source = if has_asked_provider { ClaimsSource::Provider } else { ClaimsSource::Stored };
+        state.reconcile_claims(&mut grant, source);
         state.record_id_token(&grant);
-        if !is_one_behind {
+        if !is_retry {
             family.lease = Bytes::new();
             family.lease_ends_us = 0;
-            // After a restore, the state may be older than the tokens that were issued.
+            // The count continues from the token, which can be ahead of the state after a restore.
             family.generation = self.generation.saturating_add(1);
             family.rotated_us = now.0;
         }
@@ -241,7 +258,7 @@ impl ReplicatedCommand for RefreshGrant {
         let generation = family.generation;
         state.identity.refresh_tokens.set(family);
         if self.person.is_some() {
-            state.record_user(&grant, was_asked);
+            state.record_user(&grant, source);
         }
 
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
@@ -249,12 +266,13 @@ impl ReplicatedCommand for RefreshGrant {
     }
 }
 
-/// Identity providers may accept each of their own refresh tokens only once, and end the login at a
+/// Takes or releases the lease that lets only one request at a time ask the identity provider for a
+/// refresh. A provider may accept each of its own refresh tokens only once, and end the login at a
 /// second use.
 impl ReplicatedCommand for LeaseRefresh {
     const ACCESS: AccessRule = AccessRule::Internal;
 
-    /// The refresh is audited itself.
+    /// The refresh is audited later, by `RefreshGrant`.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
@@ -262,20 +280,26 @@ impl ReplicatedCommand for LeaseRefresh {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::Accounts)?;
         limits::check_size("attempt", self.attempt.len(), ID_BYTES)?;
+
         let families = &mut state.identity.refresh_tokens;
         let now = state.time;
-        let family = families.get(&self.grant_id, now).filter(|family| {
-            family.generation <= self.generation
-                && (family.lease == self.attempt || family.lease_ends_us <= now.0)
-        });
-        let family = family.ok_or_else(|| grant_invalid("refresh_token"))?.clone();
+        let family =
+            families.get(&self.grant_id, now).ok_or_else(|| grant_invalid("refresh_token"))?;
+        let is_token_used = self.generation < family.generation;
+        let is_leased_to_other = family.lease != self.attempt && now.0 < family.lease_ends_us;
+        if is_token_used || is_leased_to_other {
+            return Err(grant_invalid("refresh_token"));
+        }
 
-        let (lease, lease_ends_us) = if self.release {
-            (Bytes::new(), 0)
+        let mut family = family.clone();
+        if self.release {
+            family.lease = Bytes::new();
+            family.lease_ends_us = 0;
         } else {
-            (self.attempt.clone(), now.plus_seconds(limits::REFRESH_LEASE_SECONDS).0)
-        };
-        families.set(RefreshRecord { lease, lease_ends_us, ..family });
+            family.lease.clone_from(&self.attempt);
+            family.lease_ends_us = now.plus_seconds(limits::REFRESH_LEASE_SECONDS).0;
+        }
+        families.set(family);
         Ok(DONE)
     }
 }
@@ -305,6 +329,8 @@ impl ReplicatedCommand for EndGrant {
         let identity = &mut state.identity;
         let grant =
             identity.refresh_tokens.get(&self.grant_id, now).and_then(|it| it.grant.as_ref());
+        // A grant without refresh tokens has no family. For such a grant, the proposing replica has
+        // checked the client in the access token.
         if grant.is_none_or(|grant| grant.client_id == self.client_id) {
             identity.revoke_grant(&self.grant_id, now);
         }
@@ -324,6 +350,7 @@ impl ReplicatedCommand for ForgetGrants {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.identity.delete_expired(state.time);
+        // These notices were delivered, or their applications no longer want them.
         for id in &self.logout_notices {
             state.identity.sign_ins.logout_notices.remove(id);
         }

@@ -1,8 +1,19 @@
 //! Which users may hold an ID token that a cluster accepts, and the withdrawal of its key.
+//!
+//! pachd accepts every unexpired ID token whose key is published. So the lock of a user must
+//! withdraw that key, which also ends the ID tokens of other users. To do so only when needed, each
+//! account records when it last got an ID token:
+//!
+//! - `cluster_key_token_us`: for a cluster, signed with the clusters' key.
+//! - `cluster_token_us`: for a cluster, signed with the applications' key. This happens only below
+//!   `Feature::ClusterKeys`.
+//! - `other_tokens_us`: for each other client, because a cluster may *adopt* that client later,
+//!   that is, begin to use it. The cluster then accepts the earlier tokens too.
 
 use muster_log::{Account, CodeRecord, Grant};
 
 use super::accounts::AccountRef;
+use super::clients;
 use super::cluster_clients::{PACHD_CALLBACK, audience};
 use super::keys::KeyUse;
 use super::user::User;
@@ -21,22 +32,21 @@ impl State {
     /// Records the ID token for which a code is redeemed, if the user can get hold of it.
     pub(super) fn record_redeemed_code(&mut self, code: &CodeRecord) {
         let Some(grant) = &code.grant else { return };
-        let client = self.identity.clients.get(&grant.client_id);
-        let is_public =
-            client.and_then(|client| client.settings.as_ref()).is_some_and(|it| it.is_public);
+        let is_public = self.identity.clients.get(&grant.client_id).is_some_and(clients::is_public);
         // In a login with a browser, pachd redeems the code with its secret, and keeps the token.
         let stays_at_pachd = code.redirect_uri.contains(PACHD_CALLBACK) && !is_public;
-        if !(stays_at_pachd && self.has(Feature::ClusterKeys)) {
-            self.record_id_token(grant);
+        if stays_at_pachd && self.has(Feature::ClusterKeys) {
+            return;
         }
+        self.record_id_token(grant);
     }
 
-    /// Runs before an ID token of this grant is signed.
+    /// Records in the account that an ID token of this grant is about to be signed.
     pub(super) fn record_id_token(&mut self, grant: &Grant) {
         if !self.has(Feature::Accounts) {
             return;
         }
-        let mut account = self.account(AccountRef::of_grant(grant));
+        let mut account = self.account_or_new(AccountRef::of_grant(grant));
         match self.key_use(grant) {
             KeyUse::Clusters => account.cluster_key_token_us = self.time.0,
             KeyUse::Applications => self.record_application_token(&mut account, grant),
@@ -44,7 +54,7 @@ impl State {
         self.identity.sign_ins.accounts.set(account);
     }
 
-    /// The clients are remembered, because a cluster may adopt one of them later.
+    /// Records an ID token that the applications' key signs, for each client in its audience.
     fn record_application_token(&self, account: &mut Account, grant: &Grant) {
         let tokens = &mut account.other_tokens_us;
         tokens.retain(|_, issued| self.may_cluster_accept(LogTime(*issued)));
@@ -52,19 +62,24 @@ impl State {
         tokens.extend(clients.map(|client| (client.to_owned(), self.time.0)));
 
         if self.has(Feature::ClusterKeys) {
+            // Beyond the limit, only the clients with the newest tokens are kept.
             let mut by_age: Vec<(String, u64)> = std::mem::take(tokens).into_iter().collect();
             by_age.sort_by_key(|(_, issued)| *issued);
             tokens.extend(by_age.into_iter().rev().take(limits::ACCOUNT_CLIENTS_MAX));
         } else if tokens.len() > limits::ACCOUNT_CLIENTS_MAX
             || self.is_for_cluster(&grant.client_id, &grant.scopes)
         {
+            // At level 4, the applications' key also signs for clusters. If there are too many
+            // clients to list, the token is recorded as if it were for a cluster. A lock then
+            // withdraws the key anyway, so the times of earlier tokens are not needed.
             tokens.clear();
             account.cluster_token_us = self.time.0;
         }
     }
 
-    /// Withdraws each key that may have signed an unexpired ID token of the user for a cluster. pachd
-    /// fetches the keys at each login, and asks nothing else. Returns whether there was such a key.
+    /// Withdraws each key that may have signed an unexpired ID token of the user for a cluster, and
+    /// returns whether there was such a key. pachd fetches the published keys at each login, but
+    /// never asks whether a token is revoked.
     pub(super) fn withdraw_keys_of(&mut self, user: &User) -> bool {
         let mut has_withdrawn = false;
         for key_use in KeyUse::ALL {
@@ -79,18 +94,21 @@ impl State {
         has_withdrawn
     }
 
+    /// The accounts whose ID tokens may name the user. Below `Feature::People`, these include every
+    /// account that has used one of the user's addresses.
     fn accounts_with_tokens_of(&self, user: &User) -> Vec<&Account> {
         if self.has(Feature::People) {
             return self.accounts_of(user);
         }
-        let is_own = |account: &&Account| {
+        let may_name_user = |account: &&Account| {
             user.has_account(AccountRef::of_row(account))
                 || account.addresses.iter().any(|address| user.has_email(&address.email))
         };
-        self.identity.sign_ins.accounts.iter().filter(is_own).collect()
+        self.identity.sign_ins.accounts.iter().filter(may_name_user).collect()
     }
 
-    /// The applications' key has signed for a cluster only before an upgrade, or before a cluster
+    /// When the account last got an ID token with this key that a cluster accepts. The
+    /// applications' key has signed such a token only before an upgrade, or before a cluster
     /// adopted the client.
     fn last_cluster_token(&self, account: &Account, key_use: KeyUse) -> LogTime {
         if key_use == KeyUse::Clusters {
@@ -98,10 +116,12 @@ impl State {
         }
         let adopted =
             account.other_tokens_us.iter().filter(|(client, _)| self.is_for_cluster(client, &[]));
-        LogTime(adopted.map(|(_, issued)| *issued).fold(account.cluster_token_us, u64::max))
+        let last_adopted_us = adopted.map(|(_, issued)| *issued).max().unwrap_or(0);
+        LogTime(last_adopted_us.max(account.cluster_token_us))
     }
 
-    /// Whether an ID token of this time may not have expired by the clock of a cluster.
+    /// Whether an ID token issued at this time may still be valid at a cluster whose clock is
+    /// behind.
     fn may_cluster_accept(&self, issued: LogTime) -> bool {
         self.time <= self.id_token_expiry(issued).plus_seconds(limits::CLUSTER_CLOCK_MARGIN_SECONDS)
     }

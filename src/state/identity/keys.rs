@@ -1,8 +1,14 @@
-//! Signing keys. A key is published before it signs, and stays published until all tokens that it
-//! signed have expired, unless a lock withdraws it.
+//! Signing keys. A key passes through three stages:
 //!
-//! Only the withdrawal of its key ends an ID token at a pachd. So tokens for clusters have keys of their
-//! own, which a lock can withdraw without disturbing other applications.
+//! 1. The *next* key is published, so that clients have it in their caches before it signs.
+//! 2. The *current* key signs.
+//! 3. A *retired* key stays published until all tokens that it signed have expired.
+//!
+//! The lock of a user can *withdraw* keys, which are then no longer published. Nothing else ends an
+//! ID token early at a pachd. So tokens for clusters have keys of their own, which a lock can
+//! withdraw without disturbing other applications.
+//!
+//! A `kid` is the ID of a key, as in the header of a JSON Web Token.
 
 use std::sync::Arc;
 
@@ -21,7 +27,7 @@ use crate::{State, limits, rejection};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyUse {
-    /// All access tokens and logout tokens, and the other ID tokens.
+    /// All access tokens and logout tokens, and the ID tokens that no cluster accepts.
     Applications,
     /// ID tokens that a cluster accepts.
     Clusters,
@@ -43,13 +49,14 @@ pub struct SigningKeys {
     retired: Vec<RetiredSigningKey>,
     /// When a lock last withdrew the keys.
     withdrawn: LogTime,
-    /// Until then, the published keys may have signed ID tokens of which no account has a record.
+    /// ID tokens that were signed up to this time may be missing from their users' accounts.
     unrecorded_until: LogTime,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct PublishedKey {
     key: Arc<SigningKey>,
+    /// When the key became the next or the current key.
     since: LogTime,
 }
 
@@ -65,12 +72,13 @@ struct RetiredSigningKey {
 pub enum KeyRotationStep {
     /// Generate and publish a new key.
     Publish,
-    /// Sign with the published key.
+    /// Make the next key the current one.
     Rotate,
 }
 
 impl SigningKeys {
-    /// The key that signs; none until the first key, or the successor of a withdrawn one, is published.
+    /// The key that signs. None before the first key is published, and after a withdrawal that
+    /// found no next key.
     pub fn current(&self) -> Option<&SigningKey> {
         self.current.as_ref().map(|it| it.key.as_ref())
     }
@@ -90,7 +98,8 @@ impl SigningKeys {
             .chain(retired.map(|retired| retired.key.as_ref()))
     }
 
-    /// The keys with which this server verifies. It knows who is locked, so they include withdrawn ones.
+    /// The keys with which this server verifies. They include withdrawn keys, because this server
+    /// checks locks itself.
     pub fn all(&self) -> impl Iterator<Item = &SigningKey> {
         let retired = self.retired.iter().map(|it| it.key.as_ref());
         self.current().into_iter().chain(self.next()).chain(retired)
@@ -100,15 +109,17 @@ impl SigningKeys {
     pub fn due_step(&self, key_use: KeyUse, now: LogTime) -> Option<KeyRotationStep> {
         let Some(current) = &self.current else { return Some(KeyRotationStep::Publish) };
         if let Some(next) = &self.next {
-            let end = current.since.plus_seconds(limits::KEY_ROTATION_SECONDS);
-            let has_served = key_use == KeyUse::Applications || now >= end;
-            return (has_served && now >= signing_start(next)).then_some(KeyRotationStep::Rotate);
+            // The applications' next key is published just in time for the rotation. The clusters'
+            // next key is published early, and must wait until the current key is old enough.
+            let rotation_time = current.since.plus_seconds(limits::KEY_ROTATION_SECONDS);
+            let may_retire = key_use == KeyUse::Applications || now >= rotation_time;
+            return (may_retire && now >= signing_start(next)).then_some(KeyRotationStep::Rotate);
         }
 
         // A lock can withdraw the clusters' key at any time, so its successor is always published.
-        let span = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
+        let publish_after = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
         let needs_successor =
-            key_use == KeyUse::Clusters || now >= current.since.plus_seconds(span);
+            key_use == KeyUse::Clusters || now >= current.since.plus_seconds(publish_after);
         needs_successor.then_some(KeyRotationStep::Publish)
     }
 
@@ -155,26 +166,34 @@ impl SigningKeys {
         self.unrecorded_until = LogTime::NEVER;
     }
 
-    /// After a restore, or when the group begins to record ID tokens.
+    /// Notes that any user may have got an ID token until `now` without a record in their account.
+    /// That is so after a restore, and when the group begins to record ID tokens.
     pub(crate) fn note_unrecorded_tokens(&mut self, now: LogTime) {
         if self.current.is_some() {
             self.unrecorded_until = now;
         }
     }
 
-    /// When a published key may last have signed for a user whose last ID token is `recorded`.
+    /// The latest time at which a key that is still published may have signed an ID token for a
+    /// user. `recorded` is the time of the last token in the user's accounts. None if no such key
+    /// can have signed for the user.
     pub(super) fn last_published_use(&self, recorded: Option<LogTime>) -> Option<LogTime> {
-        self.current.as_ref()?;
+        // Without a current key, no key is published at all.
+        self.current()?;
+
+        // The key of a token from before the last withdrawal is no longer published.
         let recorded = recorded.filter(|issued| *issued >= self.withdrawn);
-        recorded.max(Some(self.unrecorded_until)).filter(|issued| *issued != LogTime::NEVER)
+        let last_use = recorded.unwrap_or(LogTime::NEVER).max(self.unrecorded_until);
+        (last_use != LogTime::NEVER).then_some(last_use)
     }
 
     pub(crate) fn is_consistent(&self) -> bool {
         let mut kids: Vec<&str> = self.all().map(|key| key.kid.as_str()).collect();
-        let all = kids.len();
+        let count = kids.len();
         kids.sort_unstable();
         kids.dedup();
-        kids.len() == all
+        let are_kids_unique = kids.len() == count;
+        are_kids_unique
             && self.retired.len() <= limits::KEYS_RETIRED_MAX
             && (self.next.is_none() || self.current.is_some())
     }
@@ -183,8 +202,7 @@ impl SigningKeys {
         if *self == SigningKeys::default() {
             return None;
         }
-        let retired = self.retired.iter();
-        let retired = retired.map(|it| RetiredKey {
+        let retired = self.retired.iter().map(|it| RetiredKey {
             key: Some(it.key.as_ref().clone()),
             until_us: it.until.0,
             is_withdrawn: it.is_withdrawn,
@@ -238,6 +256,20 @@ fn keys_of_command(state: &mut State, for_clusters: bool) -> Result<&mut Signing
     Ok(state.identity.keys_mut(KeyUse::of_record(for_clusters)))
 }
 
+/// The key of a command, if all its parts are present and within the limit of size.
+fn validated(key: Option<&SigningKey>) -> Result<&SigningKey, Rejection> {
+    let key =
+        key.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "key"))?;
+    let lengths = [key.kid.len(), key.modulus.len(), key.exponent.len(), key.private_sealed.len()];
+    if lengths.contains(&0) {
+        return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "key"));
+    }
+    if lengths.iter().any(|length| *length > limits::ENCRYPTED_BYTES_MAX) {
+        return Err(rejection::with_subject(RejectionKind::FieldTooLong, "key"));
+    }
+    Ok(key)
+}
+
 fn keys_changed() -> Rejection {
     rejection::new(RejectionKind::SigningKeysChanged)
 }
@@ -245,7 +277,7 @@ fn keys_changed() -> Rejection {
 /// Publishes a key. Rejected if the keys have changed since the command was proposed, for example
 /// by the previous leader.
 impl ReplicatedCommand for PublishSigningKey {
-    /// Administrators can replace all keys together; other keys are published by the server.
+    /// Only the server publishes single keys. `access` lets administrators replace all keys.
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -263,30 +295,27 @@ impl ReplicatedCommand for PublishSigningKey {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
         let keys = keys_of_command(state, self.for_clusters)?;
-        let key = self.key.as_ref();
-        let key =
-            key.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "key"))?;
-        let parts =
-            [key.kid.len(), key.modulus.len(), key.exponent.len(), key.private_sealed.len()];
-        if parts.contains(&0) {
-            return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "key"));
-        }
-        if parts.iter().any(|len| *len > limits::ENCRYPTED_BYTES_MAX) {
-            return Err(rejection::with_subject(RejectionKind::FieldTooLong, "key"));
-        }
-        let current = keys.current().map_or("", |it| it.kid.as_str());
-        let is_unchanged = current == self.current_kid && (self.at_once || keys.next.is_none());
+        let key = validated(self.key.as_ref())?;
+
+        // The proposer sets `at_once` if a key in use is not encrypted with its data key.
+        let replaces_current = self.at_once;
+        let current_kid = keys.current().map_or("", |it| it.kid.as_str());
+        let is_as_proposed =
+            current_kid == self.current_kid && (replaces_current || keys.next.is_none());
+        let may_publish = is_as_proposed || self.replaces_all;
         let is_known = keys.all().any(|it| it.kid == key.kid);
-        if is_known || !(is_unchanged || self.replaces_all) {
+        if is_known || !may_publish {
             return Err(keys_changed());
         }
 
         let published = PublishedKey { key: Arc::new(key.clone()), since: now };
         if self.replaces_all {
+            // The other keys may be compromised, so none of them stays published.
             *keys = SigningKeys { current: Some(published), ..SigningKeys::default() };
             state.identity.cluster_keys = SigningKeys::default();
-        } else if self.at_once || keys.current.is_none() {
-            // This also drops the next key: it was encrypted with the same data key as the current one.
+        } else if replaces_current || keys.current.is_none() {
+            // This also deletes the next key, which was encrypted with the same data key as the
+            // current one.
             keys.set_current(published);
         } else {
             keys.next = Some(published);
@@ -295,6 +324,7 @@ impl ReplicatedCommand for PublishSigningKey {
     }
 }
 
+/// Rotates the keys: the next key begins to sign, and the current key is retired.
 impl ReplicatedCommand for TurnSigningKeys {
     const ACCESS: AccessRule = AccessRule::Internal;
 
@@ -305,9 +335,8 @@ impl ReplicatedCommand for TurnSigningKeys {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
         let keys = keys_of_command(state, self.for_clusters)?;
-        let (Some(current), Some(next)) = (&keys.current, &keys.next) else {
-            return Err(keys_changed());
-        };
+        let current = keys.current.as_ref().ok_or_else(keys_changed)?;
+        let next = keys.next.as_ref().ok_or_else(keys_changed)?;
         let is_unchanged = current.key.kid == self.current_kid && next.key.kid == self.next_kid;
         if !is_unchanged || now < signing_start(next) {
             return Err(keys_changed());

@@ -1,5 +1,8 @@
-//! How access ends below feature level 4, in place of `end_access`. Logs of that time are replayed
-//! with these rules, so they must not change.
+//! How access ends below feature level 4, in place of `end_access`. Logs of those levels are
+//! replayed with these rules, so they must not change.
+//!
+//! These levels have no accounts. A user is only a principal such as `user:ann@example.com`, whose
+//! *spellings* differ in upper and lower case.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,15 +17,17 @@ use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::ReplicatedCommand as _;
 use crate::{LogTime, State, limits};
 
-/// Tokens of one spelling that the entry of a lock deletes. Further ones are invalid, and are deleted
-/// later.
-const DELETED_AT_ONCE: u32 = 128;
+/// How many tokens of one spelling the log entry of a lock deletes. Further tokens become invalid
+/// at once, and are deleted later.
+const TOKENS_DELETED_PER_SPELLING_MAX: u32 = 128;
 
 impl IdentityState {
     /// Revokes the sessions, codes and signed tokens that a user has got until `now`, and a limited
-    /// number of the user's refresh tokens.
+    /// number of the user's refresh tokens. In the result, `more` says that refresh tokens remain.
+    /// `number` is 0, because it counts tokens of this server, which are not revoked here.
     pub(crate) fn revoke_user(&mut self, user: &str, now: LogTime) -> TokensRemoved {
         self.revoked_grants.insert_user(user, now);
+
         let ids = self.refresh_tokens.of_user(user).take(limits::DELETED_PER_ENTRY_MAX);
         let ids: Vec<Arc<str>> = ids.cloned().collect();
         let mut refresh_tokens = 0;
@@ -30,6 +35,7 @@ impl IdentityState {
             refresh_tokens += u64::from(self.refresh_tokens.get(id, now).is_some());
             self.revoke_grant(id, now);
         }
+
         self.end_sessions_of(user, now);
         let more = self.refresh_tokens.of_user(user).next().is_some();
         TokensRemoved { number: 0, more, refresh_tokens }
@@ -43,13 +49,14 @@ impl IdentityState {
 
     /// Ends the refresh tokens and sessions of a deleted client or connector, so that a new one with
     /// its ID does not inherit them.
-    pub(super) fn delete_orphans(&mut self, now: LogTime) {
-        let is_orphan = |grant: &Grant| !self.has_client_and_connector(grant);
+    pub(super) fn delete_logins_without_client_or_connector(&mut self, now: LogTime) {
+        let is_unusable = |grant: &Grant| !self.has_client_and_connector(grant);
         let grants =
-            self.refresh_tokens.iter().filter(|it| it.grant.as_ref().is_some_and(is_orphan));
+            self.refresh_tokens.iter().filter(|it| it.grant.as_ref().is_some_and(is_unusable));
         for id in grants.map(|it| it.grant_id.clone()).collect::<Vec<_>>() {
             self.refresh_tokens.remove(&id);
         }
+
         let sessions = self.sign_ins.sessions.iter();
         let sessions = sessions.filter(|it| self.connectors.get(&it.connector_id).is_none());
         for id in sessions.map(|it| it.id.clone()).collect::<Vec<_>>() {
@@ -57,7 +64,8 @@ impl IdentityState {
         }
     }
 
-    /// Whether the session existed.
+    /// Ends a session, revokes its grants and queues its logout notices. Returns whether the
+    /// session existed and had not expired.
     pub(super) fn end_session(&mut self, id: &str, now: LogTime) -> bool {
         let session = self.sign_ins.sessions.remove(id).filter(|it| now <= it.ends());
         let Some(session) = session else { return false };
@@ -78,6 +86,7 @@ impl State {
         let grants = self.identity.refresh_tokens().iter().filter_map(|it| it.grant.as_ref());
         let sessions = self.identity.sign_ins.sessions.iter().filter_map(|it| it.person.as_ref());
         let persons = grants.filter_map(|it| it.person.as_ref()).chain(sessions).filter(is_user);
+
         let subjects = self.auth.tokens.subjects().filter(|it| it.eq_ignore_ascii_case(user));
         let logins = self.management.users().spellings(user).into_iter().map(|it| it.user.clone());
         persons
@@ -91,8 +100,10 @@ impl State {
     fn end_spelling(&mut self, user: &str, caller: &Principal, ended: &mut Ended) {
         let sessions = &self.identity.sign_ins.sessions;
         let open = sessions.of_owner(user).filter_map(|id| sessions.get(id, self.time));
-        ended.sessions += open.map(|_| 1).sum::<u64>();
-        let revocation = RevokeTokensOf { subject: user.to_owned(), at_once: DELETED_AT_ONCE };
+        ended.sessions += u64::try_from(open.count()).unwrap_or(u64::MAX);
+
+        let revocation =
+            RevokeTokensOf { subject: user.to_owned(), at_once: TOKENS_DELETED_PER_SPELLING_MAX };
         while let Ok(reply::Kind::TokensRemoved(removed)) = revocation.execute(self, caller) {
             ended.tokens += removed.number;
             ended.refresh_tokens += removed.refresh_tokens;
@@ -102,6 +113,8 @@ impl State {
         }
     }
 
+    /// Ends all that a locked user has under these spellings, and deletes the enrollment tokens
+    /// that the user has created.
     pub(crate) fn lock_spellings(
         &mut self,
         user: &str,

@@ -1,8 +1,11 @@
-//! How feature level 4 finds a user, and the migration of its accounts.
-
-use std::collections::BTreeSet;
+//! How feature level 4 finds a user, and the migration of its accounts to level 5. Logs of that
+//! level are replayed with these rules, so they must not change.
+//!
+//! Level 4 does not store who holds an address (see `addresses`). It derives that at each search
+//! from the addresses in accounts, sessions and refresh tokens.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use muster_log::Person;
 use muster_text::case;
@@ -29,7 +32,8 @@ impl<'a> AddressUse<'a> {
         Some(Self { account, email: &person.email, is_verified: person.email_verified, seen_us })
     }
 
-    /// Whether the identity provider has given the address to `other` since.
+    /// Whether the same connector has since given the address to the account of `other`. Both uses
+    /// must be of the same address.
     fn has_passed_to(&self, other: &AddressUse<'_>) -> bool {
         other.is_verified
             && other.seen_us > self.seen_us
@@ -39,10 +43,11 @@ impl<'a> AddressUse<'a> {
 }
 
 impl State {
-    /// Sessions and refresh tokens count too, because they may be older than the table of accounts.
+    /// All known uses of addresses. Sessions and refresh tokens count too, because they may be
+    /// older than the table of accounts.
     fn address_uses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let accounts = self.identity.sign_ins.accounts.iter().flat_map(|row| {
-            let account = row.key.as_ref().map(AccountRef::of_id).unwrap_or_default();
+            let account = AccountRef::of_row(row);
             row.addresses.iter().map(move |address| AddressUse {
                 account,
                 email: &address.email,
@@ -60,12 +65,15 @@ impl State {
         accounts.chain(sessions).chain(grants).filter(|used| !used.email.is_empty())
     }
 
-    /// The user of the principal `name`, in any case. This is rare, so the tables have no index for it.
+    /// The user with any spelling of the principal `name`. Such searches are rare, so the tables
+    /// have no index for them.
     pub(super) fn find_user_by_logins(&self, name: &str) -> User {
         let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
         let mut uses: Vec<_> =
             self.address_uses().filter(|used| case::is_same(used.email, email)).collect();
+        // The number of accounts is limited, so verified and recent uses come first.
         uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
+
         let lock = self.management.locks.get(name).filter(|lock| !lock.is_unlocked);
         let accounts = lock.map(|lock| lock.accounts.clone()).unwrap_or_default();
         let mut user = User { accounts, ..User::default() };
@@ -78,22 +86,14 @@ impl State {
             }
         }
 
-        // Anybody can claim an unverified address, which must not end the access of its owner.
-        let mut own: Vec<_> = self
-            .address_uses()
-            .filter(|used| user.has_account(used.account) && !case::is_same(used.email, email))
-            .collect();
-        for other in self.address_uses().filter(|used| !user.has_account(used.account)) {
-            own.retain(|used| {
-                !case::is_same(used.email, other.email)
-                    || (used.is_verified && !used.has_passed_to(&other))
-            });
-        }
-        user.names
-            .extend(uses.iter().chain(&own).map(|used| format!("{USER_PREFIX}{}", used.email)));
+        let other_uses = self.uses_of_other_addresses(&user, email);
+        user.names.extend(
+            uses.iter().chain(&other_uses).map(|used| format!("{USER_PREFIX}{}", used.email)),
+        );
         user.is_known = !user.names.is_empty();
         user.names.insert(name.to_owned());
 
+        // Tokens and logins at this server may have further spellings of these names.
         let logins = self.management.users().iter().map(|known| known.user.as_str());
         let spellings =
             self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects()).chain(logins);
@@ -103,11 +103,31 @@ impl State {
         user
     }
 
+    /// The uses of addresses other than `email` that belong to the user.
+    ///
+    /// An address that another person has used too counts only if it is verified for this user, and
+    /// has not passed to that person. Anybody can claim an unverified address, and a lock of the
+    /// claimant must not end the access of the real owner.
+    fn uses_of_other_addresses(&self, user: &User, email: &str) -> Vec<AddressUse<'_>> {
+        let mut uses: Vec<_> = self
+            .address_uses()
+            .filter(|used| user.has_account(used.account) && !case::is_same(used.email, email))
+            .collect();
+        for other in self.address_uses().filter(|used| !user.has_account(used.account)) {
+            uses.retain(|used| {
+                let is_shared = case::is_same(used.email, other.email);
+                !is_shared || (used.is_verified && !used.has_passed_to(&other))
+            });
+        }
+        uses
+    }
+
     /// Makes the accounts the one source of addresses, when the group gets `Feature::People`.
     pub(crate) fn complete_accounts(&mut self) {
+        // Add the addresses that only sessions and refresh tokens have.
         let before = self.clone();
         for used in before.address_uses() {
-            let mut account = self.account(used.account);
+            let mut account = self.account_or_new(used.account);
             let is_missing = account.addresses.iter().all(|address| address.email != used.email);
             if is_missing && account.addresses.len() < limits::ACCOUNT_ADDRESSES_MAX {
                 add_address(&mut account, used.email, used.is_verified, LogTime(used.seen_us));
@@ -115,18 +135,25 @@ impl State {
             }
         }
 
+        // Fill in the fields that level 4 does not have.
         let accounts = self.identity.sign_ins.accounts.clone();
         for mut account in accounts.iter().cloned() {
             note_first_uses(&mut account);
+            // Level 4 does not record the last login for a cluster. The time of the last ID token
+            // for a cluster stands in for it.
             account.cluster_login_us = account.cluster_token_us;
             self.identity.sign_ins.accounts.set(account);
         }
+
+        // An address is *passed on* when its account has moved to a new address, and another
+        // account logs in with the old one. So only accounts with several addresses are affected.
         let renamed: Vec<_> =
             accounts.iter().filter(|account| account.addresses.len() > 1).collect();
         for address in renamed.iter().flat_map(|account| &account.addresses) {
             self.hand_over_address(&address.email);
         }
         for account in renamed {
+            // The set of removed groups is empty, because the migration takes none from an account.
             self.derive_groups(AccountRef::of_row(account), &BTreeSet::new());
         }
     }

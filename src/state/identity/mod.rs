@@ -1,8 +1,19 @@
 //! State of the identity provider: settings, connectors, OIDC clients, signing keys, authorization
 //! codes, refresh tokens and browser sessions.
 //!
-//! Secrets are encrypted before they are proposed. URLs, durations and connector configurations are
-//! also validated before.
+//! A login passes through these modules:
+//!
+//! 1. One of the `connectors` authenticates the user for one of the `clients`, the applications.
+//! 2. `codes` stores the result under an authorization code. The same command updates the user in
+//!    `accounts`, and the browser in `sessions`.
+//! 3. `grants` exchanges the code for tokens, and later refreshes them.
+//! 4. `end_access` ends all of this at a logout, a revocation or a lock.
+//!
+//! A branch on a `Feature` keeps the rule of a lower feature level, which applies during an upgrade
+//! and when an old log is replayed (see `crate::level`).
+//!
+//! Before a replica proposes a command, it encrypts the secrets, and validates URLs, durations and
+//! connector configurations.
 
 pub mod accounts;
 pub mod addresses;
@@ -59,6 +70,7 @@ pub struct IdentityState {
     config: Option<Arc<IdentityConfig>>,
     pub(super) connectors: ConnectorConfigs,
     pub(super) clients: OidcClients,
+    /// The keys for [`KeyUse::Applications`].
     pub(super) keys: SigningKeys,
     pub(super) cluster_keys: SigningKeys,
     codes: AuthorizationCodes,
@@ -112,7 +124,8 @@ impl IdentityState {
         self.keys.all().chain(self.cluster_keys.all())
     }
 
-    /// Whether the key is so new that the records of all its logins would still exist, and there are none.
+    /// Whether the applications' key has certainly signed no ID token. That is so if there are no
+    /// records of logins, and the key is too new for any such record to have been deleted.
     pub(super) fn has_unused_key(&self, now: LogTime) -> bool {
         let since = self.keys.only_key_since();
         let is_new =
@@ -136,6 +149,7 @@ impl IdentityState {
         &self.sign_ins
     }
 
+    /// Whether the client and the connector of the grant still exist.
     fn has_client_and_connector(&self, grant: &Grant) -> bool {
         self.clients.get(&grant.client_id).is_some()
             && self.connectors.get(&grant.connector_id).is_some()
@@ -166,27 +180,28 @@ impl IdentityState {
         self.revoked_grants.insert(grant_id, now.plus_seconds(limits::ACCESS_TOKEN_SECONDS));
     }
 
-    /// Deletes codes, refresh tokens and browser sessions. Otherwise those that were revoked after
-    /// the snapshot are valid again.
+    /// Deletes codes, refresh tokens and all records of logins except accounts. A restore with
+    /// `drop_tokens` does this, so that credentials revoked after the backup are not valid again.
     pub(super) fn delete_sessions(&mut self) {
         self.codes = AuthorizationCodes::default();
         self.refresh_tokens = RefreshTokens::default();
         self.sign_ins = SignIns { accounts: self.sign_ins.accounts.clone(), ..SignIns::default() };
     }
 
-    /// Also deletes the signing keys; the server generates new ones. Accounts and revocations of
-    /// users are deleted, because a time in the future would cover new tokens.
+    /// Prepares for setting the clock back. In addition to the sessions, this deletes the signing
+    /// keys, which the server generates again. Accounts and revocations of users are deleted too:
+    /// their times would lie in the future, so a revocation would also refuse new tokens.
     pub(super) fn delete_keys_and_sessions(&mut self) {
         self.delete_sessions();
         self.sign_ins = SignIns::default();
         self.directories.forget_times();
         self.keys = SigningKeys::default();
         self.cluster_keys = SigningKeys::default();
-        self.revoked_grants.delete_users();
+        self.revoked_grants.delete_users_and_sessions();
     }
 }
 
-/// Deletes the whole state of the identity provider (D-65).
+/// Deletes the whole state of the identity provider.
 impl ReplicatedCommand for DeleteIdentity {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterDeleteAll);
     const GROWS_STATE: bool = false;
@@ -207,8 +222,8 @@ impl ReplicatedCommand for DeleteIdentity {
     }
 }
 
-/// Applies the configuration from the environment in one entry, so that no login fails meanwhile
-/// (D-64). Idempotent: each replica does this at every start.
+/// Applies the configuration from the environment in one entry, so that no login fails meanwhile.
+/// Idempotent: each replica does this at every start.
 impl ReplicatedCommand for BootstrapIdentity {
     const ACCESS: AccessRule = AccessRule::Internal;
 
@@ -221,9 +236,10 @@ impl ReplicatedCommand for BootstrapIdentity {
         if let Some(config) = &self.config {
             config::check(config)?;
         }
-        let connectors =
-            self.connectors.as_ref().map(|it| identity.connectors.replaced_by(&it.connectors));
-        let connectors = connectors.transpose()?;
+        let connectors = match &self.connectors {
+            Some(given) => Some(identity.connectors.replaced_by(&given.connectors)?),
+            None => None,
+        };
         let clients = identity.clients.with_upserted(&self.clients)?;
 
         if let Some(config) = &self.config {
@@ -233,8 +249,10 @@ impl ReplicatedCommand for BootstrapIdentity {
             identity.connectors = connectors;
         }
         identity.clients = clients;
+
+        // The new list may lack a connector. Its logins end, except at lower levels.
         if state.has(Feature::Accounts) {
-            state.end_orphans();
+            state.end_logins_without_client_or_connector();
         }
         Ok(DONE)
     }

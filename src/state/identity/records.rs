@@ -1,3 +1,8 @@
+//! Converts the state of the identity provider to snapshot records and back.
+//!
+//! Connectors, clients, codes and refresh tokens are written in the order of their keys. Loading
+//! fails if a key is out of order or occurs twice.
+
 use std::sync::Arc;
 
 use muster_log::record::Kind;
@@ -26,11 +31,20 @@ impl IdentityState {
             RecordChunks::of(self.codes.records()).map(|codes| Kind::Codes(CodeRecords { codes }));
         let refreshes = RecordChunks::of(self.refresh_tokens.records())
             .map(|refreshes| Kind::Refreshes(RefreshRecords { refreshes }));
-        let ended = self.revoked_grants.records().map(Kind::EndedGrants);
+        let revocations = self.revoked_grants.records().map(Kind::EndedGrants);
         let sign_ins = self.sign_ins.records().map(Kind::SignIns);
-        let granted = keys.chain(codes).chain(refreshes).chain(ended);
-        let users = sign_ins.chain(self.directories.records().map(Kind::Directory));
-        config.into_iter().chain(connectors).chain(clients).chain(granted).chain(users)
+        let directories = self.directories.records().map(Kind::Directory);
+
+        config
+            .into_iter()
+            .chain(connectors)
+            .chain(clients)
+            .chain(keys)
+            .chain(codes)
+            .chain(refreshes)
+            .chain(revocations)
+            .chain(sign_ins)
+            .chain(directories)
     }
 
     pub(crate) fn load_config(&mut self, config: IdentityConfig) {
@@ -68,7 +82,7 @@ impl IdentityState {
     pub(crate) fn load_codes(&mut self, records: CodeRecords) -> Result<(), StateLoadError> {
         for code in records.codes {
             let digest = read_digest("digest of a code", &code.digest)?;
-            if self.codes.last().is_some_and(|last| *last >= digest) {
+            if self.codes.last_digest().is_some_and(|last| *last >= digest) {
                 return Err(StateLoadError::OrderWrong("codes"));
             }
             self.codes.set(digest, code);
@@ -81,7 +95,7 @@ impl IdentityState {
         records: RefreshRecords,
     ) -> Result<(), StateLoadError> {
         for family in records.refreshes {
-            if self.refresh_tokens.last().is_some_and(|last| last >= family.grant_id.as_str()) {
+            if self.refresh_tokens.last_id().is_some_and(|last| last >= family.grant_id.as_str()) {
                 return Err(StateLoadError::OrderWrong("refreshes"));
             }
             self.refresh_tokens.set(family);
@@ -93,6 +107,7 @@ impl IdentityState {
         for ended in &records.ended {
             self.revoked_grants.insert(&ended.grant_id, LogTime(ended.until_us));
         }
+        // Sessions are stored in the same message as grants, so `grant_id` is a session ID here.
         for ended in &records.sessions {
             self.revoked_grants.insert_session(&ended.grant_id, LogTime(ended.until_us));
         }

@@ -1,5 +1,6 @@
-//! Refresh tokens. The tokens of one login are a family. Only the number of the valid generation is
-//! stored; tokens are derived from it with the group's data key.
+//! Refresh tokens. All refresh tokens of one grant are a *family*, which has one record. Each
+//! refresh replaces the token, and the *generation* numbers these tokens from 1. Only the current
+//! generation is stored; the token itself is derived with the data key.
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
 pub struct RefreshTokens {
+    /// The families by grant ID. Each entry of the indexes below ends with such an ID.
     families: OrdMap<Arc<str>, Arc<RefreshRecord>>,
     by_expiry: OrdSet<(LogTime, Arc<str>)>,
     /// Ordered by owner and creation time.
@@ -20,8 +22,13 @@ pub struct RefreshTokens {
     by_user: OrdSet<(Arc<str>, Arc<str>)>,
 }
 
-/// Connector, user ID and client.
-type Owner = (Arc<str>, Arc<str>, Arc<str>);
+/// One account at one client. Each owner can have a limited number of families.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Owner {
+    connector: Arc<str>,
+    user_id: Arc<str>,
+    client: Arc<str>,
+}
 
 impl RefreshTokens {
     /// The family of a grant, unless it has expired.
@@ -36,8 +43,8 @@ impl RefreshTokens {
 
     /// The grant IDs of a user's families, including expired ones that are not deleted yet.
     pub(super) fn of_user(&self, user: &str) -> impl Iterator<Item = &Arc<str>> {
-        let from: (Arc<str>, Arc<str>) = (Arc::from(user), Arc::from(""));
-        self.by_user.range(from..).take_while(move |(it, _)| **it == *user).map(|(_, id)| id)
+        let lowest_key: (Arc<str>, Arc<str>) = (Arc::from(user), Arc::from(""));
+        self.by_user.range(lowest_key..).take_while(move |(it, _)| **it == *user).map(|(_, id)| id)
     }
 
     pub fn len(&self) -> usize {
@@ -62,19 +69,18 @@ impl RefreshTokens {
         }
     }
 
-    /// Deletes the oldest families of the grant's user and client, so that one more is within the
-    /// limit.
+    /// Deletes the oldest families of the grant's `Owner` until one more family fits its limit.
     pub(super) fn evict_oldest(&mut self, grant: &Grant) {
         let owner = owner(grant);
-        let from = (owner.clone(), LogTime::NEVER, Arc::from(""));
-        let own: Vec<Arc<str>> = self
+        let lowest_key = (owner.clone(), LogTime::NEVER, Arc::from(""));
+        let oldest_first: Vec<Arc<str>> = self
             .by_owner
-            .range(from..)
+            .range(lowest_key..)
             .take_while(|(other, ..)| *other == owner)
             .map(|(.., id)| Arc::clone(id))
             .collect();
-        let excess = (own.len() + 1).saturating_sub(limits::REFRESH_TOKENS_PER_USER_MAX);
-        for id in own.iter().take(excess) {
+        let excess = (oldest_first.len() + 1).saturating_sub(limits::REFRESH_TOKENS_PER_USER_MAX);
+        for id in oldest_first.iter().take(excess) {
             self.remove(id);
         }
     }
@@ -102,26 +108,31 @@ impl RefreshTokens {
         self.families.values().map(|family| family.as_ref().clone())
     }
 
-    pub(super) fn last(&self) -> Option<&str> {
+    pub(super) fn last_id(&self) -> Option<&str> {
         self.families.get_max().map(|(id, _)| id.as_ref())
     }
 
     pub(crate) fn is_consistent(&self) -> bool {
-        let all = self.families.len();
-        all == self.by_expiry.len()
-            && all == self.by_owner.len()
-            && all == self.by_user.len()
-            && all <= limits::REFRESH_TOKENS_MAX
+        let count = self.families.len();
+        count == self.by_expiry.len()
+            && count == self.by_owner.len()
+            && count == self.by_user.len()
+            && count <= limits::REFRESH_TOKENS_MAX
     }
 }
 
+/// The keys of a family in `by_owner` and in `by_user`.
 fn index_keys(family: &RefreshRecord) -> (Owner, Arc<str>) {
-    let none = Grant::default();
-    let grant = family.grant.as_ref().unwrap_or(&none);
+    let empty_grant = Grant::default();
+    let grant = family.grant.as_ref().unwrap_or(&empty_grant);
     (owner(grant), Arc::from(user_of(grant)))
 }
 
 fn owner(grant: &Grant) -> Owner {
     let user = grant.person.as_ref().map_or("", |it| it.user_id.as_str());
-    (Arc::from(grant.connector_id.as_str()), Arc::from(user), Arc::from(grant.client_id.as_str()))
+    Owner {
+        connector: Arc::from(grant.connector_id.as_str()),
+        user_id: Arc::from(user),
+        client: Arc::from(grant.client_id.as_str()),
+    }
 }

@@ -1,5 +1,9 @@
-//! Revocations of signed tokens. These tokens are not stored, so a revocation is kept until all of
-//! them have expired.
+//! Revocations of signed tokens: for one grant, for one browser session, or for a whole user.
+//! Signed tokens are not stored, so a revocation is kept until all tokens that it covers have
+//! expired.
+//!
+//! Each of the three lists has a limit. A full list deletes its oldest revocation, and the tokens
+//! of that revocation are then valid again until they expire.
 
 use std::sync::Arc;
 
@@ -21,12 +25,14 @@ pub struct RevokedGrants {
     sessions: TimedNames,
 }
 
-/// The name of a revocation that covers all spellings. No principal begins like this.
-fn all_spellings(user: &str) -> String {
+/// The key of a revocation that covers a principal in any upper and lower case. No principal begins
+/// with `~`, so the key differs from every key for a single spelling.
+fn any_spelling_key(user: &str) -> String {
     format!("~{}", case::fold(user))
 }
 
 impl RevokedGrants {
+    /// Whether the grant with this ID is revoked.
     pub fn contains(&self, id: &str) -> bool {
         self.grants.by_name.contains_key(id)
     }
@@ -37,8 +43,9 @@ impl RevokedGrants {
 
     /// When all tokens of a user were last revoked.
     pub fn user_revoked_at(&self, user: &str) -> Option<LogTime> {
-        let revoked = |name: &str| self.users.by_name.get(name).copied();
-        revoked(user).max(revoked(&all_spellings(user)))
+        let exact_spelling = self.users.by_name.get(user);
+        let any_spelling = self.users.by_name.get(any_spelling_key(user).as_str());
+        exact_spelling.into_iter().chain(any_spelling).max().copied()
     }
 
     /// Whether a code or token of this user that was issued at this time is revoked.
@@ -64,32 +71,43 @@ impl RevokedGrants {
     }
 
     pub(super) fn insert_all_spellings(&mut self, user: &str, revoked: LogTime) {
-        self.insert_user(&all_spellings(user), revoked);
+        self.insert_user(&any_spelling_key(user), revoked);
     }
 
     pub(super) fn insert_session(&mut self, id: &str, until: LogTime) {
         self.sessions.insert(id, until, limits::SESSIONS_MAX);
     }
 
-    pub(super) fn delete_users(&mut self) {
+    /// Prepares for setting the clock back. Revoked grants stay, because `clock_reset` adjusts
+    /// their expiry. It does not adjust the times of users and sessions.
+    pub(super) fn delete_users_and_sessions(&mut self) {
         self.sessions = TimedNames::default();
         self.users = TimedNames::default();
     }
 
+    /// Whether a revocation can be deleted.
     pub(super) fn has_expired(&self, now: LogTime) -> bool {
-        self.grants.has_older(0, now)
-            || self.sessions.has_older(0, now)
-            || self.users.has_older(limits::ID_TOKEN_SECONDS_MAX, now)
+        self.grants.has_time_before(now)
+            || self.sessions.has_time_before(now)
+            || self.has_expired_user(now)
     }
 
+    /// The revocation of a user expires after the longest lifetime of an ID token.
+    fn has_expired_user(&self, now: LogTime) -> bool {
+        let Some(revoked) = self.users.oldest_time() else { return false };
+        revoked.plus_seconds(limits::ID_TOKEN_SECONDS_MAX) < now
+    }
+
+    /// Deletes all expired revocations of grants and sessions, but only one batch of users. All
+    /// replicas must delete the same revocations, so a change of this needs a feature level.
     pub(super) fn delete_expired(&mut self, now: LogTime) {
         for names in [&mut self.grants, &mut self.sessions] {
-            while names.has_older(0, now) {
+            while names.has_time_before(now) {
                 names.remove_oldest();
             }
         }
         for _ in 0..limits::DELETED_PER_ENTRY_MAX {
-            if !self.users.has_older(limits::ID_TOKEN_SECONDS_MAX, now) {
+            if !self.has_expired_user(now) {
                 return;
             }
             self.users.remove_oldest();
@@ -97,9 +115,11 @@ impl RevokedGrants {
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = EndedGrants> {
-        let users = self.users.by_name.iter();
-        let users =
-            users.map(|(user, time)| RevokedUser { subject: user.to_string(), revoked_us: time.0 });
+        let users = self
+            .users
+            .by_name
+            .iter()
+            .map(|(user, time)| RevokedUser { subject: user.to_string(), revoked_us: time.0 });
         let users =
             RecordChunks::of(users).map(|users| EndedGrants { users, ..EndedGrants::default() });
         let grants =
@@ -118,6 +138,7 @@ impl RevokedGrants {
     }
 }
 
+/// Names with one time each, which can be found by name and deleted in the order of their times.
 #[derive(Clone, Debug, Default)]
 struct TimedNames {
     by_name: OrdMap<Arc<str>, LogTime>,
@@ -125,7 +146,7 @@ struct TimedNames {
 }
 
 impl TimedNames {
-    /// Beyond `max`, the oldest name is deleted: its tokens are valid again until they expire.
+    /// Sets the time of a name. Beyond `max` names, the name with the oldest time is deleted.
     fn insert(&mut self, name: &str, time: LogTime, max: usize) {
         let name: Arc<str> = Arc::from(name);
         if let Some(before) = self.by_name.insert(Arc::clone(&name), time) {
@@ -137,11 +158,16 @@ impl TimedNames {
         }
     }
 
-    /// Whether a time is more than `seconds` before `now`.
-    fn has_older(&self, seconds: u64, now: LogTime) -> bool {
-        self.by_time.get_min().is_some_and(|(time, _)| time.plus_seconds(seconds) < now)
+    fn oldest_time(&self) -> Option<LogTime> {
+        self.by_time.get_min().map(|(time, _)| *time)
     }
 
+    fn has_time_before(&self, now: LogTime) -> bool {
+        self.oldest_time().is_some_and(|time| time < now)
+    }
+
+    /// The snapshot records of grants or sessions. Sessions use the message `EndedGrant` too, with
+    /// the session ID in `grant_id`.
     fn chunks(&self) -> impl Iterator<Item = Vec<EndedGrant>> {
         RecordChunks::of(
             self.by_name

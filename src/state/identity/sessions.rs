@@ -1,4 +1,11 @@
 //! Browser sessions, and the logout notices that follow from their end.
+//!
+//! A session serves further logins until `ends_us`. It stays in the table until `kept_us`, so that
+//! a logout can still revoke the tokens of its logins. When a browser gets a new session, that
+//! session lists the previous ones in `earlier_ids`, and a logout ends them all.
+//!
+//! A *logout notice* tells an application that a session has ended (OIDC back-channel logout). The
+//! notice is stored until it is delivered or expires.
 
 use muster_log::{
     BrowserSession, EndSessions, Grant, LogoutNotice, Rejection, SessionsEnded, reply,
@@ -8,7 +15,6 @@ use muster_pachyderm::auth_v2::Permission;
 use super::IdentityState;
 use super::end_access::Scope;
 use super::grants::{grant_invalid, principal_of, user_of};
-use super::sign_ins::require_feature;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -47,8 +53,10 @@ impl Row for LogoutNotice {
 }
 
 impl IdentityState {
-    /// The session of `grant` after its login, if it has one. `renewed` is present if the user has
-    /// just come from the connector.
+    /// The session to store for the login of `grant`, or none if the grant has no session.
+    ///
+    /// If the user has just authenticated at the connector, `renewed` starts or renews the session.
+    /// Without `renewed`, the login resumes the stored session, which must not have ended.
     pub(super) fn session_after_login(
         &self,
         grant: &Grant,
@@ -59,8 +67,9 @@ impl IdentityState {
         if grant.session_id.is_empty() {
             return Ok(None);
         }
+
         let known = self.sign_ins.sessions.get(&grant.session_id, now);
-        // A repetition of its first login must not start an ended session again.
+        // A retry of the login that started a session must not revive the session after a logout.
         if self.revoked_grants.contains_session(&grant.session_id) {
             return Err(grant_invalid("session"));
         }
@@ -103,14 +112,16 @@ impl IdentityState {
         session.client_ids.push(grant.client_id.clone());
 
         if session.grant_ids.len() >= limits::SESSION_LOGINS_MAX {
-            // The tokens of a grant without a refresh token expire soon anyway.
-            let is_short = |id: &String| self.refresh_tokens.get(id, now).is_none();
-            let forgotten = session.grant_ids.iter().position(is_short).unwrap_or(0);
-            session.grant_ids.remove(forgotten);
+            // The oldest grant without a refresh token is removed, because its tokens expire soon
+            // anyway. If there is no such grant, the oldest grant is removed.
+            let is_short_lived = |id: &String| self.refresh_tokens.get(id, now).is_none();
+            let position = session.grant_ids.iter().position(is_short_lived).unwrap_or(0);
+            session.grant_ids.remove(position);
         }
         session.grant_ids.push(grant_id);
     }
 
+    /// Queues a notice for each client of the session that has a back-channel logout URI.
     pub(super) fn queue_logout_notices(&mut self, session: &BrowserSession, now: LogTime) {
         let id = &session.id;
         for client_id in &session.client_ids {
@@ -132,33 +143,42 @@ impl IdentityState {
 impl State {
     /// Stores the session of a login. The sessions that it displaces end as with a logout.
     pub(super) fn store_session(&mut self, mut session: BrowserSession) {
-        let table = self.identity.sign_ins.sessions.clone();
-        let now = self.time;
-        if self.has(Feature::Accounts) && table.get(&session.id, now).is_none() {
-            session.earlier_ids.retain(|id| table.get(id, now).is_some());
-            let excess = session.earlier_ids.len().saturating_sub(limits::SESSIONS_PER_USER_MAX);
-            let mut displaced: Vec<String> = session.earlier_ids.drain(..excess).collect();
-
-            // Strangers can claim an unverified address, so they displace each other first.
-            let is_verified = |other: &&BrowserSession| {
-                now <= other.ends()
-                    && other.person.as_ref().is_some_and(|person| person.email_verified)
-            };
-            let first = table.displaceable(&session).into_iter().min_by_key(is_verified);
-            displaced.extend(first.map(|other| other.id.clone()));
-
-            for id in &displaced {
-                self.end_access(Scope::Browser(id));
-            }
+        let is_new = self.identity.sign_ins.sessions.get(&session.id, self.time).is_none();
+        // At lower levels, the table just deletes a displaced session, whose grants stay valid.
+        if self.has(Feature::Accounts) && is_new {
+            self.end_displaced_sessions(&mut session);
         }
         self.identity.sign_ins.sessions.set(session);
     }
 
+    /// Ends the sessions that a new one displaces, from its list of earlier sessions or from the
+    /// table.
+    fn end_displaced_sessions(&mut self, session: &mut BrowserSession) {
+        let table = &self.identity.sign_ins.sessions;
+        let now = self.time;
+        session.earlier_ids.retain(|id| table.get(id, now).is_some());
+        let excess = session.earlier_ids.len().saturating_sub(limits::SESSIONS_PER_USER_MAX);
+        let mut displaced: Vec<String> = session.earlier_ids.drain(..excess).collect();
+
+        // Expired and unverified sessions go first. Anybody can claim an unverified address, and
+        // could otherwise displace all sessions of its real owner.
+        let is_live_and_verified = |other: &&BrowserSession| {
+            now <= other.ends() && other.person.as_ref().is_some_and(|person| person.email_verified)
+        };
+        // `false` is less than `true`, and among equals the session that expires first is chosen.
+        let first = table.displaceable(session).into_iter().min_by_key(is_live_and_verified);
+        displaced.extend(first.map(|other| other.id.clone()));
+
+        for id in &displaced {
+            self.end_access(Scope::Browser(id));
+        }
+    }
+
     /// Ends the grants and sessions of a deleted client or connector, so that a new one with its ID
     /// does not inherit them.
-    pub(super) fn end_orphans(&mut self) {
+    pub(super) fn end_logins_without_client_or_connector(&mut self) {
         if !self.has(Feature::Accounts) {
-            return self.identity.delete_orphans(self.time);
+            return self.identity.delete_logins_without_client_or_connector(self.time);
         }
         self.forget_directories_of_deleted_connectors();
 
@@ -178,20 +198,23 @@ impl State {
         }
     }
 
-    /// The ID of the last session that the user of the session `id` has started in its browser.
+    /// The ID of the newest session that has followed the session `id` in the same browser and for
+    /// the same user. Returns `id` if no session has followed.
     pub fn last_session_of_browser<'a>(&'a self, id: &'a str) -> &'a str {
         let table = &self.identity.sign_ins.sessions;
         let owner = table.get(id, self.time).and_then(Row::owner).unwrap_or_default();
-        let own = table.of_owner(&owner).filter_map(|other| table.get(other, self.time));
-        let later = own.filter(|other| other.earlier_ids.iter().any(|earlier| earlier == id));
+        let sessions = table.of_owner(&owner).filter_map(|other| table.get(other, self.time));
+        let later = sessions.filter(|other| other.earlier_ids.iter().any(|earlier| earlier == id));
         later.max_by_key(|other| other.created_us).map_or(id, |last| &last.id)
     }
 }
 
-/// Sent for an administrator, or by the server for a user who signs out.
+/// Ends single sessions, or all sessions of a user. The command is sent for an administrator, or by
+/// the server for a user who signs out.
 impl ReplicatedCommand for EndSessions {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
     const GROWS_STATE: bool = false;
+    /// A user needs no role to sign out, so the audit log aggregates frequent logouts.
     const NEEDS_ROLE: bool = false;
 
     fn audited_resource(&self, state: &State) -> Option<String> {
@@ -200,17 +223,23 @@ impl ReplicatedCommand for EndSessions {
             let user = session.and_then(Row::owner).map(|user| format!(" of {user}"));
             format!("session:{id}{}", user.unwrap_or_default())
         };
-        let all = (!self.user.is_empty()).then(|| format!("sessions of {}", self.user));
-        Some(all.into_iter().chain(self.ids.iter().map(describe)).collect::<Vec<_>>().join(", "))
+
+        let mut parts = Vec::new();
+        if !self.user.is_empty() {
+            parts.push(format!("sessions of {}", self.user));
+        }
+        parts.extend(self.ids.iter().map(describe));
+        Some(parts.join(", "))
     }
 
+    /// With `Feature::Accounts`, the command also revokes the tokens of a user who has no session.
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.identity.sign_ins.sessions.len() != after.identity.sign_ins.sessions.len()
             || (before.has(Feature::Accounts) && !self.user.is_empty())
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        state.require(Feature::SignInRecords)?;
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
         if self.ids.len() > limits::SESSIONS_ENDED_AT_ONCE_MAX {
             return Err(rejection::too_many("sessions", limits::SESSIONS_ENDED_AT_ONCE_MAX));
@@ -220,28 +249,31 @@ impl ReplicatedCommand for EndSessions {
             return Ok(reply::Kind::SessionsEnded(end_named_sessions(self, state)));
         }
 
+        // Lower levels end only the sessions themselves with their grants, see `level3`.
         let identity = &mut state.identity;
         let now = state.time;
-        let named: u64 = self.ids.iter().map(|id| u64::from(identity.end_session(id, now))).sum();
-        let number = named + identity.end_sessions_of(&self.user, now);
+        let ended_by_id: u64 =
+            self.ids.iter().map(|id| u64::from(identity.end_session(id, now))).sum();
+        let number = ended_by_id + identity.end_sessions_of(&self.user, now);
         Ok(reply::Kind::SessionsEnded(SessionsEnded { number, ..SessionsEnded::default() }))
     }
 }
 
 /// Ends the access of the browsers and of the user that the command names.
 fn end_named_sessions(command: &EndSessions, state: &mut State) -> SessionsEnded {
+    // The newest session of a browser lists the earlier ones, so ending it ends them all.
     let browsers: Vec<String> =
         command.ids.iter().map(|id| state.last_session_of_browser(id).to_owned()).collect();
     let user = (!command.user.is_empty()).then(|| state.find_user(&command.user));
     let scopes =
         browsers.iter().map(|id| Scope::Browser(id)).chain(user.as_ref().map(Scope::AllSessions));
 
-    let mut all = SessionsEnded::default();
+    let mut total = SessionsEnded::default();
     for scope in scopes {
         let ended = state.end_access(scope);
-        all.number += ended.sessions;
-        all.tokens += ended.tokens;
-        all.refresh_tokens += ended.refresh_tokens;
+        total.number += ended.sessions;
+        total.tokens += ended.tokens;
+        total.refresh_tokens += ended.refresh_tokens;
     }
-    all
+    total
 }

@@ -1,14 +1,13 @@
-//! The records of logins that expire, which are stored and deleted together.
+//! Groups the tables of expiring records about logins, so that one call saves, loads or cleans up
+//! all of them.
 
 use muster_log::{
-    Account, AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice, Rejection,
+    Account, AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice,
     SignInRecords, WrongPasswords,
 };
 use prost::Message;
 
 use super::table::{Row, Table};
-use crate::State;
-use crate::level::Feature;
 use crate::snapshot::RecordChunks;
 use crate::time::LogTime;
 
@@ -23,7 +22,8 @@ pub struct SignIns {
     pub accounts: Table<Account>,
 }
 
-/// Defines what is done for each table.
+/// Defines the methods of `SignIns` that do the same for each table. A table has the same name as
+/// its field in the snapshot record `SignInRecords`.
 macro_rules! tables {
     ($($table:ident),+) => {
         impl SignIns {
@@ -66,9 +66,4 @@ tables!(
 
 fn chunks<R: Row + Message>(table: &Table<R>) -> impl Iterator<Item = Vec<R>> {
     RecordChunks::of(table.iter().cloned())
-}
-
-/// Rejects a command of these records while older replicas may be in the group.
-pub(super) fn require_feature(state: &State) -> Result<(), Rejection> {
-    state.require(Feature::SignInRecords)
 }

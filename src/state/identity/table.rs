@@ -1,4 +1,7 @@
 //! A table of records that expire, with indexes by expiry, owner and name.
+//!
+//! The *owner* of a row is whose limit the row counts towards, such as a user. Adding a row never
+//! fails: at a limit, the new row *displaces* another row, which is deleted.
 
 use std::sync::Arc;
 
@@ -8,26 +11,27 @@ use crate::limits;
 use crate::time::LogTime;
 
 pub trait Row: Clone {
-    /// Rows in the table.
+    /// The limit of rows in the table.
     const MAX: usize;
-    /// Rows of one owner.
+    /// The limit of rows with the same owner.
     const PER_OWNER_MAX: usize = usize::MAX;
 
     fn id(&self) -> &str;
 
+    /// The row expires after this time.
     fn ends(&self) -> LogTime;
 
-    /// Whose rows count together.
+    /// Rows with the same owner count together towards `PER_OWNER_MAX`.
     fn owner(&self) -> Option<String> {
         None
     }
 
-    /// The keys by which `Table::named` finds it.
+    /// The keys by which `Table::named` finds the row.
     fn names(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Its size for `Table::shrink_to`.
+    /// The size of the row, for `Table::shrink_to`.
     fn bytes(&self) -> usize {
         0
     }
@@ -35,10 +39,12 @@ pub trait Row: Clone {
 
 #[derive(Clone, Debug, Default)]
 pub struct Table<R> {
+    /// The rows by ID. Each entry of the indexes below ends with such an ID.
     rows: OrdMap<Arc<str>, Arc<R>>,
     by_expiry: OrdSet<(LogTime, Arc<str>)>,
     by_owner: OrdSet<(Arc<str>, LogTime, Arc<str>)>,
     by_name: OrdSet<(String, Arc<str>)>,
+    /// The sum of `Row::bytes` over all rows.
     bytes: usize,
 }
 
@@ -48,25 +54,29 @@ impl<R: Row> Table<R> {
         self.rows.get(id).map(Arc::as_ref).filter(|row| now <= row.ends())
     }
 
-    /// All rows by ID, including expired ones that are not deleted yet.
+    /// All rows, ordered by ID, including expired ones that are not deleted yet.
     pub fn iter(&self) -> impl Iterator<Item = &R> {
         self.rows.values().map(Arc::as_ref)
     }
 
-    /// The IDs of an owner's rows by expiry, including expired ones.
+    /// The IDs of an owner's rows, ordered by expiry, including expired rows.
     pub fn of_owner(&self, owner: &str) -> impl Iterator<Item = &Arc<str>> {
-        let from: (Arc<str>, _, Arc<str>) = (Arc::from(owner), LogTime::NEVER, Arc::from(""));
-        self.by_owner.range(from..).take_while(move |(it, ..)| **it == *owner).map(|(.., id)| id)
+        let lowest_key: (Arc<str>, _, Arc<str>) = (Arc::from(owner), LogTime::NEVER, Arc::from(""));
+        self.by_owner
+            .range(lowest_key..)
+            .take_while(move |(it, ..)| **it == *owner)
+            .map(|(.., id)| id)
     }
 
-    /// The rows with this name by ID, including expired ones.
+    /// The rows with this name, ordered by ID, including expired ones.
     pub(super) fn named(&self, name: &str) -> Vec<&R> {
-        let from: (String, Arc<str>) = (name.to_owned(), Arc::from(""));
-        let keys = self.by_name.range(from..).take_while(|(key, _)| key == name);
+        let lowest_key: (String, Arc<str>) = (name.to_owned(), Arc::from(""));
+        let keys = self.by_name.range(lowest_key..).take_while(|(key, _)| key == name);
         keys.filter_map(|(_, id)| self.rows.get(id)).map(Arc::as_ref).collect()
     }
 
-    /// Deletes the rows that expire first, but only as many as one log entry may.
+    /// Deletes the rows that expire first until the table has at most `bytes_max`. One call deletes
+    /// a limited number of rows, so the table can stay larger for a while.
     pub(super) fn shrink_to(&mut self, bytes_max: usize) {
         for _ in 0..limits::DELETED_PER_ENTRY_MAX {
             if self.bytes <= bytes_max {
@@ -87,20 +97,25 @@ impl<R: Row> Table<R> {
 
     /// Whether a new row would not displace another one.
     pub(super) fn has_room_for(&self, row: &R) -> bool {
-        let own = row.owner().map_or(0, |owner| self.of_owner(&owner).count());
-        self.len() < R::MAX && own < R::PER_OWNER_MAX
+        let owner_rows = row.owner().map_or(0, |owner| self.of_owner(&owner).count());
+        self.len() < R::MAX && owner_rows < R::PER_OWNER_MAX
     }
 
-    /// The rows of which one must make room for a new one, by expiry.
+    /// The rows of which one must be deleted before `row` is added, ordered by expiry:
+    ///
+    /// 1. If the owner is at its limit, all rows of that owner.
+    /// 2. Otherwise, if the table is full, the row that expires first.
+    /// 3. Otherwise, no row.
     pub(super) fn displaceable(&self, row: &R) -> Vec<&R> {
         let owner = row.owner();
-        let mut ids: Vec<_> = owner.iter().flat_map(|owner| self.of_owner(owner)).collect();
-        if ids.len() < R::PER_OWNER_MAX {
-            if self.len() < R::MAX {
-                return Vec::new();
-            }
-            ids = self.by_expiry.get_min().map(|(_, id)| id).into_iter().collect();
-        }
+        let owner_ids: Vec<_> = owner.iter().flat_map(|owner| self.of_owner(owner)).collect();
+        let ids = if owner_ids.len() >= R::PER_OWNER_MAX {
+            owner_ids
+        } else if self.len() >= R::MAX {
+            self.by_expiry.get_min().map(|(_, id)| id).into_iter().collect()
+        } else {
+            Vec::new()
+        };
         ids.into_iter().filter_map(|id| self.rows.get(id)).map(Arc::as_ref).collect()
     }
 
@@ -111,9 +126,12 @@ impl<R: Row> Table<R> {
         if let Some(id) = self.displaceable(&row).first().map(|first| first.id().to_owned()) {
             self.remove(&id);
         }
+
         let id: Arc<str> = Arc::from(row.id());
         self.by_expiry.insert((row.ends(), Arc::clone(&id)));
-        self.by_owner.extend(owner.map(|it| (Arc::<str>::from(it), row.ends(), Arc::clone(&id))));
+        if let Some(owner) = owner {
+            self.by_owner.insert((Arc::from(owner), row.ends(), Arc::clone(&id)));
+        }
         self.by_name.extend(row.names().into_iter().map(|name| (name, Arc::clone(&id))));
         self.bytes += row.bytes();
         self.rows.insert(id, Arc::new(row));

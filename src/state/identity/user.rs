@@ -1,4 +1,9 @@
-//! Finds all accounts and names of the person whom an administrator has named.
+//! Finds all accounts and names of the person whom an administrator has named, so that a lock or a
+//! revocation misses none of them.
+//!
+//! A person can have an account at each connector, and each account can have several addresses.
+//! Accounts belong to one person if they hold the same address, or have links to each other.
+//! `addresses` explains both, and what a spelling is.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +16,7 @@ use crate::auth::principal::USER_PREFIX;
 use crate::level::Feature;
 use crate::{State, limits, rejection};
 
+/// One person, as a search has found them.
 #[derive(Debug, Default)]
 pub struct User {
     /// The principals: all spellings of the addresses of the accounts.
@@ -22,20 +28,22 @@ pub struct User {
 
 impl User {
     pub fn has_account(&self, account: AccountRef<'_>) -> bool {
-        self.accounts.iter().any(|own| AccountRef::of_id(own) == account)
+        self.accounts.iter().any(|id| AccountRef::of_id(id) == account)
     }
 
+    /// Whether the user has exactly this spelling of an address.
     pub(super) fn has_email(&self, email: &str) -> bool {
         self.names.iter().any(|name| name.strip_prefix(USER_PREFIX) == Some(email))
     }
 
+    /// Whether the user has any spelling of this principal.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.names.iter().any(|own| case::is_same(own, name))
+        self.names.iter().any(|known| case::is_same(known, name))
     }
 }
 
 impl State {
-    /// The person with the address in the principal `name`, in any case.
+    /// The person with any spelling of the address in the principal `name`.
     pub(crate) fn find_user(&self, name: &str) -> User {
         if !self.has(Feature::People) {
             return self.find_user_by_logins(name);
@@ -46,21 +54,24 @@ impl State {
         self.user_with(accounts, [name.to_owned()])
     }
 
-    /// The person with this address, earlier address, login name or account. Rejects a login name
-    /// that several people have.
+    /// As `find_user`, but `name` can also be a login name, an alias, a user ID or
+    /// `CONNECTOR:USER_ID`. Rejects a name that several people have.
     pub fn find_person(&self, name: &str) -> Result<User, Rejection> {
         let by_address = self.find_user(name);
-        let plain = name.strip_prefix(USER_PREFIX).unwrap_or(name);
+        let login_name = name.strip_prefix(USER_PREFIX).unwrap_or(name);
         if by_address.is_known || !self.has(Feature::People) {
             return Ok(by_address);
         }
 
-        let named = self.accounts_with_login_name(plain);
-        let Some(first) = named.first() else { return Ok(by_address) };
-        // A login name is no principal, but an alias can become one.
-        let alias = plain.contains('@').then(|| name.to_owned());
+        let candidates = self.accounts_with_login_name(login_name);
+        let Some(first) = candidates.first() else { return Ok(by_address) };
+        // A name with `@` is an alias of the address. The user could log in with it later, so it
+        // counts as one of their principals. A plain login name is no principal.
+        let alias = login_name.contains('@').then(|| name.to_owned());
         let person = self.user_with(self.linked_accounts(vec![first]), alias);
-        if let Some(other) = named.iter().find(|it| !person.has_account(AccountRef::of_row(it))) {
+        if let Some(other) =
+            candidates.iter().find(|it| !person.has_account(AccountRef::of_row(it)))
+        {
             return Err(ambiguous_name(first, other));
         }
         Ok(person)
@@ -70,7 +81,8 @@ impl State {
         user.accounts.iter().filter_map(|id| self.stored_account(AccountRef::of_id(id))).collect()
     }
 
-    /// Anybody can claim an unverified address, so such a claim counts only if nobody holds it.
+    /// The accounts that hold an address. Anybody can claim an unverified address, so accounts with
+    /// such a claim count only if the address has no holder.
     fn accounts_with_address(&self, email: &str) -> Vec<&Account> {
         let holders = self.holders_of(email);
         if !holders.is_empty() {
@@ -84,6 +96,7 @@ impl State {
         claimants
     }
 
+    /// The accounts for a name, which is `CONNECTOR:USER_ID`, a user ID, a login name or an alias.
     fn accounts_with_login_name(&self, name: &str) -> Vec<&Account> {
         if let Some((connector, user_id)) = name.split_once(':')
             && let Some(account) = self.stored_account(AccountRef { connector, user_id })
@@ -91,21 +104,22 @@ impl State {
             return vec![account];
         }
 
-        let mut named = self.accounts_named(name);
-        named.retain(|account| {
+        let mut candidates = self.accounts_named(name);
+        candidates.retain(|account| {
             case::is_same(AccountRef::of_row(account).user_id, name)
                 || account.other_names.iter().any(|other| case::is_same(other, name))
         });
-        named
+        candidates
     }
 
-    /// These accounts, and all that shared addresses or links connect with them, up to a limit.
-    pub(crate) fn linked_accounts<'a>(&'a self, mut pending: Vec<&'a Account>) -> Vec<AccountId> {
+    /// The given accounts, and every account that can be reached from them through shared addresses
+    /// or links, up to a limit.
+    pub(crate) fn linked_accounts<'a>(&'a self, mut unvisited: Vec<&'a Account>) -> Vec<AccountId> {
         let mut linked = BTreeSet::new();
-        while !pending.is_empty() && linked.len() < limits::LOCK_ACCOUNTS_MAX {
-            let account = pending.remove(0);
+        while !unvisited.is_empty() && linked.len() < limits::LOCK_ACCOUNTS_MAX {
+            let account = unvisited.remove(0);
             if linked.insert(AccountRef::of_row(account)) {
-                pending.extend(self.directly_linked_accounts(account));
+                unvisited.extend(self.directly_linked_accounts(account));
             }
         }
         linked.into_iter().map(AccountRef::to_id).collect()
@@ -124,7 +138,8 @@ impl State {
         accounts
     }
 
-    /// These accounts with all their names, in addition to the `given` ones.
+    /// The user who has these accounts. The names of the user are the `given` principals and the
+    /// addresses of the accounts, each in all known spellings.
     pub(crate) fn user_with(
         &self,
         accounts: Vec<AccountId>,
@@ -133,13 +148,15 @@ impl State {
         let mut user =
             User { is_known: !accounts.is_empty(), accounts, names: given.into_iter().collect() };
         for address in self.accounts_of(&user).into_iter().flat_map(|account| &account.addresses) {
-            let is_own = address.is_verified || self.holders_of(&address.email).is_empty();
-            if is_own && !address.is_passed_on && !address.email.is_empty() {
+            // An unverified address counts only if no account holds it.
+            let belongs_to_user = address.is_verified || self.holders_of(&address.email).is_empty();
+            if belongs_to_user && !address.is_passed_on && !address.email.is_empty() {
                 user.names.insert(format!("{USER_PREFIX}{}", address.email));
             }
         }
 
-        // Logins at another identity provider have no account.
+        // A user who logs in to this server without the built-in provider has no account, and is
+        // known only by tokens and logins.
         let spellings = self.spellings_with_logins(&user.names);
         user.is_known |= !spellings.is_empty();
         user.names.extend(spellings);

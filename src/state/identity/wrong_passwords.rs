@@ -1,20 +1,27 @@
-//! The group's count of wrong passwords for each login name. Each one adds an interval to the time
-//! at which all are forgotten, as in a token bucket. Too many cause a lockout.
+//! Counts wrong passwords across all replicas, for the lockout against brute force. There is one
+//! row for each pair of a connector and a login name, and its ID is a digest of that pair.
+//!
+//! A row stores times instead of a number, as a token bucket does:
+//!
+//! - `forgotten_us` is when the count is back at zero. Each wrong password moves this time one
+//!   interval further, and a replica locks the name out while the time is too far ahead.
+//! - `unlocked_us` is when an administrator last ended the lockout.
+//! - `ends_us` is when the row expires. After an unlock, this can be later than `forgotten_us`.
 
 use muster_log::{CountWrongPassword, Rejection, UnlockPassword, WrongPasswords, reply};
 use muster_pachyderm::auth_v2::Permission;
 
-use super::sign_ins::require_feature;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
-/// Seconds for which an unlock is kept. Replicas also count attempts in progress in memory, and
-/// start again when they see it.
-const UNLOCK_SECONDS: u64 = 24 * 60 * 60;
+/// Seconds for which the record of an unlock is kept. Each replica also counts attempts in memory,
+/// and resets that count when it sees a new `unlocked_us`.
+const UNLOCK_RETENTION_SECONDS: u64 = 24 * 60 * 60;
 
 impl Row for WrongPasswords {
     const MAX: usize = limits::WRONG_PASSWORDS_MAX;
@@ -30,16 +37,17 @@ impl Row for WrongPasswords {
 
 impl ReplicatedCommand for CountWrongPassword {
     const ACCESS: AccessRule = AccessRule::Internal;
-    /// The table is small, and the limit must also hold while a disk fills up.
+    /// The rows expire, so the growth is not permanent. With `true`, a nearly full disk would
+    /// reject this command, and wrong passwords would not be counted.
     const GROWS_STATE: bool = false;
 
-    /// The replica that has checked the password audits it.
+    /// The replica that has checked the password audits the failed login.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        state.require(Feature::SignInRecords)?;
         limits::check_text("id", &self.id, limits::TEXT_BYTES_MAX)?;
 
         let table = &mut state.identity.sign_ins.wrong_passwords;
@@ -51,6 +59,8 @@ impl ReplicatedCommand for CountWrongPassword {
     }
 }
 
+/// Ends the lockout of a login name. `ids` names the rows to reset, one for each connector. `name`
+/// is only for the audit log.
 impl ReplicatedCommand for UnlockPassword {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityUpdateIdp);
     const GROWS_STATE: bool = false;
@@ -60,7 +70,7 @@ impl ReplicatedCommand for UnlockPassword {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        state.require(Feature::SignInRecords)?;
         if self.ids.len() > limits::CONNECTORS_MAX {
             return Err(rejection::too_many("connectors", limits::CONNECTORS_MAX));
         }
@@ -73,7 +83,7 @@ impl ReplicatedCommand for UnlockPassword {
                 id: id.clone(),
                 forgotten_us: 0,
                 unlocked_us: state.time.0,
-                ends_us: state.time.plus_seconds(UNLOCK_SECONDS).0,
+                ends_us: state.time.plus_seconds(UNLOCK_RETENTION_SECONDS).0,
             });
         }
         Ok(DONE)

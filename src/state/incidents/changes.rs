@@ -1,4 +1,7 @@
 //! Opens, escalates, acknowledges and resolves incidents. Each change is also an event.
+//!
+//! The *end* of an incident is the event that resolves it. A *closure* is an end although the
+//! problem may persist, such as when the cluster is muted. `pages` explains what a page is.
 
 use muster_hooks::mutant;
 use muster_log::{
@@ -21,7 +24,8 @@ use crate::{LogTime, State, limits, rejection};
 
 impl Monitoring {
     /// Opens an incident for the problem that `event` describes, or escalates the open one. Nothing
-    /// happens if the problem is known. A lower severity is a new incident.
+    /// happens if the problem is known. If the severity has decreased, the open incident is closed,
+    /// and a new one is opened.
     pub(crate) fn raise(
         &mut self,
         kind: IncidentKind,
@@ -34,12 +38,14 @@ impl Monitoring {
         }
 
         let open = self.incidents.find_open(kind, subject);
-        if let Some(incident) = open.filter(|it| it.severity() > event.severity()) {
+        if let Some(incident) = open
+            && incident.severity() > event.severity()
+        {
             let end = closure(incident, "downgraded", "a less severe incident replaces it");
             self.resolve(kind, subject, end);
         }
 
-        let kept = cluster.and_then(|it| self.kept_acknowledgement(kind, &event, it));
+        let inherited = cluster.and_then(|it| self.inherited_acknowledgement(kind, &event, it));
         let (id, change) = if let Some(incident) = self.incidents.find_open(kind, subject) {
             (incident.id, IncidentChange::Escalated)
         } else {
@@ -48,8 +54,8 @@ impl Monitoring {
         };
 
         self.add_update(id, change, event);
-        if let Some(kept) = kept {
-            self.acknowledge(id, &kept.principal, &kept.reason);
+        if let Some(inherited) = inherited {
+            self.acknowledge(id, &inherited.principal, &inherited.reason);
         }
         self.incidents.unrouted.push_back(id);
     }
@@ -74,24 +80,25 @@ impl Monitoring {
         id
     }
 
-    /// The acknowledgement of the previous incident, if the `problem` is still the same silence. That
-    /// happens if the incident was resolved without a heartbeat, such as by a maintenance.
-    fn kept_acknowledgement(
+    /// The acknowledgement that a new incident inherits from the previous one, if the cluster has
+    /// sent no heartbeat in between. That happens when a maintenance has closed the previous
+    /// incident, for example.
+    fn inherited_acknowledgement(
         &self,
         kind: IncidentKind,
         problem: &FleetEvent,
         cluster: &Cluster,
     ) -> Option<FleetEvent> {
         let previous = self.incidents.of_subject(kind, &problem.subject).next_back()?;
-        let is_continued = kind == IncidentKind::ClusterUnheard
+        let is_still_unheard = kind == IncidentKind::ClusterUnheard
             && !previous.is_open()
             && previous.last_seen_us == cluster.last_seen().0
             && previous.opened() >= cluster.created_at
             && previous.severity() >= problem.severity();
-        if is_continued { previous.acknowledgement().cloned() } else { None }
+        if is_still_unheard { previous.acknowledgement().cloned() } else { None }
     }
 
-    /// Nothing happens unless the incident is open, and the acknowledgement or its note is new.
+    /// Acknowledges an open incident. If it is acknowledged already, only a new note has an effect.
     fn acknowledge(&mut self, id: u64, principal: &str, note: &str) {
         let Some(incident) = self.incidents.get(id).filter(|it| it.is_open()) else { return };
         if incident.acknowledgement().is_some_and(|it| note.is_empty() || it.reason == note) {
@@ -118,25 +125,25 @@ impl Monitoring {
     /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
     pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
         let now = self.now();
-        let left = |end: LogTime| match end.0.saturating_sub(now.0).div_ceil(1_000_000) {
+        let time_left = |end: LogTime| match end.0.saturating_sub(now.0).div_ceil(1_000_000) {
             0 => String::new(),
             seconds => format!(" for {}", format_seconds(seconds)),
         };
 
         if let Some(end) = self.maintenance_end(cluster, now) {
-            let why = format!("the cluster is in maintenance{}", left(end));
+            let why = format!("the cluster is in maintenance{}", time_left(end));
             return closure(incident, "maintenance", &why);
         }
 
         let attributes = cluster.attributes.as_deref();
-        let left = attributes.map(|it| left(it.muted_until)).unwrap_or_default();
+        let duration = attributes.map(|it| time_left(it.muted_until)).unwrap_or_default();
         let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
         let reason = reason.map(|it| format!(": {it}")).unwrap_or_default();
-        closure(incident, "muted", &format!("the cluster was muted{left}{reason}"))
+        closure(incident, "muted", &format!("the cluster was muted{duration}{reason}"))
     }
 
-    /// Makes the open incidents of a kind equal to the `problems`, by the subjects of these events.
-    /// `end` returns the event for an incident whose problem is gone.
+    /// Takes all current `problems` of a kind. Raises each of them, and resolves the open incidents
+    /// of all other subjects with the event that `end` returns.
     pub(crate) fn update_all(
         &mut self,
         kind: IncidentKind,
@@ -182,7 +189,7 @@ impl Monitoring {
         self.incidents.change(id, |incident| {
             // A new note replaces the previous one, so that the number of updates is limited.
             if change == IncidentChange::Acknowledged {
-                incident.updates.pop_if(|last| last.change() == change);
+                incident.updates.pop_if(|last| last.change() == IncidentChange::Acknowledged);
             }
             incident.updates.reserve_exact(1);
             incident.updates.push(update);
@@ -232,9 +239,10 @@ pub fn describe_cluster(incident: &mut Incident, cluster: &Cluster) {
 
     incident.labels =
         cluster.labels().into_iter().map(|(key, value)| Label { key, value }).collect();
-    let region = cluster.is_region_reported().then(|| "region".to_owned());
+    // `reported_labels` has the keys whose values come only from the agent.
+    let region_key = cluster.is_region_reported().then(|| "region".to_owned());
     incident.reported_labels =
-        region.into_iter().chain(cluster.reported_labels().cloned()).collect();
+        region_key.into_iter().chain(cluster.reported_labels().cloned()).collect();
 }
 
 /// The end of an incident for which there is no other type of event.
@@ -248,7 +256,8 @@ pub(crate) fn closure(incident: &Incident, how: &str, why: &str) -> FleetEvent {
     FleetEvent { current: how.to_owned(), ..resolution(incident, why) }
 }
 
-/// An event that any incident can have. `previous` is the type of the problem.
+/// An acknowledgement or resolution that fits every kind of incident. Its field `previous` names
+/// the kind of the problem.
 fn general_event(kind: FleetEventKind, incident: &Incident, reason: &str) -> FleetEvent {
     let problem = incident.problem();
     FleetEvent {

@@ -1,4 +1,9 @@
-//! What follows from the updates of an incident.
+//! Methods for the protobuf messages `Incident` and `IncidentUpdate`. An incident stores no status:
+//! its severity, acknowledgement and resolution are derived from its updates.
+//!
+//! Each receiver of notifications has one bit, so `addressed` and `pending` are masks of receivers,
+//! and `progress.receiver` is a single bit. `progress.accepted` is a mask of that receiver's
+//! *recipients*: an e-mail receiver has one for each address, and any other receiver has just one.
 
 use std::sync::LazyLock;
 
@@ -8,16 +13,16 @@ use super::CLUSTER_KINDS;
 use crate::monitoring::selector;
 use crate::time::LogTime;
 
-/// In place of an event that a damaged record lacks.
+/// Stands in for the event that a damaged record lacks.
 static NO_EVENT: LazyLock<FleetEvent> = LazyLock::new(FleetEvent::default);
 
 pub trait UpdateExt {
     fn event(&self) -> &FleetEvent;
 
-    /// Whether it is an opening or an escalation.
+    /// Whether the update is an opening or an escalation.
     fn is_start(&self) -> bool;
 
-    /// Whether a receiver, or one of its recipients, has accepted it.
+    /// Whether a receiver, or one of its recipients, has accepted the update.
     fn has_reached_anybody(&self) -> bool;
 }
 
@@ -31,10 +36,11 @@ impl UpdateExt for IncidentUpdate {
     }
 
     fn has_reached_anybody(&self) -> bool {
-        // A receiver that has accepted it completely needs no record of its progress.
-        let recorded = self.progress.iter().fold(0, |bits, progress| bits | progress.receiver);
-        let completed = self.addressed & !self.pending & !recorded;
-        completed != 0 || self.progress.iter().any(|progress| progress.accepted != 0)
+        // A receiver that is no longer pending has accepted or skipped the update. Skipping leaves
+        // a record in `progress`, so a receiver without such a record has accepted the update.
+        let with_progress = self.progress.iter().fold(0, |bits, progress| bits | progress.receiver);
+        let fully_accepted = self.addressed & !self.pending & !with_progress;
+        fully_accepted != 0 || self.progress.iter().any(|progress| progress.accepted != 0)
     }
 }
 
@@ -64,17 +70,17 @@ pub trait IncidentExt {
 
     fn is_about_cluster(&self) -> bool;
 
-    /// The value of a label, or of `region`, as of the opening; of `tier`, as of the last escalation.
+    /// The value that a label or `region` had at the opening. `tier` has its value at the last start.
     fn label(&self, key: &str) -> Option<&str>;
 
-    /// The bits of the receivers that get it.
+    /// The bits of the receivers to which any update is addressed.
     fn audience(&self) -> u64;
 
     /// The bits of the receivers that have not got all their updates.
     fn pending(&self) -> u64;
 
-    /// The bits of the receivers that have got an update.
-    fn told(&self) -> u64;
+    /// The bits of the receivers that have accepted or skipped at least one update.
+    fn notified(&self) -> u64;
 }
 
 impl IncidentExt for Incident {
@@ -88,9 +94,13 @@ impl IncidentExt for Incident {
 
     fn acknowledgement(&self) -> Option<&FleetEvent> {
         let severity = self.severity();
-        let reached = |it: &&IncidentUpdate| it.is_start() && it.event().severity() == severity;
-        let since = self.updates.iter().skip_while(|it| !reached(it));
-        since.filter(|it| it.change() == IncidentChange::Acknowledged).last().map(UpdateExt::event)
+        let reaches_severity =
+            |it: &&IncidentUpdate| it.is_start() && it.event().severity() == severity;
+        let later_updates = self.updates.iter().skip_while(|it| !reaches_severity(it));
+        later_updates
+            .filter(|it| it.change() == IncidentChange::Acknowledged)
+            .last()
+            .map(UpdateExt::event)
     }
 
     fn resolution(&self) -> Option<&FleetEvent> {
@@ -120,7 +130,7 @@ impl IncidentExt for Incident {
         self.updates.iter().fold(0, |bits, it| bits | it.pending)
     }
 
-    fn told(&self) -> u64 {
+    fn notified(&self) -> u64 {
         self.updates.iter().fold(0, |bits, it| bits | (it.addressed & !it.pending))
     }
 }

@@ -1,4 +1,8 @@
 //! Limits the incidents of one subject, without hiding a problem from a receiver.
+//!
+//! A receiver *waits for* an incident until it has got all updates of that incident. Its *next*
+//! incident is the oldest one that it waits for. *Merging* deletes an incident, and counts it in
+//! the field `merged` of a later one.
 
 use std::sync::Arc;
 
@@ -8,8 +12,12 @@ use super::{IncidentExt as _, Incidents};
 use crate::limits;
 
 impl Incidents {
-    /// Makes room for another incident of a subject that has no open one. What must stay beyond the
-    /// limit is bounded: for each receiver, its next incident and the last one of each problem.
+    /// Removes old incidents of a subject that has no open one, so that another incident fits.
+    ///
+    /// 1. An incident that is completely delivered is removed first.
+    /// 2. Otherwise an unsent incident is merged into a later one with the same problem.
+    /// 3. Otherwise the limit is exceeded. The excess is bounded, because each receiver keeps only
+    ///    its next incident and the last incident of each problem.
     pub(super) fn limit_subject(&mut self, kind: IncidentKind, subject: &str) {
         loop {
             let all: Vec<_> = self.of_subject(kind, subject).cloned().collect();
@@ -29,21 +37,35 @@ impl Incidents {
     }
 }
 
-/// The oldest incident whose receivers all wait for a later one with the same problem and severity,
-/// and the first such one.
-fn find_repetition(all: &[Arc<Incident>]) -> Option<(&Incident, &Incident)> {
-    let problem = |it: &Incident| (it.problem().kind, it.severity());
-    let waiting = |bits: u64, it: &Arc<Incident>| bits | it.pending();
-    all.iter().enumerate().find_map(|(at, incident)| {
+/// Finds the oldest incident whose receivers all wait for a later incident with the same problem
+/// and severity. Returns that incident, and the first later incident that stands for it.
+fn find_repetition(incidents: &[Arc<Incident>]) -> Option<(&Incident, &Incident)> {
+    let problem = |incident: &Incident| (incident.problem().kind, incident.severity());
+
+    for (position, incident) in incidents.iter().enumerate() {
         let pending = incident.pending();
-        let mut later = all.iter().skip(at + 1).filter(|it| problem(it) == problem(incident));
+        let earlier = incidents.iter().take(position);
+        let mut later =
+            incidents.iter().skip(position + 1).filter(|it| problem(it) == problem(incident));
 
-        // The next incident of a receiver may be on its way, and then needs its end.
-        let waiting_for_earlier = all.iter().take(at).fold(0, waiting);
-        let is_unsent = incident.told() & pending == 0 && pending & !waiting_for_earlier == 0;
-        let is_repeated = pending & !later.clone().fold(0, waiting) == 0;
+        // The start of a receiver's next incident may be in transit. A receiver that gets a start
+        // must also get the end, so neither such an incident nor a partly sent one is merged.
+        let is_next_of_a_receiver = pending & !waiting_receivers(earlier) != 0;
+        let is_partly_sent = incident.notified() & pending != 0;
+        if is_next_of_a_receiver || is_partly_sent {
+            continue;
+        }
 
-        let later = later.find(|it| it.pending() & pending != 0)?;
-        (is_unsent && is_repeated).then_some((incident.as_ref(), later.as_ref()))
-    })
+        let all_wait_for_later = pending & !waiting_receivers(later.clone()) == 0;
+        if all_wait_for_later && let Some(successor) = later.find(|it| it.pending() & pending != 0)
+        {
+            return Some((incident.as_ref(), successor.as_ref()));
+        }
+    }
+    None
+}
+
+/// The bits of the receivers that wait for any of these incidents.
+fn waiting_receivers<'a>(incidents: impl Iterator<Item = &'a Arc<Incident>>) -> u64 {
+    incidents.fold(0, |bits, incident| bits | incident.pending())
 }

@@ -1,8 +1,15 @@
 //! Incidents: one for each lasting problem. An incident is opened, escalated, acknowledged and
 //! resolved. Each of these *updates* notes which receivers have not got it yet, so the incidents are
-//! also the queue of notifications: nothing is lost while a receiver or the leader fails.
+//! also the queue of notifications: nothing is dropped while a receiver or the leader fails.
 //!
-//! `monitoring` decides what is a problem, and `notifications` who is told.
+//! A *start* is an opening or an escalation. Each receiver has one *bit* of a `u64`, so a set of
+//! receivers is a mask. An update has two masks: the receivers to which it is `addressed`, and the
+//! receivers for which it is still `pending`.
+//!
+//! The *subject* of an incident is what has the problem, such as a cluster or a region. Its *end* is
+//! the update that resolves it. To *route* an incident is to address it to the matching receivers.
+//!
+//! `monitoring` decides what is a problem, and `notifications` decides which receivers get it.
 
 mod changes;
 mod incident;
@@ -49,8 +56,9 @@ pub struct Incidents {
     /// The number of updates that wait, by the bit of their receiver.
     waiting: OrdMap<u64, u64>,
     last_id: u64,
+    /// For each severity, the recent incidents of clusters that may share a page.
     bursts: Vec<IncidentBurst>,
-    /// Open incidents that further receivers may match. Empty between two entries.
+    /// The open incidents that must be routed before the current log entry is finished.
     unrouted: Vector<u64>,
 }
 
@@ -72,18 +80,18 @@ impl Incidents {
         self.all.is_empty()
     }
 
-    /// Oldest first.
+    /// The open incidents, oldest first.
     pub fn open(&self) -> impl Iterator<Item = &Arc<Incident>> {
         self.open.iter().filter_map(|id| self.get(*id))
     }
 
-    /// Ordered by subject.
+    /// The open incidents of a kind, ordered by subject.
     pub fn open_of(&self, kind: IncidentKind) -> impl Iterator<Item = &Arc<Incident>> {
         let subjects = self.by_subject.get(&kind).into_iter().flat_map(OrdMap::values);
         subjects.filter_map(|ids| self.get(*ids.last()?)).filter(|it| it.is_open())
     }
 
-    /// Oldest first.
+    /// The open and resolved incidents of a subject, oldest first.
     pub fn of_subject(
         &self,
         kind: IncidentKind,
@@ -99,7 +107,9 @@ impl Incidents {
 
     /// The incidents with updates that a receiver has not got yet, oldest first.
     pub fn undelivered(&self, bit: u64) -> impl Iterator<Item = &Arc<Incident>> {
-        let ids = (self.waiting(bit) > 0).then_some(&self.undelivered).into_iter().flatten();
+        // A receiver that waits for nothing need not search the backlog of other receivers.
+        let candidates = if self.waiting(bit) > 0 { Some(&self.undelivered) } else { None };
+        let ids = candidates.into_iter().flatten();
         ids.filter_map(|id| self.get(*id)).filter(move |it| it.pending() & bit != 0)
     }
 
@@ -111,7 +121,8 @@ impl Incidents {
     /// The number of incidents whose start a receiver has got, but not their end.
     pub fn unfinished(&self, bit: u64) -> u64 {
         let ended = self.undelivered(bit).filter(|it| !it.is_open());
-        self.open().chain(ended).map(|it| u64::from(it.told() & bit != 0)).sum()
+        let started = self.open().chain(ended).filter(|it| it.notified() & bit != 0);
+        u64::try_from(started.count()).unwrap_or(u64::MAX)
     }
 
     /// Whether a problem opens or changes an incident.
@@ -126,24 +137,26 @@ impl Incidents {
         known.is_none_or(|known| (known.kind(), known.severity()) != (event, severity))
     }
 
-    /// Notes whether the problem of an open incident is absent. Returns for how many microseconds.
-    pub(crate) fn set_calm(
-        &mut self,
-        kind: IncidentKind,
-        subject: &str,
-        is_calm: bool,
-        now: LogTime,
-    ) -> u64 {
+    /// Notes that an incident is *calm*: its problem is absent, but the incident is still open.
+    /// Returns for how many microseconds the incident has been calm, or 0 if none is open.
+    pub(crate) fn mark_calm(&mut self, kind: IncidentKind, subject: &str, now: LogTime) -> u64 {
         let Some(incident) = self.find_open(kind, subject) else { return 0 };
-        let id = incident.id;
-        let since = incident.calm_since_us;
-        let was_calm = since != 0;
-
-        if is_calm != was_calm {
-            self.change(id, |it| it.calm_since_us = if is_calm { now.0 } else { 0 });
-            return 0;
+        if incident.calm_since_us != 0 {
+            return now.0.saturating_sub(incident.calm_since_us);
         }
-        if is_calm { now.0.saturating_sub(since) } else { 0 }
+
+        let id = incident.id;
+        self.change(id, |incident| incident.calm_since_us = now.0);
+        0
+    }
+
+    /// Notes that the problem of an open incident is present.
+    pub(crate) fn end_calm(&mut self, kind: IncidentKind, subject: &str) {
+        let Some(incident) = self.find_open(kind, subject) else { return };
+        if incident.calm_since_us != 0 {
+            let id = incident.id;
+            self.change(id, |incident| incident.calm_since_us = 0);
+        }
     }
 
     /// Routes a cluster's open incidents again, because new labels may match further receivers.
@@ -162,28 +175,30 @@ impl Incidents {
     }
 
     /// Addresses the current problem of an open incident, and all later updates, to more receivers.
-    /// Returns those that are new.
+    /// Returns the bits of the receivers that are new.
     pub(crate) fn address(&mut self, id: u64, receivers: u64) -> u64 {
         let new = self.get(id).map_or(0, |it| receivers & !it.audience());
         if new != 0 {
-            self.queue_problem(id, new);
+            self.queue_from_last_start(id, new);
         }
         new
     }
 
-    /// The new destination of a receiver needs the start of each incident whose end it will get.
+    /// Queues the open and undelivered incidents of a receiver again, after its destination has
+    /// changed. Otherwise the new destination would get ends without their starts.
     pub(crate) fn send_again(&mut self, bit: u64) {
         let open = self.open().filter(|it| it.audience() & bit != 0);
         let ids = open.chain(self.undelivered(bit)).map(|it| it.id);
         for id in ids.collect::<Vec<_>>() {
-            self.queue_problem(id, bit);
+            self.queue_from_last_start(id, bit);
         }
     }
 
-    fn queue_problem(&mut self, id: u64, receivers: u64) {
+    /// Makes the last start of an incident, and all later updates, pending for these receivers.
+    fn queue_from_last_start(&mut self, id: u64, receivers: u64) {
         self.change(id, |incident| {
-            let current = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
-            for update in incident.updates.iter_mut().skip(current) {
+            let last_start = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
+            for update in incident.updates.iter_mut().skip(last_start) {
                 update.addressed |= receivers;
                 update.pending |= receivers;
                 for progress in
@@ -234,13 +249,16 @@ impl Incidents {
         let Some(incident) = self.all.remove(&id) else { return };
         self.index(&incident, Indexing::Remove);
         let subjects = self.by_subject.entry(incident.kind()).or_default();
-        if let Some((subject, ids)) = subjects.remove_with_key(incident.subject.as_str())
-            && ids.len() > 1
-        {
+        let Some((subject, ids)) = subjects.remove_with_key(incident.subject.as_str()) else {
+            return;
+        };
+        let has_other_incidents = ids.len() > 1;
+        if has_other_incidents {
             subjects.insert(subject, ids.iter().copied().filter(|it| *it != id).collect());
         }
     }
 
+    /// Changes an incident, and keeps the indexes correct.
     fn change(&mut self, id: u64, change: impl FnOnce(&mut Incident)) {
         let Some(mut incident) = self.all.remove(&id) else { return };
         self.index(&incident, Indexing::Remove);
@@ -300,12 +318,19 @@ impl Incidents {
     pub(crate) fn is_consistent(&self, receivers: u64) -> bool {
         self.iter().all(|incident| {
             let mut changes = incident.updates.iter().map(IncidentUpdate::change);
-            let is_last = self.find_open(incident.kind(), &incident.subject) == Some(incident);
-            changes.next() == Some(IncidentChange::Opened)
-                && changes.rev().skip(1).all(|it| it != IncidentChange::Resolved)
-                && incident.is_open() == is_last
-                && incident.audience() & !receivers == 0
-                && incident.pending() & !incident.audience() == 0
+            let begins_with_opening = changes.next() == Some(IncidentChange::Opened);
+            let has_update_after_end =
+                changes.rev().skip(1).any(|it| it == IncidentChange::Resolved);
+            let is_found_as_open =
+                self.find_open(incident.kind(), &incident.subject) == Some(incident);
+            let unknown_receivers = incident.audience() & !receivers;
+            let pending_but_unaddressed = incident.pending() & !incident.audience();
+
+            begins_with_opening
+                && !has_update_after_end
+                && incident.is_open() == is_found_as_open
+                && unknown_receivers == 0
+                && pending_but_unaddressed == 0
         })
     }
 }

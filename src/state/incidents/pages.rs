@@ -1,8 +1,13 @@
-//! Which incidents share a page. A pager has an alert for each page, and must get its end under the
-//! same key from any leader, so the key is part of the state.
+//! Decides which incidents share a page, so that a mass failure does not cause one alert for each
+//! cluster.
 //!
-//! A shared page takes incidents for a few seconds, and is sent after that. An incident that joined it
-//! later would notify nobody if the page is acknowledged.
+//! - A *page* is one alert at a paging service, and is identified by a key. Any later leader must
+//!   resolve the alert under the same key, so the key is part of the state.
+//! - A *burst* counts the incidents of clusters that reach one severity within one grace period of
+//!   the monitoring (a minute by default). Its first incidents get their own pages, and the later
+//!   ones share pages.
+//! - A shared page *gathers* incidents for a few seconds, and is sent after that. An incident that
+//!   joined later would notify nobody if the page is already acknowledged.
 
 use muster_log::{FleetEvent, IncidentBurst};
 
@@ -11,20 +16,22 @@ use super::{Incidents, UpdateExt as _, bits};
 use crate::LogTime;
 use crate::monitoring::events::event_id;
 
-/// Incidents of clusters with the same severity that get their own page in a grace period.
+/// How many incidents of a burst get their own page.
 const OWN_PAGES_MAX: u32 = 10;
 
-/// How long a shared page takes incidents, unless the grace period is below a minute.
+/// The longest time for which a shared page gathers incidents.
 const GATHER_US_MAX: u64 = 5_000_000;
-/// Ends the key of a shared page.
-const SHARED: &str = "-group";
+/// A shared page gathers for at most the period of its burst divided by this number.
+const GATHERINGS_PER_BURST: u64 = 12;
+/// The key of a shared page ends with this text.
+const SHARED_SUFFIX: &str = "-group";
 
 /// For how long a shared page takes further incidents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gathering {
     /// The page closes after a few seconds, and the next incident starts another shared page.
     Brief,
-    /// The page is open for its whole burst. Groups without separate deliveries use this rule.
+    /// The page is open for its whole burst. This is the rule below `Feature::SeparateDeliveries`.
     WholeBurst,
 }
 
@@ -41,13 +48,16 @@ impl Incidents {
         restart_if_over(burst, event, period_us, gathering);
         burst.count = burst.count.saturating_add(1);
 
+        // A continued burst directly follows a large one, and shares a page from its first
+        // incident.
         if burst.count <= OWN_PAGES_MAX && !burst.is_continued {
             return event_id(event);
         }
         shared_page(burst, event, period_us, gathering)
     }
 
-    /// Finds or adds the burst of a severity.
+    /// Finds or adds the burst of a severity, so the result is never `None`. The bursts stay sorted
+    /// by severity.
     fn burst_mut(&mut self, severity: i32) -> Option<&mut IncidentBurst> {
         let at = match self.bursts.binary_search_by_key(&severity, |burst| burst.severity) {
             Ok(at) => at,
@@ -64,13 +74,16 @@ impl Incidents {
         self.bursts.iter().any(|burst| burst.page == page && now.0 < burst.page_until_us)
     }
 
-    /// Moves an incident from its shared page to a new one, for `receivers` that the later log entry
-    /// `index` addresses. They may have got the shared page already, and would not be notified again.
+    /// Gives `receivers` a new page for an incident on a shared page, when they are addressed only
+    /// after its start. They may have got the shared page already, and would not be notified again.
+    /// `index` is the current log entry.
     pub(crate) fn separate_page(&mut self, id: u64, receivers: u64, index: u64) {
         self.change(id, |incident| {
             let start = incident.updates.iter_mut().rfind(|update| update.is_start());
             let Some(start) = start else { return };
-            if !start.page.ends_with(SHARED) || start.event().index == index {
+            let is_shared = start.page.ends_with(SHARED_SUFFIX);
+            let has_just_started = start.event().index == index;
+            if !is_shared || has_just_started {
                 return;
             }
 
@@ -112,9 +125,10 @@ fn shared_page(
 ) -> String {
     let is_closed = gathering == Gathering::Brief && event.time_us >= burst.page_until_us;
     if burst.page.is_empty() || is_closed {
-        burst.page = format!("{}{SHARED}", event_id(event));
+        burst.page = format!("{}{SHARED_SUFFIX}", event_id(event));
         if gathering == Gathering::Brief {
-            burst.page_until_us = event.time_us.saturating_add(GATHER_US_MAX.min(period_us / 12));
+            burst.page_until_us =
+                event.time_us.saturating_add(GATHER_US_MAX.min(period_us / GATHERINGS_PER_BURST));
         }
     }
     burst.page.clone()

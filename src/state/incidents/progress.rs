@@ -1,5 +1,14 @@
-//! Which recipients have got an update. It waits for a receiver until each of its recipients has accepted
-//! it, or has rejected it permanently.
+//! Tracks which recipients have got an update of an incident.
+//!
+//! A receiver of e-mail has one *recipient* for each address, and any other receiver has just one.
+//! An update is pending for a receiver until each recipient has *accepted* it or has *skipped* it,
+//! which means that the recipient has refused it permanently.
+//!
+//! The masks `addressed` and `pending` of an update have one bit for each receiver. The masks
+//! `accepted` and `skipped` in a receiver's progress have one bit for each of its recipients.
+//!
+//! A *start* is an opening or an escalation, and the *end* is the resolution. A *page* is an alert
+//! at a paging service, see `pages`.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +24,9 @@ use crate::notifications::{addresses_of, bit_of};
 pub struct Recipient {
     /// The bit of the receiver.
     pub receiver: u64,
-    /// The bits of this recipient among `all` recipients of the receiver.
-    own: u64,
+    /// The bit of this recipient, or `all` if the value stands for the whole receiver.
+    mask: u64,
+    /// The bits of all recipients of the receiver.
     all: u64,
 }
 
@@ -30,10 +40,13 @@ struct Missing {
 }
 
 impl Recipient {
+    /// The recipient at `position` among the receiver's addresses. Without a position, the result
+    /// stands for the whole receiver.
     pub fn new(receiver: &ReceiverRecord, position: Option<u32>) -> Recipient {
-        let all = (1 << addresses_of(receiver).len().max(1)) - 1;
-        let own = position.and_then(|position| 1_u64.checked_shl(position)).unwrap_or(all);
-        Recipient { receiver: bit_of(receiver), own, all }
+        let recipient_count = addresses_of(receiver).len().max(1);
+        let all = (1 << recipient_count) - 1;
+        let mask = position.and_then(|position| 1_u64.checked_shl(position)).unwrap_or(all);
+        Recipient { receiver: bit_of(receiver), mask, all }
     }
 
     fn progress(self, update: &IncidentUpdate) -> Option<&UpdateProgress> {
@@ -42,18 +55,20 @@ impl Recipient {
 
     pub fn waits_for(self, update: &IncidentUpdate) -> bool {
         let done = self.progress(update).map_or(0, |progress| progress.accepted | progress.skipped);
-        update.pending & self.receiver != 0 && self.own & !done != 0
+        update.pending & self.receiver != 0 && self.mask & !done != 0
     }
 
     pub fn has_skipped(self, update: &IncidentUpdate) -> bool {
-        self.skipped_by(update) & self.own != 0
+        self.skipped_mask(update) & self.mask != 0
     }
 
-    fn skipped_by(self, update: &IncidentUpdate) -> u64 {
+    /// The bits of all the receiver's recipients that have skipped the update.
+    fn skipped_mask(self, update: &IncidentUpdate) -> u64 {
         self.progress(update).map_or(0, |progress| progress.skipped)
     }
 
-    fn accepted_by(self, update: &IncidentUpdate) -> u64 {
+    /// The bits of all the receiver's recipients that have accepted the update.
+    fn accepted_mask(self, update: &IncidentUpdate) -> u64 {
         if let Some(progress) = self.progress(update) {
             return progress.accepted;
         }
@@ -78,11 +93,11 @@ impl Recipient {
             self.all
         } else {
             let starts = updates.iter().filter(|update| update.is_start());
-            starts.fold(0, |told, start| told | self.accepted_by(start))
+            starts.fold(0, |mask, start| mask | self.accepted_mask(start))
         };
 
         let skipped =
-            updates.iter().skip(first).fold(0, |all, update| all | self.skipped_by(update));
+            updates.iter().skip(first).fold(0, |mask, update| mask | self.skipped_mask(update));
         let recipients = skipped & concerned;
         (recipients != 0).then_some(Missing { first, recipients })
     }
@@ -95,24 +110,24 @@ impl Recipient {
         sent_pages: &BTreeSet<String>,
         index: u64,
     ) {
-        // Whoever gets an update again also gets the later ones, because an acknowledgement must
-        // follow its start.
-        let mut again = 0;
+        // A recipient that gets an update again also gets the later ones, because an
+        // acknowledgement must follow its start.
+        let mut repeated_for = 0;
         for update in incident.updates.iter_mut().skip(missing.first) {
             if update.addressed & self.receiver == 0 {
                 continue;
             }
 
-            again |= self.skipped_by(update) & missing.recipients;
-            let accepted = self.accepted_by(update) & !again;
+            repeated_for |= self.skipped_mask(update) & missing.recipients;
+            let accepted = self.accepted_mask(update) & !repeated_for;
             // An incident that joined a page which was sent already might notify nobody.
-            let needs_new_page =
-                again != 0 && self.page(update).is_some_and(|page| sent_pages.contains(page));
+            let needs_new_page = repeated_for != 0
+                && self.page(update).is_some_and(|page| sent_pages.contains(page));
             let new_page = format!("{}-{index}", update.page);
 
             self.change(update, |progress| {
                 progress.accepted = accepted;
-                progress.skipped &= !again;
+                progress.skipped &= !repeated_for;
                 if needs_new_page {
                     progress.page = new_page;
                 }
@@ -143,20 +158,22 @@ impl Recipient {
         let progress = progress_mut(update, self.receiver);
         change(progress);
 
-        let is_needed = progress.accepted != self.all || !progress.page.is_empty();
-        if progress.accepted | progress.skipped == self.all {
+        let needs_record = progress.accepted != self.all || !progress.page.is_empty();
+        let done = progress.accepted | progress.skipped;
+        if done == self.all {
             update.pending &= !self.receiver;
         } else {
             update.pending |= self.receiver;
         }
 
-        if !is_needed {
+        if !needs_record {
             update.progress.retain(|progress| progress.receiver != self.receiver);
         }
         update.progress.shrink_to_fit();
     }
 }
 
+/// Finds or adds the record of a receiver's progress.
 #[expect(clippy::indexing_slicing, reason = "it was just found or added")]
 pub(super) fn progress_mut(update: &mut IncidentUpdate, receiver: u64) -> &mut UpdateProgress {
     let all = &mut update.progress;
@@ -170,6 +187,7 @@ pub(super) fn progress_mut(update: &mut IncidentUpdate, receiver: u64) -> &mut U
 /// Translates a set of positions among the `previous` addresses to positions among the `current` ones.
 fn move_bits(set: u64, previous: &[String], current: &[String]) -> u64 {
     let mut moved = 0;
+    // The last address comes first, so that the shifts move it to the highest bit.
     for address in current.iter().rev() {
         let position = previous.iter().position(|old| old == address);
         let is_in_set = position.is_some_and(|at| (set >> at) & 1 == 1);
@@ -179,52 +197,58 @@ fn move_bits(set: u64, previous: &[String], current: &[String]) -> u64 {
 }
 
 impl Incidents {
-    pub(crate) fn deliver(&mut self, delivered: &DeliveredUpdate, to: Recipient) {
+    /// Marks the waiting updates of an incident as accepted or skipped, up to the `delivered` one.
+    pub(crate) fn deliver(&mut self, delivered: &DeliveredUpdate, recipient: Recipient) {
         self.change(delivered.incident, |incident| {
-            let waiting = incident.updates.iter_mut().filter(|update| to.waits_for(update));
+            let waiting = incident.updates.iter_mut().filter(|update| recipient.waits_for(update));
             for update in waiting.filter(|update| update.event().sequence <= delivered.event) {
-                to.change(update, |progress| {
+                recipient.change(update, |progress| {
                     if delivered.is_skipped {
-                        progress.skipped |= to.own;
+                        progress.skipped |= recipient.mask;
                     } else {
-                        progress.accepted |= to.own;
+                        progress.accepted |= recipient.mask;
                     }
                 });
             }
         });
     }
 
-    /// Queues what was skipped and is still true: the problems that persist, and the ends of those that a
-    /// recipient knows. Returns whether there are any. `index` names the current log entry.
+    /// Queues the skipped updates that still matter: the starts of open incidents, and the ends of
+    /// incidents whose start the recipient has accepted. Returns whether anything was queued.
+    /// `index` is the current log entry.
     pub(crate) fn repeat_skipped(&mut self, receiver: &ReceiverRecord, index: u64) -> bool {
-        let to = Recipient::new(receiver, None);
+        let recipient = Recipient::new(receiver, None);
         let is_pager = receiver
             .settings
             .as_ref()
             .is_some_and(|settings| settings.kind() == ReceiverKind::Pagerduty);
-        let sent_pages = if is_pager { self.accepted_pages(to) } else { BTreeSet::new() };
+        let sent_pages = if is_pager { self.accepted_pages(recipient) } else { BTreeSet::new() };
 
-        // A receiver without pages would mistake a late end for the end of the current problem.
-        let current = self.iter().filter(|incident| {
+        // If the subject has a newer open incident, only a pager gets the end of an older one.
+        // Other receivers have no page key, and would mistake it for the end of the open incident.
+        let repeatable = self.iter().filter(|incident| {
             is_pager
                 || incident.is_open()
                 || self.find_open(incident.kind(), &incident.subject).is_none()
         });
-        let due: Vec<_> =
-            current.filter_map(|incident| Some((incident.id, to.missing(incident)?))).collect();
+        let due: Vec<_> = repeatable
+            .filter_map(|incident| Some((incident.id, recipient.missing(incident)?)))
+            .collect();
 
         for (id, missing) in &due {
-            self.change(*id, |incident| to.queue_again(incident, *missing, &sent_pages, index));
+            self.change(*id, |incident| {
+                recipient.queue_again(incident, *missing, &sent_pages, index);
+            });
         }
         !due.is_empty()
     }
 
     /// The keys of the pages of open incidents that a pager has accepted.
-    fn accepted_pages(&self, to: Recipient) -> BTreeSet<String> {
+    fn accepted_pages(&self, recipient: Recipient) -> BTreeSet<String> {
         self.open()
             .flat_map(|incident| &incident.updates)
-            .filter(|update| to.has_accepted(update))
-            .filter_map(|update| to.page(update))
+            .filter(|update| recipient.has_accepted(update))
+            .filter_map(|update| recipient.page(update))
             .map(str::to_owned)
             .collect()
     }
@@ -232,22 +256,24 @@ impl Incidents {
     /// Keeps the progress of each address when the recipients of a receiver change.
     pub(crate) fn move_recipients(&mut self, previous: &[String], receiver: &ReceiverRecord) {
         let moved = |set: u64| move_bits(set, previous, addresses_of(receiver));
-        let to = Recipient::new(receiver, None);
-        let begun = self
-            .iter()
-            .filter(|incident| incident.updates.iter().any(|update| to.progress(update).is_some()));
+        let recipient = Recipient::new(receiver, None);
+        let with_progress = self.iter().filter(|incident| {
+            incident.updates.iter().any(|update| recipient.progress(update).is_some())
+        });
 
-        for id in begun.map(|incident| incident.id).collect::<Vec<_>>() {
+        for id in with_progress.map(|incident| incident.id).collect::<Vec<_>>() {
             self.change(id, |incident| {
                 // A new recipient needs nothing of an incident that is resolved and delivered.
-                let is_past = !incident.is_open() && incident.pending() & to.receiver == 0;
-                for update in
-                    incident.updates.iter_mut().filter(|update| to.progress(update).is_some())
+                let is_past = !incident.is_open() && incident.pending() & recipient.receiver == 0;
+                for update in incident
+                    .updates
+                    .iter_mut()
+                    .filter(|update| recipient.progress(update).is_some())
                 {
-                    to.change(update, |progress| {
+                    recipient.change(update, |progress| {
                         progress.skipped = moved(progress.skipped);
                         progress.accepted = if is_past {
-                            to.all & !progress.skipped
+                            recipient.all & !progress.skipped
                         } else {
                             moved(progress.accepted)
                         };

@@ -1,4 +1,12 @@
-//! Compares what an agent has seen at its cluster with what this server expects there.
+//! Compares what an agent has seen at its cluster with what this server expects there. Each
+//! condition in `conditions.rs` has a method of the same name here, except `agent`.
+//!
+//! The *observation* is the part of a report that says what the agent has read from pachd. It is
+//! absent if the agent or a replica is of an earlier release. A check then uses what the rest of
+//! the report shows, or has the verdict `Unknown`.
+//!
+//! The fields `policies`, `locks` and `license` of a report are numbers: the version of the
+//! policies, and the revisions of the locks and of the license, that the cluster has.
 
 use muster_log::{
     ClusterObservation, ConditionKind as Kind, LicenseState, ManagedCluster, SyncReport,
@@ -7,18 +15,20 @@ use muster_types::v1::DriftKind;
 
 use super::conditions::{Verdict, applied_locks};
 use super::policies;
-use super::reports::observed_name;
+use super::reports::stored_form;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::license::effective_expiry;
 use crate::{LogTime, State};
 
-/// Grace periods without the hourly heartbeat of pachd, until the agent asks it for one. It does not
-/// ask regularly, because pachd never closes the connection of a heartbeat.
-const PACHD_LATE: u64 = 65;
+/// After this many grace periods without the hourly heartbeat of pachd, the agent asks pachd for
+/// one. A grace period is a minute by default, so the heartbeat is then five minutes late. The
+/// agent does not ask regularly, because pachd never closes the connection of a heartbeat.
+const PACHD_LATE_PERIODS: u64 = 65;
 
-/// Grace periods until pachd is taken to have another license server.
-const PACHD_MISSING: u64 = 75;
+/// After this many grace periods without a heartbeat, pachd is taken to have another license
+/// server. By default, the requested heartbeat has then had ten minutes to arrive.
+const PACHD_MISSING_PERIODS: u64 = 75;
 
 const NOT_OBSERVED: Verdict = Verdict::Unknown("the agent or a replica is of an earlier release");
 const NOT_READABLE: Verdict = Verdict::Unknown("the agent cannot read it");
@@ -30,7 +40,7 @@ fn require<T: Into<String>>(holds: bool, detail: impl FnOnce() -> T) -> Check {
     if holds { Ok(()) } else { Err(Verdict::Failed(detail().into())) }
 }
 
-fn require_none(problem: &str) -> Check {
+fn require_no_problem(problem: &str) -> Check {
     require(problem.is_empty(), || problem)
 }
 
@@ -43,7 +53,7 @@ pub(super) struct Checks<'a> {
 }
 
 impl<'a> Checks<'a> {
-    /// None unless the cluster is managed.
+    /// Returns none unless the cluster is managed.
     pub(super) fn new(state: &'a State, id: &str, now: LogTime) -> Option<Checks<'a>> {
         let row = state.management.clusters.get(id)?;
         Some(Checks {
@@ -57,6 +67,7 @@ impl<'a> Checks<'a> {
 
     pub(super) fn verdict(&self, kind: Kind) -> Verdict {
         let check = match kind {
+            // `State::conditions` judges the agent by the age of its report.
             Kind::Unspecified | Kind::Agent => Ok(()),
             Kind::Pachd => self.pachd(),
             Kind::Auth => self.auth(),
@@ -75,13 +86,15 @@ impl<'a> Checks<'a> {
     }
 
     /// The observation, if pachd has answered.
-    fn seen(&self) -> Result<&'a ClusterObservation, Verdict> {
-        let seen = self.report.observation.as_ref().ok_or(NOT_OBSERVED)?;
-        if seen.pachd_problem.is_empty() { Ok(seen) } else { Err(NOT_READABLE) }
+    fn observation(&self) -> Result<&'a ClusterObservation, Verdict> {
+        let observation = self.report.observation.as_ref().ok_or(NOT_OBSERVED)?;
+        if observation.pachd_problem.is_empty() { Ok(observation) } else { Err(NOT_READABLE) }
     }
 
-    /// Passes if the agent can see what only an administrator of a running pachd can see.
-    fn readable(&self) -> Check {
+    /// Gives the verdict `Unknown` if pachd is down, has auth off, or refuses the agent's token.
+    /// The agent then cannot read tokens, roles or the login, and another condition shows the
+    /// cause.
+    fn require_admin_access(&self) -> Check {
         let basics = [self.pachd(), self.auth(), self.token()];
         if basics.iter().any(|check| matches!(check, Err(Verdict::Failed(_)))) {
             Err(NOT_READABLE)
@@ -92,34 +105,40 @@ impl<'a> Checks<'a> {
 
     fn pachd(&self) -> Check {
         match &self.report.observation {
-            Some(seen) => require_none(&seen.pachd_problem),
-            // The last heartbeat may be older than the report.
+            Some(observation) => require_no_problem(&observation.pachd_problem),
+            // Without an observation, the problem of pachd comes from the last heartbeat. That
+            // heartbeat may be outdated, so it counts only if the report has a problem too.
             None if self.report.problem.is_empty() => Ok(()),
-            None => require_none(self.cluster.problem()),
+            None => require_no_problem(self.cluster.problem()),
         }
     }
 
-    /// The agent of an earlier release tells of a failure only in the text of its problem.
-    fn require_no_problem_with(&self, text: &str) -> Check {
+    /// Fails if the report has no observation and its problem contains `text`. Such a report tells
+    /// of a failure only in that way.
+    fn fail_if_old_report_says(&self, text: &str) -> Check {
         let SyncReport { observation, problem, .. } = self.report;
         require(observation.is_some() || !problem.contains(text), || problem)
     }
 
     fn auth(&self) -> Check {
-        self.require_no_problem_with("the auth service is not activated")?;
+        self.fail_if_old_report_says("the auth service is not activated")?;
         require(
-            !self.seen()?.is_auth_off,
+            !self.observation()?.is_auth_off,
             || "auth is off, so everybody can read and change its data",
         )
     }
 
     fn token(&self) -> Check {
-        self.require_no_problem_with("does not accept the agent")?;
-        let seen = self.seen()?;
-        if seen.is_auth_off {
+        self.fail_if_old_report_says("does not accept the agent")?;
+        let observation = self.observation()?;
+        // Without auth, nobody can tell whether pachd would accept the agent's token.
+        if observation.is_auth_off {
             return Err(NOT_READABLE);
         }
-        require(!seen.is_token_refused, || "pachd does not accept the agent as its administrator")
+        require(
+            !observation.is_token_refused,
+            || "pachd does not accept the agent as its administrator",
+        )
     }
 
     fn deployment(&self) -> Check {
@@ -128,15 +147,16 @@ impl<'a> Checks<'a> {
             || "two agents report with its credentials, so a copy of the cluster or of its agent runs",
         )?;
 
-        let seen = &self.seen()?.deployment_id;
-        let enrolled = observed_name(self.cluster.deployment_id());
-        require(enrolled.is_empty() || *seen == enrolled, || {
-            format!("the agent manages the deployment {seen}, but {enrolled} is enrolled")
+        let observed_id = &self.observation()?.deployment_id;
+        let enrolled_id = stored_form(self.cluster.deployment_id());
+        require(enrolled_id.is_empty() || *observed_id == enrolled_id, || {
+            format!("the agent manages the deployment {observed_id}, but {enrolled_id} is enrolled")
         })
     }
 
     fn license(&self) -> Check {
-        match self.seen()?.license_state.as_str() {
+        match self.observation()?.license_state.as_str() {
+            // The state is empty if pachd needs no license.
             "" | "ACTIVE" => Ok(()),
             // The expiry of Muster's license is one incident for the whole fleet.
             "EXPIRED" if self.state.licensing.state(self.now) == LicenseState::Expired => {
@@ -148,72 +168,106 @@ impl<'a> Checks<'a> {
         }
     }
 
+    /// Fails while the agent has locks or policies that a restore has discarded here.
     fn restore(&self) -> Check {
-        if let Some(user) = self.state.management.lost_locks_of(self.report).next() {
+        if let Some(user) = self.state.management.orphaned_locks_in(self.report).next() {
             return Err(Verdict::Failed(format!("Muster has lost locks, such as that of {user}")));
         }
         require(
-            !self.report.has_newer_state || self.has_policies(),
+            !self.report.has_newer_state || self.has_current_policies(),
             || "its agent keeps policies that a restore has lost",
         )
     }
 
     fn locks(&self) -> Check {
-        self.readable()?;
-        require_none(self.seen().map_or(&self.report.problem, |seen| &seen.locks_problem))?;
+        self.require_admin_access()?;
+        require_no_problem(
+            self.observation()
+                .map_or(&self.report.problem, |observation| &observation.locks_problem),
+        )?;
         let has_all = applied_locks(self.report) >= self.state.management.locks.revision();
         if has_all { Ok(()) } else { Err(Verdict::Pending("its agent has not applied all locks")) }
     }
 
-    fn has_policies(&self) -> bool {
-        self.report.policies == policies::version(self.state.management.policies.of(self.cluster))
+    fn has_current_policies(&self) -> bool {
+        let applied_version = self.report.policies;
+        let current_version = policies::version(self.state.management.policies.of(self.cluster));
+        applied_version == current_version
     }
 
     fn policies(&self) -> Check {
-        self.readable()?;
-        require_none(self.seen().map_or(&self.report.problem, |seen| &seen.policies_problem))?;
-        if self.has_policies() {
+        self.require_admin_access()?;
+        require_no_problem(
+            self.observation()
+                .map_or(&self.report.problem, |observation| &observation.policies_problem),
+        )?;
+        if self.has_current_policies() {
             Ok(())
         } else {
             Err(Verdict::Pending("its agent has not applied all policies"))
         }
     }
 
+    /// Users must log in through this server or not at all, because a lock cannot block a login at
+    /// another identity provider.
     fn login(&self) -> Check {
-        self.readable()?;
+        self.require_admin_access()?;
+        if self.report.observation.is_none() {
+            self.login_without_observation()?;
+        }
+
+        let observation = self.observation()?;
+        // pachd still has the previous issuer URL of this server, which must not be mistaken for a
+        // foreign provider. The condition `client` reports the outdated URL.
+        if self.state.issuer_change(&self.row.id).is_some() {
+            return Ok(());
+        }
+        require(
+            observation.issuer.is_empty() || self.state.uses_current_issuer(observation),
+            || {
+                let provider = if observation.has_local_issuer {
+                    "its own provider"
+                } else {
+                    &observation.issuer
+                };
+                format!("users log in at {provider}, where no lock blocks them")
+            },
+        )
+    }
+
+    /// Looks for signs of another identity provider in what this server itself knows of the cluster.
+    fn login_without_observation(&self) -> Check {
         let client = self.cluster.client_id();
-        if self.report.observation.is_none() && !client.is_empty() {
+        if !client.is_empty() {
             require(self.state.identity.clients.get(client).is_some(), || {
                 format!("users log in with the client {client}, which Muster does not have")
             })?;
         }
-        if self.report.observation.is_none() && self.row.clients.is_empty() {
+        // Without a linked client, the cluster may have a provider that gives locked users new
+        // tokens. The agent of an earlier release revokes tokens only until the ID tokens from
+        // before the lock have expired.
+        if self.row.clients.is_empty() {
             require(
-                !self.state.management.locks.outlast_id_tokens(self.now),
+                !self.state.management.locks.has_lock_older_than_id_tokens(self.now),
                 || "it may have a login of its own, and its agent of an earlier release has stopped revoking",
             )?;
         }
-
-        let seen = self.seen()?;
-        if self.state.issuer_change(&self.row.id).is_some() {
-            return Ok(());
-        }
-        require(seen.issuer.is_empty() || self.state.uses_current_issuer(seen), || {
-            let provider = if seen.has_local_issuer { "its own provider" } else { &seen.issuer };
-            format!("users log in at {provider}, where no lock blocks them")
-        })
+        Ok(())
     }
 
+    /// A cluster that logs users in here needs an OIDC client that exists and is linked to it. From
+    /// feature level 5, the login must also work.
     fn client(&self) -> Check {
-        self.readable()?;
-        let seen = self.seen()?;
+        self.require_admin_access()?;
+        let observation = self.observation()?;
         if self.state.has(Feature::CompleteConditions) {
-            self.usable_login(seen)?;
+            self.usable_login(observation)?;
         }
-        if seen.issuer.is_empty() || !self.state.uses_current_issuer(seen) {
+        if observation.issuer.is_empty() || !self.state.uses_current_issuer(observation) {
             return Ok(());
         }
-        let id = &seen.client_id;
+
+        let id = &observation.client_id;
         require(self.state.identity.clients.get(id).is_some(), || {
             format!("its OIDC client {id} does not exist, so nobody can log in")
         })?;
@@ -224,77 +278,97 @@ impl<'a> Checks<'a> {
         })
     }
 
-    fn usable_login(&self, seen: &ClusterObservation) -> Check {
+    /// Fails if nobody can log in, because of pachd's issuer, client secret or redirect URI.
+    fn usable_login(&self, observation: &ClusterObservation) -> Check {
         let fail = |cause: &str| Err(Verdict::Failed(format!("{cause}, so nobody can log in")));
-        if seen.issuer.is_empty() && !self.row.clients.is_empty() && !self.row.issuer.is_empty() {
+        let had_login = !self.row.clients.is_empty() && !self.row.issuer.is_empty();
+        if had_login && observation.issuer.is_empty() {
             return fail("pachd has lost its login");
         }
         if let Some(change) = self.state.issuer_change(&self.row.id) {
             return fail(&format!("pachd has not moved to Muster's new issuer {}", change.current));
         }
-        if !seen.login_problem.is_empty() {
-            return fail(&format!("pachd cannot use its issuer ({})", seen.login_problem));
+        if !observation.login_problem.is_empty() {
+            return fail(&format!("pachd cannot use its issuer ({})", observation.login_problem));
         }
 
-        let id = &seen.client_id;
+        let id = &observation.client_id;
         let Some(client) = self.state.identity.clients.get(id) else { return Ok(()) };
-        if !self.state.uses_current_issuer(seen) || !self.row.clients.contains(id) {
+        if !self.state.uses_current_issuer(observation) || !self.row.clients.contains(id) {
             return Ok(());
         }
-        if seen.has_wrong_client_secret {
+        if observation.has_wrong_client_secret {
             return fail(&format!("pachd has a wrong secret of its OIDC client {id}"));
         }
-        let redirect = &seen.redirect_uri;
-        let is_registered = client.redirect_uris.iter().any(|uri| observed_name(uri) == *redirect);
+        let redirect = &observation.redirect_uri;
+        let is_registered = client.redirect_uris.iter().any(|uri| stored_form(uri) == *redirect);
         if !redirect.is_empty() && !is_registered {
             return fail(&format!("its OIDC client {id} lacks pachd's redirect URI {redirect}"));
         }
         Ok(())
     }
 
-    /// Whether pachd has another license than this server, or has been silent for these grace periods.
-    fn has_other_server(&self, seen: &ClusterObservation, periods: u64) -> bool {
+    /// Whether pachd has a license that may come from another server. There are two signs: the
+    /// license expires at another time than this server's, or pachd has sent no heartbeat for more
+    /// than `grace_periods`.
+    fn is_license_source_in_doubt(
+        &self,
+        observation: &ClusterObservation,
+        grace_periods: u64,
+    ) -> bool {
+        if observation.license_expires == 0 {
+            return false;
+        }
+
         let license = self.state.licensing.record();
-        let mut ends = license
+        let mut expiries = license
             .into_iter()
             .flat_map(|license| [license.expires, effective_expiry(license)])
             .flatten();
-        let silence = self.now.0.saturating_sub(self.row.pachd_seen_us);
-        seen.license_expires != 0
-            && (!ends.any(|end| end.seconds == seen.license_expires)
-                || silence > self.state.fleet.monitoring.grace().saturating_mul(periods))
+        let has_same_license = expiries.any(|expiry| expiry.seconds == observation.license_expires);
+
+        let silence_us = self.now.0.saturating_sub(self.row.pachd_seen_us);
+        let silence_max_us = self.state.fleet.monitoring.grace().saturating_mul(grace_periods);
+        !has_same_license || silence_us > silence_max_us
     }
 
     pub(super) fn wants_heartbeat(&self) -> bool {
-        self.seen().is_ok_and(|seen| self.has_other_server(seen, PACHD_LATE))
+        self.observation().is_ok_and(|observation| {
+            self.is_license_source_in_doubt(observation, PACHD_LATE_PERIODS)
+        })
     }
 
     fn license_server(&self) -> Check {
-        let seen = self.seen()?;
-        if seen.license_expires == 0 && !seen.license_state.is_empty() {
+        let observation = self.observation()?;
+        let has_license = observation.license_expires != 0;
+        let needs_license = !observation.license_state.is_empty();
+        // The license server is recognized by the expiry of the license, and there is none to read.
+        if needs_license && !has_license {
             return Err(NOT_READABLE);
         }
-        if seen.license_expires != 0
-            && self.report.license != self.state.management.counters.license_revision
-        {
+        if has_license && self.report.license != self.state.management.counters.license_revision {
             return Err(Verdict::Pending("pachd has not fetched the current license"));
         }
         require(
-            !self.has_other_server(seen, PACHD_MISSING),
+            !self.is_license_source_in_doubt(observation, PACHD_MISSING_PERIODS),
             || "pachd does not get its license from this Muster",
         )
     }
 
+    /// Fails if pachd has `Refused` a change of a role, or if the agent of an earlier release has
+    /// `Kept` the last administrator after its policy ended. Other drift is no failure. For
+    /// example, a role is `LeftBehind` on purpose if the agent has not bound that role itself.
     fn roles(&self) -> Check {
-        self.readable()?;
-        let lasting = [DriftKind::Refused, DriftKind::Kept].map(i32::from);
-        self.report.drift.iter().try_for_each(|drift| {
-            require(!lasting.contains(&drift.kind), || {
+        self.require_admin_access()?;
+        let failing_kinds = [DriftKind::Refused, DriftKind::Kept].map(i32::from);
+        for drift in &self.report.drift {
+            require(!failing_kinds.contains(&drift.kind), || {
                 format!(
                     "the role {} of {} differs from the policies: {}",
                     drift.role, drift.principal, drift.detail
                 )
-            })
-        })
+            })?;
+        }
+        Ok(())
     }
 }

@@ -1,5 +1,9 @@
 //! The clusters that were enrolled or have a synchronizing agent, and their OIDC clients. Other
 //! clusters have no row here, and so need no memory.
+//!
+//! A cluster gets its *row*, a `ManagedCluster`, with its enrollment, but counts as *managed* only
+//! once the row has a report of the agent. An OIDC client is *linked* to the cluster whose row
+//! lists it.
 
 use std::sync::Arc;
 
@@ -52,22 +56,24 @@ impl ManagedClusters {
 
     /// Changes the row of a cluster, which is created if necessary.
     pub(super) fn modify(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
-        let new = || ManagedCluster { id: id.to_owned(), ..ManagedCluster::default() };
-        let mut cluster = self.get(id).cloned().unwrap_or_else(new);
+        let new_row = || ManagedCluster { id: id.to_owned(), ..ManagedCluster::default() };
+        let mut cluster = self.get(id).cloned().unwrap_or_else(new_row);
         change(&mut cluster);
         self.set(cluster);
     }
 
-    /// Its clients stay, without a link.
+    /// Deletes the row of a cluster. The cluster's OIDC clients still exist, but are no longer
+    /// linked.
     pub(super) fn remove(&mut self, id: &str) {
-        for client in self.by_id.remove(id).iter().flat_map(|it| &it.clients) {
+        let Some(row) = self.by_id.remove(id) else { return };
+        for client in &row.clients {
             self.by_client.remove(client.as_str());
         }
     }
 
     pub(crate) fn unlink(&mut self, client: &str) {
         if let Some(id) = self.by_client.get(client).cloned() {
-            self.modify(&id, |cluster| cluster.clients.retain(|it| it != client));
+            self.modify(&id, |cluster| cluster.clients.retain(|linked| linked != client));
         }
     }
 
@@ -79,17 +85,19 @@ impl ManagedClusters {
 
     /// Whether all clusters exist, and no client is linked to two clusters.
     pub(super) fn is_consistent(&self, state: &State) -> bool {
-        let is_sound = |it: &ManagedCluster| {
-            state.fleet.get(&it.id).is_some() && it.clients.len() <= limits::LINKED_CLIENTS_MAX
+        let is_sound = |row: &ManagedCluster| {
+            state.fleet.get(&row.id).is_some() && row.clients.len() <= limits::LINKED_CLIENTS_MAX
         };
-        self.iter().all(is_sound)
-            && self.iter().map(|it| it.clients.len()).sum::<usize>() == self.by_client.len()
+        // A client in two rows would count twice here, but only once in `by_client`.
+        let link_count: usize = self.iter().map(|row| row.clients.len()).sum();
+        self.iter().all(is_sound) && link_count == self.by_client.len()
     }
 }
 
 impl State {
-    /// Before a cluster is deleted, or the secret of its agent replaced. That keeps locks from the
-    /// cluster, so the `licenseAdmin` tokens that Pachyderm's chart needs must not allow it.
+    /// Checks that the caller may delete a cluster, or replace the secret of its agent. Locks would
+    /// then no longer reach the cluster. So the role `licenseAdmin` is not enough, because
+    /// Pachyderm's Helm chart needs tokens with that role.
     pub(crate) fn check_removal_of_agent(
         &self,
         caller: &Principal,
@@ -101,9 +109,10 @@ impl State {
         self.require_permissions(caller, &[Permission::ClusterModifyBindings])
     }
 
-    /// Changes the row of a registered cluster, and lets those see it who watch the fleet.
+    /// Changes the row of a registered cluster, and notifies the watchers of the fleet.
     pub(super) fn modify_managed(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
         self.management.clusters.modify(id, change);
+        // The empty change only marks the cluster as changed.
         self.fleet.modify(id, |_| ());
     }
 }

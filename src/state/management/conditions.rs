@@ -1,6 +1,8 @@
-//! The conditions under which a managed cluster enforces locks and policies. They are never stored:
-//! they follow from the last report of its agent, the age of that report, and the current state.
-//! "Confirmed" and "applied" in turn follow from them.
+//! The conditions under which a managed cluster enforces locks and policies. They are computed from
+//! the last report of its agent, the age of that report, and the current state. The conditions in
+//! turn decide whether a lock is shown as "confirmed", and a policy as "applied".
+//!
+//! `checks.rs` has the rule of each condition, and `docs/reference/management.md` lists them.
 
 use muster_log::{ConditionKind as Kind, SyncReport};
 
@@ -28,7 +30,7 @@ const CONDITIONS: [(Kind, &str, &str); 13] = [
     (Kind::Roles, "roles", "Correct the policy or the role that muster fleet describe lists as drift."),
 ];
 
-/// Without these, the agent enforces nothing.
+/// If one of these conditions fails, neither locks nor policies count as enforced.
 const BASICS: [Kind; 5] = [Kind::Agent, Kind::Pachd, Kind::Auth, Kind::Token, Kind::Deployment];
 
 pub fn name(kind: Kind) -> &'static str {
@@ -42,9 +44,10 @@ pub fn remedy(name: &str) -> Option<&'static str> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Ok,
-    /// A change is on its way.
+    /// The server has a change that the cluster has not applied yet.
     Pending(&'static str),
     Failed(String),
+    /// The condition cannot be judged, for this reason. That is no failure.
     Unknown(&'static str),
 }
 
@@ -56,7 +59,7 @@ pub struct Condition {
 
 #[derive(Clone, Debug)]
 pub struct Conditions {
-    /// The most basic one first.
+    /// All conditions, beginning with the most basic one.
     pub all: Vec<Condition>,
     /// The revision up to which the agent has applied locks and unlocks.
     pub applied_locks: u64,
@@ -64,20 +67,25 @@ pub struct Conditions {
 
 impl Conditions {
     /// The detail of the first failure among the basic conditions and these further ones.
-    fn failure(&self, further: &[Kind]) -> Option<&str> {
-        self.all.iter().find_map(|Condition { kind, verdict }| {
-            let Verdict::Failed(detail) = verdict else { return None };
-            (BASICS.contains(kind) || further.contains(kind)).then_some(detail.as_str())
-        })
+    fn failure_in_basics_or(&self, further: &[Kind]) -> Option<&str> {
+        for Condition { kind, verdict } in &self.all {
+            if let Verdict::Failed(detail) = verdict
+                && (BASICS.contains(kind) || further.contains(kind))
+            {
+                return Some(detail.as_str());
+            }
+        }
+        None
     }
 
     fn is_ok(&self, kind: Kind) -> bool {
         self.all.iter().any(|condition| condition.kind == kind && condition.verdict == Verdict::Ok)
     }
 
-    /// Why no lock is confirmed, whatever the agent has applied.
+    /// The failure that keeps all locks from being confirmed, even the locks that the agent has
+    /// applied.
     pub fn lock_obstacle(&self) -> Option<&str> {
-        self.failure(&[Kind::Locks, Kind::Login])
+        self.failure_in_basics_or(&[Kind::Locks, Kind::Login])
     }
 
     pub fn are_locks_applied(&self) -> bool {
@@ -85,22 +93,26 @@ impl Conditions {
     }
 
     pub fn are_policies_applied(&self) -> bool {
-        self.is_ok(Kind::Policies) && self.failure(&[Kind::License]).is_none()
+        self.is_ok(Kind::Policies) && self.failure_in_basics_or(&[Kind::License]).is_none()
     }
 }
 
+/// The revision up to which the current agent has applied locks. `report.locks` never decreases, so
+/// it may come from a previous agent, and counts only if the report has no observation.
 pub(super) fn applied_locks(report: &SyncReport) -> u64 {
-    report.observation.as_ref().map_or(report.locks, |seen| seen.locks)
+    report.observation.as_ref().map_or(report.locks, |observation| observation.locks)
 }
 
 impl State {
-    /// None unless the cluster is managed.
+    /// The conditions of a cluster at the time `now`. Returns none unless the cluster is managed.
     pub fn conditions(&self, id: &str, now: LogTime) -> Option<Conditions> {
         let applied_locks = applied_locks(self.management.clusters.report(id)?);
         let mut all = self.reported_conditions(id, now)?;
-        let agent = match self.fleet.get(id)?.health.protection() {
+
+        let agent_verdict = match self.fleet.get(id)?.health.protection() {
+            // The time of the last report is stored only from feature level 4.
             None => Verdict::Unknown("not all replicas are upgraded"),
-            Some(known) if known.is_superseded || protection::is_expired(known, now) => {
+            Some(renewal) if renewal.is_superseded || protection::is_expired(renewal, now) => {
                 for condition in &mut all {
                     condition.verdict = Verdict::Unknown("the last report is too old");
                 }
@@ -108,17 +120,20 @@ impl State {
             }
             Some(_) => Verdict::Ok,
         };
-        all.first_mut()?.verdict = agent;
+
+        // `Kind::Agent` is the first entry of `CONDITIONS`.
+        all.first_mut()?.verdict = agent_verdict;
         Some(Conditions { all, applied_locks })
     }
 
-    /// As if the last report had just arrived.
+    /// The conditions by the content of the last report, however old that report is.
     pub(super) fn reported_conditions(&self, id: &str, now: LogTime) -> Option<Vec<Condition>> {
         let checks = Checks::new(self, id, now)?;
         Some(CONDITIONS.map(|(kind, ..)| Condition { kind, verdict: checks.verdict(kind) }).into())
     }
 
-    /// Whether the agent should make pachd show which license server it has.
+    /// Whether the agent should ask pachd for a heartbeat, whose arrival shows that pachd still
+    /// gets its license from this server.
     pub(super) fn wants_heartbeat(&self, id: &str, now: LogTime) -> bool {
         Checks::new(self, id, now).is_some_and(|checks| checks.wants_heartbeat())
     }

@@ -1,5 +1,14 @@
-//! The locks that a connector owns, because its directory has removed an account. Agents treat them
-//! like any lock. They end when the user returns, and they yield an address to its next owner.
+//! The locks that a connector owns, because its directory has removed an account. Agents treat such
+//! a lock like any other, but it differs from an administrator's lock in two ways:
+//!
+//! - The lock ends when the user returns to the directory.
+//! - The lock *yields* an address, which means frees it, when the directory has given that address
+//!   to another account.
+//!
+//! An *account* is an identity at one connector. A *person*, or *user*, is the human behind one or
+//! more accounts ([`User`]), but `lock.user` is a principal such as `user:ann@example.com`. A
+//! *holder* of an address is an account that has logged in with it, verified, and has not passed it
+//! on (see `identity::addresses`). The *owner* of the address is the person behind its holders.
 
 use std::sync::Arc;
 
@@ -22,32 +31,37 @@ pub(crate) fn connector_principal(id: &str) -> Principal {
 }
 
 impl State {
-    /// Locks one account and its addresses. A lock that exists keeps its owner.
-    pub(crate) fn lock_for_connector(&mut self, key: AccountRef<'_>, reason: &str) {
-        let person = self.user_with(vec![key.to_id()], []);
+    /// Locks one account and its addresses. An existing lock keeps its author. If no lock can be
+    /// stored, the account's access at Muster still ends.
+    pub(crate) fn lock_for_connector(&mut self, account: AccountRef<'_>, reason: &str) {
+        // The empty list adds no names: the person has only the addresses of this account.
+        let person = self.user_with(vec![account.to_id()], []);
         let names = person.names.clone();
-        let Some(lock) = self.existing_or_new_lock(key, &person, reason) else {
+        let Some(lock) = self.existing_or_new_lock(account, &person, reason) else {
             self.end_access(Scope::Lock(&person));
             return;
         };
-        self.enforce(lock, person);
+        self.enforce_lock(lock, person);
 
+        // The directory may already have given one of the addresses to somebody else.
         for name in &names {
-            if self.has_present_holder(key.connector, name) {
-                self.yield_address(key.connector, name);
+            if self.has_present_holder(account.connector, name) {
+                self.yield_address(account.connector, name);
             }
         }
     }
 
-    /// None if the table of locks is full.
+    /// Returns none if the table of locks is full, or if no address of the account is stored.
     fn existing_or_new_lock(
         &mut self,
-        key: AccountRef<'_>,
+        account: AccountRef<'_>,
         person: &User,
         reason: &str,
     ) -> Option<UserLock> {
-        let email = &current_address(self.stored_account(key)?)?.email;
+        let email = &current_address(self.stored_account(account)?)?.email;
         let mut name = format!("{USER_PREFIX}{email}");
+        // An address that now belongs to somebody else must not become the name of the lock.
+        // The lock then gets a placeholder, such as `user:former/ann@example.com`.
         if !person.has_name(&name) {
             name = self.name_for_former_owner(email);
         }
@@ -55,23 +69,32 @@ impl State {
             return Some(existing.clone());
         }
 
-        let lock = self.new_lock(&name, person, &connector_principal(key.connector)).ok()?;
-        Some(UserLock { connector_id: key.connector.to_owned(), reason: reason.to_owned(), ..lock })
-    }
-
-    /// Whether an account that is still in this directory signs in with the address.
-    fn has_present_holder(&self, connector: &str, name: &str) -> bool {
-        let email = name.trim_start_matches(USER_PREFIX);
-        self.holders_of(email).iter().any(|holder| {
-            let key = AccountRef::of_row(holder.account);
-            key.connector == connector
-                && current_address(holder.account).is_some_and(|it| case::is_same(&it.email, email))
-                && !is_absent(holder.account)
-                && self.pending_finding(key).absence() == Absence::None
+        let lock = self.new_lock(&name, person, &connector_principal(account.connector)).ok()?;
+        Some(UserLock {
+            connector_id: account.connector.to_owned(),
+            reason: reason.to_owned(),
+            ..lock
         })
     }
 
-    /// An account has shown a locked address. Its directory has then given the address to it.
+    /// Whether the principal `name` has the current address of an account that is still in the
+    /// directory of this connector.
+    fn has_present_holder(&self, connector: &str, name: &str) -> bool {
+        let email = name.trim_start_matches(USER_PREFIX);
+        self.holders_of(email).iter().any(|holder| {
+            let account = AccountRef::of_row(holder.account);
+            let address = current_address(holder.account);
+            // `is_absent` finds a removal that was carried out, and `pending_finding` finds a
+            // removal that is still waiting.
+            account.connector == connector
+                && address.is_some_and(|address| case::is_same(&address.email, email))
+                && !is_absent(holder.account)
+                && self.pending_finding(account).absence() == Absence::None
+        })
+    }
+
+    /// Runs when an account has tried to log in with an address that a connector has locked. Unless
+    /// that account is itself locked or deactivated, it is taken for the next owner of the address.
     pub(super) fn yield_address_to(&mut self, account: AccountRef<'_>, name: &str) {
         let email = name.trim_start_matches(USER_PREFIX);
         if !self.management.locks.is_account_locked(account) && !self.is_deactivated(account, email)
@@ -88,12 +111,14 @@ impl State {
         }
     }
 
-    pub(crate) fn unlock_for_connector(&mut self, key: AccountRef<'_>) {
-        for lock in self.management.locks.clone().of_account(key) {
-            if lock.connector_id.is_empty() || self.is_absent_elsewhere(lock, key.connector) {
+    /// Ends the locks that connectors have put on an account whose user has returned. An
+    /// administrator's lock, which has no `connector_id`, stays.
+    pub(crate) fn unlock_for_connector(&mut self, account: AccountRef<'_>) {
+        for lock in self.management.locks.clone().of_account(account) {
+            if lock.connector_id.is_empty() || self.is_absent_elsewhere(lock, account.connector) {
                 continue;
             }
-            let author = connector_principal(key.connector);
+            let author = connector_principal(account.connector);
             self.record_change(FleetEventKind::UserUnlocked, &lock.user, &author);
             self.publish_lock(UserLock {
                 is_unlocked: true,
@@ -103,9 +128,10 @@ impl State {
         }
     }
 
-    /// One directory must not undo the removal by another one.
+    /// Whether another connector has removed an account of this lock. A return to one directory
+    /// must not undo the removal from another.
     fn is_absent_elsewhere(&self, lock: &UserLock, connector: &str) -> bool {
-        let mut others = lock.accounts.iter().filter(|id| id.connector_id != connector);
-        others.any(|id| self.stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
+        let mut other_accounts = lock.accounts.iter().filter(|id| id.connector_id != connector);
+        other_accounts.any(|id| self.stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
     }
 }

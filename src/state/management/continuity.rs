@@ -1,42 +1,58 @@
 //! Keeps a cluster enrolled when its deployment ID or the issuer of this server changes, and
 //! notices a copy of the cluster.
+//!
+//! An *observation* is the part of a report that says what the agent has read from pachd. A
+//! *reporter* is one run of an agent, from its start to its end.
 
 use muster_log::{ClusterObservation, ManagedCluster};
 use muster_types::v1::IssuerChange;
 
-use super::reports::observed_name;
+use super::reports::stored_form;
 use super::rotation::agent_name;
 use crate::{LogTime, State};
 
-/// The agents that a cluster remembers. More copies than this could report in turn unnoticed.
+/// How many reporters are stored for a cluster. More copies than this could report in turn
+/// unnoticed.
 const REPORTERS_MAX: usize = 8;
 
-/// Each running agent reports at least twice in this many periods.
+/// For how many report periods a second agent counts as running after it was noticed. Each running
+/// agent reports at least twice in that time.
 const SECOND_AGENT_PERIODS: u64 = 2;
 
 impl State {
-    /// Draws the conclusions from the stored report, which an agent has just sent or renewed.
+    /// Updates the reporters, the deployment ID and the issuer of a cluster from the report that
+    /// its agent has just sent or renewed.
     pub(super) fn follow_cluster(&mut self, id: &str) {
         let report = self.management.clusters.report(id);
-        let Some(seen) = report.and_then(|report| report.observation.clone()) else { return };
-        self.note_reporter(id, &seen);
+        let Some(observation) = report.and_then(|report| report.observation.clone()) else {
+            return;
+        };
+        self.note_reporter(id, &observation);
 
-        // Only a pachd with the enrolled database accepts the agent's token.
-        if !seen.pachd_problem.is_empty() || seen.is_auth_off || seen.is_token_refused {
+        // Only a pachd with the enrolled database accepts the agent's token. Any other pachd may
+        // belong to a different cluster.
+        let accepts_agent = observation.pachd_problem.is_empty()
+            && !observation.is_auth_off
+            && !observation.is_token_refused;
+        if !accepts_agent {
             return;
         }
-        self.adopt_deployment(id, &seen.deployment_id);
-        if self.uses_current_issuer(&seen) {
+        self.adopt_deployment(id, &observation.deployment_id);
+        if self.uses_current_issuer(&observation) {
             self.note_current_issuer(id);
         }
     }
 
-    /// An agent that has stopped never reports again, because each start has its own name.
-    fn note_reporter(&mut self, id: &str, seen: &ClusterObservation) {
+    /// Records which agent has reported. An agent takes a new name at each start, so a name that
+    /// returns after another one shows that two agents run at the same time.
+    fn note_reporter(&mut self, id: &str, observation: &ClusterObservation) {
         let Some(row) = self.management.clusters.get(id) else { return };
         // The agents of earlier releases have no name, and can only be told apart by their pachd.
-        let reporter =
-            if seen.agent_instance.is_empty() { &seen.deployment_id } else { &seen.agent_instance };
+        let reporter = if observation.agent_instance.is_empty() {
+            &observation.deployment_id
+        } else {
+            &observation.agent_instance
+        };
         if reporter.is_empty() || row.reporters.last() == Some(reporter) {
             return;
         }
@@ -60,25 +76,34 @@ impl State {
             && age <= self.report_period().saturating_mul(SECOND_AGENT_PERIODS)
     }
 
-    /// By default, Pachyderm's chart generates another deployment ID at each upgrade.
-    fn adopt_deployment(&mut self, id: &str, current: &str) {
+    /// Registers the deployment ID that the agent has observed, because Pachyderm's chart by
+    /// default generates another ID at each upgrade. While two agents report, the ID may belong to
+    /// a copy, and is not adopted.
+    fn adopt_deployment(&mut self, id: &str, observed_id: &str) {
         let Some(cluster) = self.fleet.get(id) else { return };
         let Some(row) = self.management.clusters.get(id) else { return };
-        let previous = observed_name(cluster.deployment_id());
-        if current.is_empty() || current == previous || self.has_second_agent(row, self.time) {
+        let registered_id = stored_form(cluster.deployment_id());
+        if observed_id.is_empty()
+            || observed_id == registered_id
+            || self.has_second_agent(row, self.time)
+        {
             return;
         }
 
-        self.fleet.modify(id, |cluster| cluster.set_addresses("", "", current));
-        let change = format!("has the new deployment ID {current}");
+        // The empty texts leave both addresses of the cluster unchanged.
+        self.fleet.modify(id, |cluster| cluster.set_addresses("", "", observed_id));
+        let change = format!("has the new deployment ID {observed_id}");
         self.fleet.record_update(id, &agent_name(id), &change);
     }
 
-    pub(super) fn uses_current_issuer(&self, seen: &ClusterObservation) -> bool {
+    /// Whether the cluster logs users in at the issuer that this server has now.
+    pub(super) fn uses_current_issuer(&self, observation: &ClusterObservation) -> bool {
         let Some(config) = self.identity.config() else { return false };
-        !seen.has_local_issuer && observed_name(&config.issuer) == seen.issuer
+        !observation.has_local_issuer && stored_form(&config.issuer) == observation.issuer
     }
 
+    /// Records that the cluster uses this server's issuer, so that a later change can be
+    /// recognized.
     pub(super) fn note_current_issuer(&mut self, id: &str) {
         let Some(config) = self.identity.config() else { return };
         if self.management.clusters.get(id).is_some_and(|row| row.issuer != config.issuer) {
@@ -86,16 +111,18 @@ impl State {
         }
     }
 
-    /// Present while a cluster uses the previous issuer of this server. Any other issuer was chosen
-    /// at the cluster, so the agent must leave it.
+    /// The request to an agent to move its cluster from this server's previous issuer to the
+    /// current one. Any other issuer was chosen at the cluster, so the agent must not replace it.
     pub(super) fn issuer_change(&self, id: &str) -> Option<IssuerChange> {
         let row = self.management.clusters.get(id)?;
-        let seen = row.report.as_ref()?.observation.as_ref()?;
+        let observation = row.report.as_ref()?.observation.as_ref()?;
         let current = &self.identity.config()?.issuer;
 
-        let has_changed = !row.issuer.is_empty() && !current.is_empty() && row.issuer != *current;
-        let uses_previous = !seen.has_local_issuer && seen.issuer == observed_name(&row.issuer);
-        if !has_changed || !uses_previous {
+        let has_issuer_changed =
+            !row.issuer.is_empty() && !current.is_empty() && row.issuer != *current;
+        let uses_previous =
+            !observation.has_local_issuer && observation.issuer == stored_form(&row.issuer);
+        if !has_issuer_changed || !uses_previous {
             return None;
         }
         Some(IssuerChange { previous: row.issuer.clone(), current: current.clone() })

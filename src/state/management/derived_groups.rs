@@ -1,5 +1,11 @@
-//! Derives the groups of each address from the accounts that hold it: those that agents set in their
-//! clusters, and those that Muster enforces itself.
+//! Derives the groups of each address from the accounts that hold it. Connectors give groups to
+//! accounts, but roles are checked for addresses, and a person can have several of both.
+//!
+//! An address has two sets of groups: the *cluster groups*, which agents set in their clusters, and
+//! the *Muster groups*, by which this server authorizes requests.
+//!
+//! An account *holds* the verified addresses with which it has logged in, see
+//! [`crate::identity::addresses`]. *Spellings* of an address differ only in upper and lower case.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,13 +13,14 @@ use std::collections::BTreeSet;
 use muster_log::{Account, KnownUser};
 use muster_text::case;
 
-use super::sorted;
+use super::sorted_distinct;
 use crate::State;
 use crate::auth::principal::{GROUP_PREFIX, USER_PREFIX};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{Holder, current_address, held_addresses};
 
 impl State {
+    /// Records the time of a login under the current address of the account.
     pub(crate) fn note_login(&mut self, account: &Account) {
         if let Some(current) = current_address(account)
             && !current.email.is_empty()
@@ -27,16 +34,15 @@ impl State {
     /// Runs after each change of an account. `removed` are the groups that the change took from it.
     pub(crate) fn derive_groups(&mut self, key: AccountRef<'_>, removed: &BTreeSet<String>) {
         let Some(account) = self.stored_account(key).cloned() else { return };
-        let Some(current) = current_address(&account).filter(|it| !it.email.is_empty()) else {
-            return;
-        };
-        let current_name = format!("{USER_PREFIX}{}", current.email);
-        if account.claimed_us == 0 {
+        let Some(current) = current_address(&account) else { return };
+        let are_groups_known = account.claimed_us > 0;
+        if current.email.is_empty() || !are_groups_known {
             return;
         }
 
+        let current_name = format!("{USER_PREFIX}{}", current.email);
         for address in held_addresses(&account) {
-            let decides = self.decides_groups(&account, &address.email);
+            let is_deciding_account = self.decides_groups(&account, &address.email);
             let name = format!("{USER_PREFIX}{}", address.email);
             // To a cluster and to Muster, each spelling is another user.
             let spellings =
@@ -44,24 +50,28 @@ impl State {
             let spellings: BTreeSet<String> = spellings.chain([name]).collect();
 
             for spelling in &spellings {
-                if decides && *spelling == current_name {
+                if is_deciding_account && *spelling == current_name {
                     self.set_cluster_groups(spelling, &account);
-                } else if decides {
+                } else if is_deciding_account {
                     self.reduce_cluster_groups(spelling, &account);
                 }
-                self.reduce_own_groups(spelling, &address.email, removed);
+                self.reduce_muster_groups(spelling, &address.email, removed);
             }
         }
     }
 
-    /// Clusters get the groups of the holder that has logged in to a cluster last, or else those from
-    /// the first connector. So a login to another application through another connector changes nothing.
+    /// Whether `candidate` decides the cluster groups of an address that several accounts may hold.
+    /// A login to another application through another connector must not change these groups:
+    ///
+    /// 1. If a holder has logged in to a cluster, the holder with the last such login decides.
+    /// 2. Otherwise, the accounts at the connector that has used the address first decide.
     fn decides_groups(&self, candidate: &Account, email: &str) -> bool {
+        // The latest login to a cluster ranks highest, and then the earliest use of the address.
         let rank = |holder: &Holder<'_>| {
             let account = holder.account;
-            let is_current =
-                current_address(account).is_some_and(|it| case::is_same(&it.email, email));
-            // An account that has moved on has not logged in with this address since.
+            let is_current = current_address(account)
+                .is_some_and(|address| case::is_same(&address.email, email));
+            // If the account now has another address, its later logins were not made with this one.
             let cluster_login_us = if is_current {
                 account.cluster_login_us
             } else {
@@ -69,23 +79,26 @@ impl State {
             };
             (cluster_login_us, Reverse(holder.address.first_seen_us))
         };
-        let with_groups =
+        let holders_with_groups =
             self.holders_of(email).into_iter().filter(|holder| holder.account.claimed_us > 0);
-        let Some(Holder { account: first, .. }) = with_groups.max_by_key(rank) else {
+        let Some(Holder { account: top_account, .. }) = holders_with_groups.max_by_key(rank) else {
             return false;
         };
 
-        if first.cluster_login_us > 0 {
-            return first.id == candidate.id;
+        let has_logged_in_to_cluster = top_account.cluster_login_us > 0;
+        if has_logged_in_to_cluster {
+            return top_account.id == candidate.id;
         }
-        AccountRef::of_row(first).connector == AccountRef::of_row(candidate).connector
+        AccountRef::of_row(top_account).connector == AccountRef::of_row(candidate).connector
     }
 
     fn set_cluster_groups(&mut self, name: &str, account: &Account) {
         let mut user = self.management.users.get_or_new(name);
-        let groups = sorted(&account.groups);
-        let has_changed = user.groups_seen_us > 0 && user.groups != groups;
-        // Other clusters may have groups from before their enrollment.
+        let groups = sorted_distinct(&account.groups);
+        let were_groups_known = user.groups_seen_us > 0;
+        let has_changed = were_groups_known && user.groups != groups;
+        // The first login to a cluster is published even without a change, because other clusters
+        // may still have groups from before their enrollment.
         let is_first_login = user.revision == 0 && account.cluster_login_us > 0;
 
         if has_changed || is_first_login {
@@ -95,30 +108,36 @@ impl State {
         self.management.users.set(KnownUser { groups, groups_seen_us: account.claimed_us, ..user });
     }
 
-    /// An earlier address only loses groups, because its tokens must not get new roles.
+    /// `name` is an earlier address or another spelling of the account, and loses the groups that
+    /// the account lacks. Such a name never gains a group, because its tokens must not get new
+    /// roles.
     fn reduce_cluster_groups(&mut self, name: &str, account: &Account) {
         let mut user = self.management.users.get_or_new(name);
-        let count = user.groups.len();
+        let count_before = user.groups.len();
         user.groups.retain(|group| account.groups.contains(group));
 
-        if user.groups.len() < count {
+        if user.groups.len() < count_before {
             user.revision = self.management.next_revision(self.time);
             self.management.users.set(KnownUser { is_first_login: false, ..user });
         }
     }
 
-    /// Only a login to Muster adds a group there. It ends when an account loses it, or none has it.
-    fn reduce_own_groups(&mut self, name: &str, email: &str, removed: &BTreeSet<String>) {
-        let issuers = self.auth.configuration().zip(self.identity.config());
-        if issuers.is_none_or(|(used, built_in)| used.issuer != built_in.issuer) {
+    /// Removes the Muster groups that an account has just been `removed` from, or that no holder of
+    /// the address has. Only a login to Muster adds such a group.
+    fn reduce_muster_groups(&mut self, name: &str, email: &str, removed: &BTreeSet<String>) {
+        // Accounts say nothing about the users who log in to Muster through another provider.
+        let Some(login_config) = self.auth.configuration() else { return };
+        let Some(built_in_provider) = self.identity.config() else { return };
+        if login_config.issuer != built_in_provider.issuer {
             return;
         }
 
-        let held = self.holders_of(email).into_iter().flat_map(|holder| &holder.account.groups);
-        let kept = held
+        let held_groups =
+            self.holders_of(email).into_iter().flat_map(|holder| &holder.account.groups);
+        let kept_groups: BTreeSet<String> = held_groups
             .filter(|group| !removed.contains(*group))
-            .map(|group| format!("{GROUP_PREFIX}{group}"));
-        let kept: BTreeSet<String> = kept.collect();
-        self.auth.groups.keep_claimed(name, &kept, self.time);
+            .map(|group| format!("{GROUP_PREFIX}{group}"))
+            .collect();
+        self.auth.groups.keep_claimed(name, &kept_groups, self.time);
     }
 }

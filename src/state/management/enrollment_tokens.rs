@@ -1,5 +1,8 @@
-//! Tokens that allow only enrolling clusters. They are no auth tokens, so no other
-//! request knows them.
+//! Tokens that allow only enrolling clusters. They are stored apart from auth tokens, so no other
+//! request accepts them.
+//!
+//! An ordinary token has a number of uses and a short lifetime. A *reusable* token is for one
+//! cluster, whose agent can enroll with it again for years.
 
 use std::sync::Arc;
 
@@ -10,7 +13,7 @@ use muster_log::{
 use prost::Message as _;
 
 use super::enrollment::attribute_change;
-use super::{ADMINISTRATOR, Management, require_feature};
+use super::{ADMINISTRATOR, Management, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -32,37 +35,39 @@ pub fn id_of(digest: &[u8]) -> String {
 }
 
 /// The name of a token in the audit log and in events.
-pub(super) fn describe(id: &str) -> String {
+pub(super) fn token_name(id: &str) -> String {
     format!("enrollment-token:{id}")
 }
 
 impl EnrollmentTokens {
-    /// Ordered by ID, including expired ones that are not deleted yet.
+    /// All tokens ordered by ID, including expired tokens that are not deleted yet.
     pub fn iter(&self) -> impl Iterator<Item = &EnrollmentToken> {
         self.by_id.values().map(Arc::as_ref)
     }
 
     /// The token with this digest, unless it has expired. It may be used up.
     pub fn find(&self, digest: &[u8], now: LogTime) -> Result<&EnrollmentToken, Rejection> {
-        let given = secret::read("enrollment_token_digest", digest)?;
-        let is_valid = |it: &&EnrollmentToken| {
-            let stored = secret::read("digest", &it.digest);
-            stored.is_ok_and(|stored| secret::is_same(&stored, &given)) && now.0 <= it.expires_us
-        };
-        let token = self.by_id.get(&id_of(digest)).map(Arc::as_ref).filter(is_valid);
-        token.ok_or_else(|| rejection::new(RejectionKind::EnrollmentTokenInvalid))
+        let given_digest = secret::read("enrollment_token_digest", digest)?;
+        if let Some(token) = self.by_id.get(&id_of(digest))
+            && let Ok(stored_digest) = secret::read("digest", &token.digest)
+            && secret::is_same(&stored_digest, &given_digest)
+            && now.0 <= token.expires_us
+        {
+            return Ok(token.as_ref());
+        }
+        Err(rejection::new(RejectionKind::EnrollmentTokenInvalid))
     }
 
     pub(super) fn set(&mut self, token: EnrollmentToken) {
         self.by_id.insert(id_of(&token.digest), Arc::new(token));
     }
 
-    /// Deletes the reusable tokens that have enrolled a cluster, except the one with the ID `kept`.
-    /// They must neither bring a deleted cluster back, nor displace its successor.
-    pub(super) fn end_reuse(&mut self, cluster: &str, kept: Option<&str>) {
+    /// Deletes the reusable tokens that have enrolled this cluster, except the token `kept_id`.
+    /// They must neither bring a deleted cluster back, nor undo an enrollment with a newer token.
+    pub(super) fn delete_used_reusable(&mut self, cluster: &str, kept_id: Option<&str>) {
         for (id, token) in &self.by_id.clone() {
             let has_enrolled = token.is_reusable && token.uses > 0 && token.cluster == cluster;
-            if has_enrolled && kept != Some(id) {
+            if has_enrolled && kept_id != Some(id) {
                 self.by_id.remove(id);
             }
         }
@@ -74,7 +79,8 @@ impl EnrollmentTokens {
 }
 
 impl Management {
-    /// The new token keeps only the uses that the earlier one has left.
+    /// Runs when a request for a token was repeated, with the digests of both tokens. The earlier
+    /// token is deleted, and its uses count against the new token.
     pub(crate) fn replace_enrollment_token(&mut self, earlier: &[u8], new: &[u8]) {
         let tokens = &mut self.enrollment_tokens.by_id;
         if let Some(earlier) = tokens.remove(&id_of(earlier))
@@ -90,7 +96,7 @@ impl ReplicatedCommand for CreateEnrollmentToken {
     const ACCESS: AccessRule = ADMINISTRATOR;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(describe(&self.token.as_ref().map(|it| id_of(&it.digest)).unwrap_or_default()))
+        Some(token_name(&self.token.as_ref().map(|token| id_of(&token.digest)).unwrap_or_default()))
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
@@ -103,27 +109,14 @@ impl ReplicatedCommand for CreateEnrollmentToken {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         let token = self.token.clone().unwrap_or_default();
-        secret::read("digest", &token.digest)?;
-        limits::check_text("description", &token.description, limits::NOTE_BYTES_MAX)?;
-        NoteRule::of(state).check("description", &token.description)?;
-        limits::check_text("cluster", &token.cluster, limits::TEXT_BYTES_MAX)?;
-        check_visible("cluster", &token.cluster)?;
-        AttributeChange::new(&attribute_change(token.attributes.as_ref()), NoteRule::of(state))?;
-        if !(1..=limits::ENROLLMENT_TOKEN_USES_MAX).contains(&token.max_uses) {
-            return Err(invalid("number of uses", "it must be 1 to 1000"));
-        }
-        if token.is_reusable {
-            state.require(Feature::LastingEnrollments)?;
-            check_reusable(&token, self.seconds)?;
-        } else if !(1..=limits::ENROLLMENT_TOKEN_SECONDS_MAX).contains(&self.seconds) {
-            return Err(invalid("ttl", "it must be at least 1 second and at most 7 days"));
-        }
+        check_token(state, &token, self.seconds)?;
 
+        // Expired tokens are deleted from a copy, because a rejected command must change nothing.
         let now = state.time;
         let mut tokens = state.management.enrollment_tokens.clone();
-        tokens.retain(|it| now.0 <= it.expires_us);
+        tokens.retain(|other| now.0 <= other.expires_us);
         if tokens.by_id.contains_key(&id_of(&token.digest)) {
             return Err(rejection::new(RejectionKind::TokenTaken));
         }
@@ -148,6 +141,27 @@ impl ReplicatedCommand for CreateEnrollmentToken {
     }
 }
 
+/// Checks the fields of a new token, and its lifetime in `seconds`.
+fn check_token(state: &State, token: &EnrollmentToken, seconds: u64) -> Result<(), Rejection> {
+    secret::read("digest", &token.digest)?;
+    limits::check_text("description", &token.description, limits::NOTE_BYTES_MAX)?;
+    NoteRule::of(state).check("description", &token.description)?;
+    limits::check_text("cluster", &token.cluster, limits::TEXT_BYTES_MAX)?;
+    check_visible("cluster", &token.cluster)?;
+    AttributeChange::new(&attribute_change(token.attributes.as_ref()), NoteRule::of(state))?;
+
+    if !(1..=limits::ENROLLMENT_TOKEN_USES_MAX).contains(&token.max_uses) {
+        return Err(invalid("number of uses", "it must be 1 to 1000"));
+    }
+    if token.is_reusable {
+        state.require(Feature::LastingEnrollments)?;
+        check_reusable(token, seconds)?;
+    } else if !(1..=limits::ENROLLMENT_TOKEN_SECONDS_MAX).contains(&seconds) {
+        return Err(invalid("ttl", "it must be at least 1 second and at most 7 days"));
+    }
+    Ok(())
+}
+
 fn check_reusable(token: &EnrollmentToken, seconds: u64) -> Result<(), Rejection> {
     if token.cluster.is_empty() {
         return Err(invalid("cluster", "a reusable token must be for one cluster"));
@@ -162,16 +176,18 @@ impl ReplicatedCommand for RevokeEnrollmentToken {
     const ACCESS: AccessRule = ADMINISTRATOR;
     const GROWS_STATE: bool = false;
 
-    /// What was given is not recorded unless it is an ID: it may be the token itself.
+    /// An unknown ID is not recorded, because the caller may have passed the secret token instead.
     fn audited_resource(&self, state: &State) -> Option<String> {
         let is_known = state.management.enrollment_tokens.by_id.contains_key(&self.id);
-        Some(if is_known { describe(&self.id) } else { "no known enrollment token".to_owned() })
+        Some(if is_known { token_name(&self.id) } else { "no known enrollment token".to_owned() })
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
 
-        let removed = state.management.enrollment_tokens.by_id.remove(&self.id);
-        removed.map(|_| DONE).ok_or_else(|| rejection::new(RejectionKind::EnrollmentTokenUnknown))
+        if state.management.enrollment_tokens.by_id.remove(&self.id).is_none() {
+            return Err(rejection::new(RejectionKind::EnrollmentTokenUnknown));
+        }
+        Ok(DONE)
     }
 }

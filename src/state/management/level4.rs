@@ -1,4 +1,8 @@
-//! Locks and groups in a group below feature level 5, and the migration of its locks.
+//! The rules for locks and groups below feature level 5 (`Feature::People`), and the migration of
+//! locks to that level. Replicas apply these rules until all of them are upgraded. The rules from
+//! level 5 on are in `locking.rs` and `derived_groups.rs`.
+//!
+//! [`super::locks`] explains the terms.
 
 use muster_log::{
     AccountId, FleetEventKind, Grant, KnownUser, LockApplied, LockUser, Rejection, UserLock, reply,
@@ -6,92 +10,116 @@ use muster_log::{
 use muster_text::case;
 
 use super::policies::is_mistyped_user;
-use super::sorted;
+use super::{Management, sorted_distinct};
 use crate::auth::principal::{Principal, USER_PREFIX};
-use crate::identity::accounts::AccountRef;
+use crate::identity::accounts::{AccountRef, ClaimsSource};
 use crate::identity::end_access::Scope;
 use crate::identity::grants::user_of;
 use crate::identity::user::User;
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
-use crate::{State, limits};
+use crate::{LogTime, State, limits};
+
+impl Management {
+    /// To a cluster, each spelling of an address is another user. A login gives its `groups` only to
+    /// its own spelling, and the other spellings lose the groups that the login lacks.
+    fn reduce_groups_of_other_spellings(&mut self, name: &str, groups: &[String], now: LogTime) {
+        let outdated_users: Vec<KnownUser> = self
+            .users
+            .spellings(name)
+            .into_iter()
+            .filter(|user| user.user != name)
+            .filter(|user| user.groups.iter().any(|group| !groups.contains(group)))
+            .cloned()
+            .collect();
+
+        for mut user in outdated_users {
+            user.groups.retain(|group| groups.contains(group));
+            user.revision = self.next_revision(now);
+            self.users.set(user);
+        }
+    }
+}
 
 impl State {
-    /// Records a login or a refresh. Unless the identity provider `was_asked`, the groups are those of
-    /// an earlier login, and could undo a later change.
-    pub(crate) fn record_user(&mut self, grant: &Grant, was_asked: bool) {
-        let Some(person) = grant.person.as_ref().filter(|it| !it.email.is_empty()) else { return };
+    /// Records a login or a refresh. The groups of the grant count only if the connector
+    /// was asked for them just now. Otherwise they come from an earlier login, and could undo a
+    /// later change.
+    pub(crate) fn record_user(&mut self, grant: &Grant, source: ClaimsSource) {
+        let Some(person) = &grant.person else { return };
+        if person.email.is_empty() {
+            return;
+        }
         if !self.has(Feature::CentralManagement) || self.has(Feature::People) {
             return;
         }
+
         // A login with an unverified address must not decide about the groups of its owner.
-        let has_groups =
-            was_asked && person.email_verified && grant.scopes.iter().any(|it| it == "groups");
+        let has_trusted_groups = source == ClaimsSource::Provider
+            && person.email_verified
+            && grant.scopes.iter().any(|scope| scope == "groups");
 
         let management = &mut self.management;
         let mut user = management.users.get_or_new(&user_of(grant));
         user.seen_us = self.time.0;
-        if has_groups {
-            let groups = sorted(&person.groups);
-            if user.groups_seen_us > 0 && user.groups != groups {
+        if has_trusted_groups {
+            let groups = sorted_distinct(&person.groups);
+            let were_groups_known = user.groups_seen_us > 0;
+            if were_groups_known && user.groups != groups {
                 user.revision = management.next_revision(self.time);
             }
-            // To a cluster, each spelling is another user. The others only lose groups.
-            let others = management.users.spellings(&user.user).into_iter();
-            let others = others.filter(|it| it.user != user.user);
-            let others = others.filter(|it| it.groups.iter().any(|name| !groups.contains(name)));
-            let others: Vec<KnownUser> = others.cloned().collect();
-            for mut other in others {
-                other.groups.retain(|name| groups.contains(name));
-                other.revision = management.next_revision(self.time);
-                management.users.set(other);
-            }
+            management.reduce_groups_of_other_spellings(&user.user, &groups, self.time);
             user.groups = groups;
             user.groups_seen_us = self.time.0;
         }
         management.users.set(user);
     }
 
-    /// Extends the lock of `user`, if there is one, to an account that has just shown that address.
+    /// Extends the active lock of `user` to any account that has tried to log in with that address,
+    /// and to the other addresses of that account.
     pub(super) fn extend_lock_to_anybody(&mut self, user: &str, account: AccountId) {
-        let lock = self.management.locks.get(user).filter(|lock| {
-            !lock.is_unlocked
-                && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX
-                && !lock.accounts.contains(&account)
-        });
-        let Some(mut lock) = lock.cloned() else { return };
+        let Some(lock) = self.management.locks.get(user) else { return };
+        let is_full = lock.accounts.len() >= limits::LOCK_ACCOUNTS_MAX;
+        if lock.is_unlocked || is_full || lock.accounts.contains(&account) {
+            return;
+        }
+
+        let mut lock = lock.clone();
         lock.accounts.push(account);
         self.management.locks.set(lock.clone());
 
-        let mut found = self.find_user(user);
-        self.end_access(Scope::Lock(&found));
-        found.names.retain(|name| *name != lock.user && !lock.spellings.contains(name));
-        lock.spellings.extend(found.names);
+        let mut person = self.find_user(user);
+        self.end_access(Scope::Lock(&person));
+
+        person.names.retain(|name| *name != lock.user && !lock.spellings.contains(name));
+        lock.spellings.extend(person.names);
         lock.spellings.truncate(limits::LOCK_SPELLINGS_MAX);
         lock.id_tokens_ended_us = self.time.0;
         lock.revision = self.management.next_revision(self.time);
         self.management.locks.set(lock);
     }
 
-    /// Makes Muster refuse the addresses whose tokens agents revoke, when the group gets
-    /// `Feature::People`. An address with which somebody else has logged in since leaves its lock.
+    /// Migrates the active locks when the group gets `Feature::People`. From then on, Muster itself
+    /// refuses all spellings of a lock, so their tokens are revoked here. An address with which
+    /// somebody else has logged in since the lock began is taken out of the lock.
     pub(crate) fn complete_locks(&mut self) {
-        for before in self.management.locks.clone().after(0).filter(|lock| !lock.is_unlocked) {
-            let mut lock = UserLock { blocks_spellings: true, ..before.clone() };
-            lock.spellings.retain(|name| !self.has_new_owner(name, before));
-            if lock.spellings != before.spellings {
+        for old_lock in self.management.locks.clone().active() {
+            let mut lock = UserLock { blocks_spellings: true, ..old_lock.clone() };
+            lock.spellings.retain(|name| !self.has_new_owner(name, old_lock));
+            if lock.spellings != old_lock.spellings {
                 lock.revision = self.management.next_revision(self.time);
             }
             self.management.locks.set(lock);
         }
 
-        let locked =
+        let locked_names =
             self.auth.tokens.subjects().filter(|name| self.management.locks.is_locked(name));
-        for name in locked.map(str::to_owned).collect::<Vec<_>>() {
+        for name in locked_names.map(str::to_owned).collect::<Vec<_>>() {
             self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
         }
     }
 
+    /// Whether an account outside the lock has logged in with this address since the lock began.
     fn has_new_owner(&self, name: &str, lock: &UserLock) -> bool {
         let holders = self.holders_of(name.trim_start_matches(USER_PREFIX));
         holders.iter().any(|holder| {
@@ -101,64 +129,51 @@ impl State {
     }
 }
 
+/// Executes `LockUser`. At level 3, a lock covers only the spellings of one address. At level 4
+/// (`Feature::Accounts`), it also covers the accounts that have used the address.
 pub(super) fn lock(
     command: &LockUser,
     state: &mut State,
     caller: &Principal,
 ) -> Result<reply::Kind, Rejection> {
-    let known = state.management.locks.get(&command.user).cloned();
-    let user =
-        known.as_ref().map_or_else(|| command.user.to_ascii_lowercase(), |lock| lock.user.clone());
-    let has_accounts = state.has(Feature::Accounts);
-    let mut found = if has_accounts {
-        state.find_user(&command.user)
-    } else {
-        let names = state.spellings_of(&user);
-        User { is_known: !names.is_empty(), names, accounts: Vec::new() }
-    };
-    if known.is_none() {
+    let stored_lock = state.management.locks.get(&command.user).cloned();
+    let lock_name = stored_lock
+        .as_ref()
+        .map_or_else(|| command.user.to_ascii_lowercase(), |lock| lock.user.clone());
+    let locks_cover_accounts = state.has(Feature::Accounts);
+    let mut person = find_user_to_lock(state, &command.user, &lock_name);
+    if stored_lock.is_none() {
         // A user who has logged in can be locked, however odd the connector's address is.
-        if !found.is_known && is_mistyped_user(&user) {
+        if !person.is_known && is_mistyped_user(&lock_name) {
             return Err(invalid("user", "it must be one e-mail address, without a name"));
         }
         state.management.locks.make_room()?;
     }
 
-    found.names.extend([user.clone(), command.user.clone()]);
-    if let Some(lock) = &known {
-        // After an unlock, the other addresses may have got new owners.
-        let spellings =
-            lock.spellings.iter().filter(|name| !lock.is_unlocked || case::is_same(name, &user));
-        found.names.extend(spellings.cloned());
+    person.names.extend([lock_name.clone(), command.user.clone()]);
+    if let Some(lock) = &stored_lock {
+        person.names.extend(spellings_to_keep(lock).cloned());
     }
-    let ended = if has_accounts {
-        state.end_access(Scope::Lock(&found))
+    let ended = if locks_cover_accounts {
+        state.end_access(Scope::Lock(&person))
     } else {
-        state.lock_spellings(&user, &found.names, caller)
+        state.lock_spellings(&lock_name, &person.names, caller)
     };
-    found.names.remove(&user);
+    person.names.remove(&lock_name);
 
-    let active = known.filter(|it| !it.is_unlocked);
-    let was_locked = active.is_some();
-    if !was_locked {
-        state.record_change(FleetEventKind::UserLocked, &user, caller);
-    }
-    let mut lock = active.unwrap_or_else(|| UserLock {
-        user,
-        locked_by: caller.name().to_owned(),
-        locked_us: state.time.0,
-        id_tokens_until_us: state.id_token_expiry(state.time).0,
-        ..UserLock::default()
-    });
+    let active_lock = stored_lock.filter(|lock| !lock.is_unlocked);
+    let was_locked = active_lock.is_some();
+    let mut lock = active_lock.unwrap_or_else(|| start_lock(state, lock_name, caller));
     if !command.reason.is_empty() {
         lock.reason.clone_from(&command.reason);
     }
-    if has_accounts {
+    if locks_cover_accounts {
         lock.folds_case = true;
         lock.id_tokens_ended_us = state.time.0;
     }
-    lock.accounts = found.accounts;
-    lock.spellings = found.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
+    lock.accounts = person.accounts;
+    lock.spellings = person.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
+
     lock.revision = state.management.next_revision(state.time);
     state.management.locks.set(lock.clone());
     state.management.orphaned_locks.remove(&case::fold(&command.user));
@@ -168,7 +183,33 @@ pub(super) fn lock(
         tokens: ended.tokens,
         refresh_tokens: ended.refresh_tokens,
         sessions: ended.sessions,
-        is_known: found.is_known,
+        is_known: person.is_known,
         has_withdrawn_keys: ended.has_withdrawn_keys,
     }))
+}
+
+fn find_user_to_lock(state: &State, given_name: &str, lock_name: &str) -> User {
+    if state.has(Feature::Accounts) {
+        return state.find_user(given_name);
+    }
+    let names = state.spellings_of(lock_name);
+    User { is_known: !names.is_empty(), names, accounts: Vec::new() }
+}
+
+/// The spellings that stay when a user is locked again. An ended lock keeps only the spellings of its
+/// own address, because the other addresses may have got new owners since the unlock.
+fn spellings_to_keep(lock: &UserLock) -> impl Iterator<Item = &String> {
+    lock.spellings.iter().filter(move |name| !lock.is_unlocked || case::is_same(name, &lock.user))
+}
+
+/// Records the event of a new lock, and returns the lock without storing it.
+fn start_lock(state: &mut State, user: String, caller: &Principal) -> UserLock {
+    state.record_change(FleetEventKind::UserLocked, &user, caller);
+    UserLock {
+        user,
+        locked_by: caller.name().to_owned(),
+        locked_us: state.time.0,
+        id_tokens_until_us: state.id_token_expiry(state.time).0,
+        ..UserLock::default()
+    }
 }

@@ -1,17 +1,21 @@
-//! Which clusters have not fetched the license since it was replaced.
+//! Tracks which clusters have not fetched the license since it was replaced. pachd gets the license
+//! in the response to its own heartbeat, and not through the heartbeats of its agent.
 
-use muster_log::{Beat, License};
+use muster_log::{Beat, License, ManagedCluster, SyncReport};
 
 use super::Management;
 use crate::fleet::Cluster;
 use crate::{LogTime, State};
 
 impl State {
-    /// After a command, with the license from before it.
+    /// Gives the license a new revision if the last command has replaced it. `before` is the
+    /// license from before that command.
     pub(super) fn note_license(&mut self, before: Option<&License>) {
-        let (Some(before), Some(after)) = (before, self.licensing.record()) else { return };
-        // Not the code, whose stored form also changes with the data key.
-        let terms = |it: &License| (it.expires, it.grace_days, it.max_clusters);
+        let Some(before) = before else { return };
+        let Some(after) = self.licensing.record() else { return };
+
+        // The activation code is not compared, because its stored form also changes with the data key.
+        let terms = |license: &License| (license.expires, license.grace_days, license.max_clusters);
         if terms(before) != terms(after) || before.customer != after.customer {
             self.management.counters.license_revision = self.management.next_revision(self.time);
             self.management.counters.license_changed_us = self.time.0;
@@ -25,31 +29,49 @@ impl Management {
         LogTime(self.counters.license_changed_us)
     }
 
+    /// Whether the pachd of a cluster has yet to fetch the current license.
     pub fn is_license_pending(&self, id: &str, cluster: &Cluster) -> bool {
-        let changed = self.license_changed();
-        let revision = self.counters.license_revision;
-        if cluster.enterprise_server || cluster.created_at >= changed {
+        let changed_at = self.license_changed();
+        if cluster.enterprise_server || cluster.created_at >= changed_at {
             return false;
         }
-        match self.clusters.get(id).and_then(|it| Some((it.report.as_ref()?, it.fetched_license))) {
-            // The heartbeats of its agent do not reach pachd.
-            Some((report, fetched)) => match &report.observation {
-                // pachd may have got the license of another server, or have given it up.
-                Some(seen) if !seen.license_state.is_empty() => {
-                    fetched != revision || seen.license_expires == 0
-                }
-                _ => report.license != revision && fetched != revision,
-            },
-            None => cluster.last_heartbeat < changed,
+
+        // The last heartbeat of a managed cluster proves nothing, as its agent may have sent it.
+        if let Some(row) = self.clusters.get(id)
+            && let Some(report) = &row.report
+        {
+            return !self.has_current_license(row, report);
         }
+        cluster.last_heartbeat < changed_at
     }
 
-    /// After an accepted heartbeat. Its time is stored from `Feature::Conditions` on.
-    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat, time: Option<LogTime>) {
-        let seen = (self.counters.license_revision, time.map_or(0, |time| time.0));
-        if heartbeat.report.is_none() && self.clusters.get(&heartbeat.id).is_some() {
-            self.clusters
-                .modify(&heartbeat.id, |row| (row.fetched_license, row.pachd_seen_us) = seen);
+    fn has_current_license(&self, row: &ManagedCluster, report: &SyncReport) -> bool {
+        let revision = self.counters.license_revision;
+        let has_fetched_from_this_server = row.fetched_license == revision;
+
+        // The license state is empty if pachd needs no license, or if the agent cannot ask pachd.
+        if let Some(observation) = &report.observation
+            && !observation.license_state.is_empty()
+        {
+            // The agent's confirmation is not enough: pachd may have got the license of another
+            // server, or may have dropped its license since.
+            return has_fetched_from_this_server && observation.license_expires != 0;
         }
+        has_fetched_from_this_server || report.license == revision
+    }
+
+    /// Runs after an accepted heartbeat, and notes that pachd has fetched the license. `time` is none
+    /// below `Feature::Conditions`, where the time is not stored.
+    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat, time: Option<LogTime>) {
+        let is_from_agent = heartbeat.report.is_some();
+        if is_from_agent || self.clusters.get(&heartbeat.id).is_none() {
+            return;
+        }
+
+        let revision = self.counters.license_revision;
+        self.clusters.modify(&heartbeat.id, |row| {
+            row.fetched_license = revision;
+            row.pachd_seen_us = time.map_or(0, |time| time.0);
+        });
     }
 }

@@ -1,4 +1,7 @@
-//! Locks a person.
+//! Locks a person: ends their access at Muster, and publishes the lock, so that agents revoke their
+//! tokens in all managed clusters. [`super::locks`] explains the terms.
+//!
+//! A *person* is a [`User`]: all accounts and principals that belong to one human.
 
 use muster_log::{AccountId, FleetEventKind, LockApplied, LockUser, Rejection, UserLock, reply};
 use muster_pachyderm::auth_v2::Permission;
@@ -6,7 +9,7 @@ use muster_text::case;
 
 use super::locks::check_user;
 use super::policies::is_mistyped_user;
-use super::{level4, require_feature};
+use super::{level4, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::ReplicatedCommand;
@@ -22,7 +25,7 @@ use crate::{LogTime, State, limits};
 impl ReplicatedCommand for LockUser {
     const ACCESS: AccessRule =
         AccessRule::PermissionIfAuthOn(Permission::ClusterAuthRevokeUserTokens);
-    /// As a revocation, it must work when a disk is nearly full.
+    /// Revoking access must also work when a disk is nearly full.
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -30,7 +33,7 @@ impl ReplicatedCommand for LockUser {
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
-        Some(self.reason.clone()).filter(|it| !it.is_empty())
+        if self.reason.is_empty() { None } else { Some(self.reason.clone()) }
     }
 
     fn check_names(&self, state: &State) -> Result<(), Rejection> {
@@ -38,7 +41,7 @@ impl ReplicatedCommand for LockUser {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         check_user(&self.user)?;
         limits::check_text("reason", &self.reason, limits::NOTE_BYTES_MAX)?;
         if !state.has(Feature::People) {
@@ -46,14 +49,15 @@ impl ReplicatedCommand for LockUser {
         }
 
         let person = state.find_person(&self.user)?;
-        let active = state.lock_of_person(&self.user, &person).cloned();
-        let was_locked = active.is_some();
-        let mut lock = match active {
+        let active_lock = state.lock_of_person(&self.user, &person).cloned();
+        let was_locked = active_lock.is_some();
+        let mut lock = match active_lock {
             Some(lock) => lock,
             None => state.new_lock(&self.user, &person, caller)?,
         };
 
-        // The lock of a directory becomes the caller's, so that it outlasts the user's return.
+        // A connector's lock ends when the user returns to the directory. The caller takes such a
+        // lock over, so that it outlasts the return.
         if !lock.connector_id.is_empty() {
             lock.connector_id.clear();
             caller.name().clone_into(&mut lock.locked_by);
@@ -62,7 +66,9 @@ impl ReplicatedCommand for LockUser {
             lock.reason.clone_from(&self.reason);
         }
         state.management.orphaned_locks.remove(&case::fold(&self.user));
-        Ok(reply::Kind::LockApplied(LockApplied { was_locked, ..state.enforce(lock, person) }))
+
+        let applied = state.enforce_lock(lock, person);
+        Ok(reply::Kind::LockApplied(LockApplied { was_locked, ..applied }))
     }
 }
 
@@ -78,12 +84,17 @@ impl State {
             return self.lock_of_person(name, &person);
         }
 
+        // No account has this address, but a locked account may have tried to log in with it.
         let email = name.strip_prefix(USER_PREFIX)?;
-        let mut refused = self.accounts_named(email);
-        refused.retain(|account| case::is_same(&account.refused_address, email));
-        refused.into_iter().find_map(|account| locks.of_account(AccountRef::of_row(account)).next())
+        let mut refused_accounts = self.accounts_named(email);
+        refused_accounts.retain(|account| case::is_same(&account.refused_address, email));
+        refused_accounts
+            .into_iter()
+            .find_map(|account| locks.of_account(AccountRef::of_row(account)).next())
     }
 
+    /// The first active lock that covers `name`, an account of the person, or another of their
+    /// addresses.
     pub(super) fn lock_of_person(&self, name: &str, person: &User) -> Option<&UserLock> {
         let locks = &self.management.locks;
         let by_account =
@@ -92,6 +103,8 @@ impl State {
         locks.of_address(name).chain(by_account).chain(by_address).next()
     }
 
+    /// Prepares a lock and records its event. The caller stores the lock with `enforce_lock`, where
+    /// it replaces an ended lock of the same name.
     pub(super) fn new_lock(
         &mut self,
         name: &str,
@@ -99,8 +112,8 @@ impl State {
         caller: &Principal,
     ) -> Result<UserLock, Rejection> {
         let principal = self.principal_for_lock(name, person);
-        let user = if let Some(ended) = self.management.locks.get(&principal) {
-            ended.user.clone()
+        let lock_name = if let Some(ended_lock) = self.management.locks.get(&principal) {
+            ended_lock.user.clone()
         } else {
             // A user who has logged in can be locked, however odd the connector's address is.
             if !person.is_known && is_mistyped_user(name) {
@@ -110,39 +123,43 @@ impl State {
             principal.to_ascii_lowercase()
         };
 
-        self.record_change(FleetEventKind::UserLocked, &user, caller);
+        self.record_change(FleetEventKind::UserLocked, &lock_name, caller);
         Ok(UserLock {
-            user,
+            user: lock_name,
             locked_by: caller.name().to_owned(),
             locked_us: self.time.0,
             id_tokens_until_us: self.id_token_expiry(self.time).0,
+            // `enforce_lock` clears this flag if a login of the person is known.
             has_no_match: true,
             ..UserLock::default()
         })
     }
 
-    /// A lock by a login name is named after the person's newest address.
+    /// The name of a new lock. Clusters know users only by address, so a login name is replaced
+    /// with the person's newest address, if they still have that address.
     fn principal_for_lock(&self, name: &str, person: &User) -> String {
         if person.has_name(name) {
             return name.to_owned();
         }
-        let newest = self
-            .accounts_of(person)
-            .into_iter()
-            .filter_map(current_address)
-            .max_by_key(|it| it.seen_us);
-        let principal = newest.map(|address| format!("{USER_PREFIX}{}", address.email));
-        principal.filter(|principal| person.has_name(principal)).unwrap_or_else(|| name.to_owned())
+
+        let addresses = self.accounts_of(person).into_iter().filter_map(current_address);
+        let Some(newest_address) = addresses.max_by_key(|address| address.seen_us) else {
+            return name.to_owned();
+        };
+        let principal = format!("{USER_PREFIX}{}", newest_address.email);
+        if person.has_name(&principal) { principal } else { name.to_owned() }
     }
 
     /// Adds a person to a lock, ends all their access at Muster, and publishes the lock to the agents.
-    pub(super) fn enforce(&mut self, mut lock: UserLock, mut person: User) -> LockApplied {
+    pub(super) fn enforce_lock(&mut self, mut lock: UserLock, mut person: User) -> LockApplied {
         for account in std::mem::take(&mut person.accounts) {
             if !lock.accounts.contains(&account) && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX
             {
                 lock.accounts.push(account);
             }
         }
+
+        // Access also ends for the accounts and addresses that the lock already had.
         person.accounts.clone_from(&lock.accounts);
         person.names.extend(lock.spellings.iter().chain([&lock.user]).cloned());
         let ended = self.end_access(Scope::Lock(&person));
@@ -151,11 +168,15 @@ impl State {
         lock.spellings = person.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
         lock.folds_case = true;
         lock.blocks_spellings = true;
-        lock.has_no_match &= !person.is_known;
+        if person.is_known {
+            lock.has_no_match = false;
+        }
         lock.id_tokens_ended_us = self.time.0;
+
         LockApplied {
             is_known: !lock.has_no_match,
             lock: Some(self.publish_lock(lock)),
+            // Only the caller knows whether the lock is new, and overrides this field.
             was_locked: false,
             tokens: ended.tokens,
             refresh_tokens: ended.refresh_tokens,
@@ -164,14 +185,22 @@ impl State {
         }
     }
 
+    /// Stores a lock under a new revision, so that agents fetch it.
     pub(super) fn publish_lock(&mut self, mut lock: UserLock) -> UserLock {
         lock.revision = self.management.next_revision(self.time);
         self.management.locks.set(lock.clone());
         lock
     }
 
-    /// An account has just shown the locked address `user`. It joins the lock if it is probably the locked
-    /// person, who may have tokens under an earlier address, and not the next owner of the address.
+    /// Runs when an account has tried to log in with the locked address `user`. The account joins
+    /// the lock only if it probably belongs to the locked person, who may have tokens under another
+    /// address. For an administrator's lock, that is so in two cases:
+    ///
+    /// 1. The account has logged in before, and the lock has no account at the same connector.
+    /// 2. The account is new, and the lock has no account at all.
+    ///
+    /// Any other account may belong to the next owner of the address. A connector's lock takes no
+    /// account here, and may give the address up instead.
     pub(crate) fn extend_lock(&mut self, user: &str, account: AccountId) {
         if !self.has(Feature::People) {
             return self.extend_lock_to_anybody(user, account);
@@ -181,38 +210,43 @@ impl State {
             return self.yield_address_to(AccountRef::of_id(&account), user);
         }
 
-        let stored = self.stored_account(AccountRef::of_id(&account));
-        let is_at_further_connector =
+        let stored_account = self.stored_account(AccountRef::of_id(&account));
+        let is_connector_new_to_lock =
             lock.accounts.iter().all(|locked| locked.connector_id != account.connector_id);
 
-        let accounts = match stored {
-            Some(stored) if is_at_further_connector => self.linked_accounts(vec![stored]),
+        let accounts = match stored_account {
+            Some(stored_account) if is_connector_new_to_lock => {
+                self.linked_accounts(vec![stored_account])
+            }
             None if lock.accounts.is_empty() => vec![account],
             Some(_) | None => return,
         };
         let person = self.user_with(accounts, []);
-        self.enforce(lock, person);
+        self.enforce_lock(lock, person);
     }
 
-    /// Has all managed clusters revoke the tokens of a name once. Agents do that for a lock that has
-    /// ended. Muster itself refuses the signed tokens that this name has got `until` that time.
+    /// Makes all managed clusters revoke the tokens of `name` once, by publishing a lock that has
+    /// already ended. Muster itself then refuses the signed tokens that were issued to `name` up to
+    /// the time `until`.
     pub(crate) fn sign_out_of_clusters(&mut self, name: &str, until: LogTime, reason: &str) {
-        if self.management.locks.is_locked(name) || self.management.has_lost_lock(name) {
+        // Agents already revoke the tokens of a locked user, and would take the ended lock for an
+        // unlock.
+        if self.management.locks.is_locked(name) || self.management.has_orphaned_lock(name) {
             return;
         }
-        let earlier = self.management.locks.get(name).cloned();
-        if earlier.is_none() && self.management.locks.make_room().is_err() {
+        let earlier_lock = self.management.locks.get(name).cloned();
+        if earlier_lock.is_none() && self.management.locks.make_room().is_err() {
             return;
         }
 
-        let earlier =
-            earlier.unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
+        let earlier_lock = earlier_lock
+            .unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
         self.publish_lock(UserLock {
-            user: earlier.user,
+            user: earlier_lock.user,
             spellings: vec![name.to_owned()],
             reason: format!("signed out, because {reason}"),
-            // Agents tell a new lock from a repeated one by this time.
-            locked_us: until.0.max(earlier.locked_us.saturating_add(1)),
+            // Agents tell a new lock from a repeated one by this time, so it must increase.
+            locked_us: until.0.max(earlier_lock.locked_us.saturating_add(1)),
             is_unlocked: true,
             unlocked_us: self.time.0,
             id_tokens_until_us: self.time.0,

@@ -1,5 +1,12 @@
-//! The table of locks. A locked person can neither log in nor use what they got earlier. A lock covers
-//! the person's accounts and addresses; Muster refuses the same addresses whose tokens agents revoke.
+//! The table of locks. A locked person can neither log in nor use the tokens that they got earlier.
+//!
+//! - A lock is *named after* one principal, `user:EMAIL`, which is its field `user`.
+//! - Its `spellings` are the person's further principals: the same address in another case, and
+//!   their other addresses. Agents revoke the tokens of all of these, and from feature level 5
+//!   Muster refuses them too.
+//! - Its `accounts` are the person's IDs at connectors, which are refused with any address.
+//! - A lock is *active* until it is unlocked. An *ended* lock stays in the table, for the agents
+//!   that have not fetched it yet.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -17,14 +24,15 @@ use crate::{LogTime, State, limits, rejection};
 pub struct Locks {
     by_user: OrdMap<Arc<str>, Arc<UserLock>>,
     by_revision: OrdMap<u64, Arc<UserLock>>,
-    /// The revisions of those that have ended.
-    unlocked: OrdSet<u64>,
-    /// Of each active lock: when the last earlier ID token expires, and its revision.
+    ended_revisions: OrdSet<u64>,
+    /// For each active lock, the time when the last ID token from before the lock expires, and the
+    /// lock's revision.
     by_expiry: OrdSet<(u64, u64)>,
-    /// Further keys, each with the revision of its lock.
+    /// The index by name, spelling and account. Each key is paired with the revision of its lock.
     by_key: OrdSet<(Key, u64)>,
 }
 
+/// A *folded* text is the same for all combinations of upper and lower case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     FoldedName(String),
@@ -32,12 +40,14 @@ enum Key {
     Account(String),
 }
 
+/// The entries of a lock in `by_key`. A lock from a lower feature level may lack `folds_case` or
+/// `blocks_spellings`, and then matches fewer names.
 fn keys(lock: &UserLock) -> impl Iterator<Item = (Key, u64)> {
     let name = lock.folds_case.then(|| Key::FoldedName(case::fold(&lock.user)));
     let accounts = lock.accounts.iter().map(|id| Key::Account(AccountRef::of_id(id).text()));
-    let blocked = if lock.blocks_spellings { lock.spellings.as_slice() } else { &[] };
-    let blocked = blocked.iter().map(|name| Key::FoldedSpelling(case::fold(name)));
-    accounts.chain(name).chain(blocked).map(|key| (key, lock.revision))
+    let spellings = if lock.blocks_spellings { lock.spellings.as_slice() } else { &[] };
+    let spellings = spellings.iter().map(|spelling| Key::FoldedSpelling(case::fold(spelling)));
+    accounts.chain(name).chain(spellings).map(|key| (key, lock.revision))
 }
 
 impl Locks {
@@ -46,14 +56,15 @@ impl Locks {
         keys.filter_map(|(_, revision)| self.by_revision.get(revision)).map(Arc::as_ref)
     }
 
-    /// There are several only if some are from below feature level 4.
-    pub(super) fn spellings<'a>(
+    /// The active and ended locks that are named after this principal, ignoring case. There can be
+    /// several, because a lock from below feature level 4 ignores only the case of ASCII letters.
+    pub(super) fn named_after<'a>(
         &'a self,
         user: &str,
     ) -> impl Iterator<Item = &'a UserLock> + use<'a> {
-        let exact = self.by_user.get(user.to_ascii_lowercase().as_str()).map(Arc::as_ref);
-        self.with_key(Key::FoldedName(case::fold(user)))
-            .chain(exact.filter(|lock| !lock.folds_case))
+        let ascii_match = self.by_user.get(user.to_ascii_lowercase().as_str()).map(Arc::as_ref);
+        let unindexed_lock = ascii_match.filter(|lock| !lock.folds_case);
+        self.with_key(Key::FoldedName(case::fold(user))).chain(unindexed_lock)
     }
 
     pub fn is_account_locked(&self, account: AccountRef<'_>) -> bool {
@@ -68,54 +79,68 @@ impl Locks {
         self.with_key(Key::Account(account.text())).filter(|lock| !lock.is_unlocked)
     }
 
-    /// The active locks that refuse this address, first those that are named after it.
+    /// The active locks that refuse this address. A lock that is named after the address comes
+    /// first, and may appear again for one of its spellings.
     pub fn of_address<'a>(&'a self, user: &str) -> impl Iterator<Item = &'a UserLock> + use<'a> {
-        let others = self.with_key(Key::FoldedSpelling(case::fold(user)));
-        self.spellings(user).chain(others).filter(|lock| !lock.is_unlocked)
+        let by_spelling = self.with_key(Key::FoldedSpelling(case::fold(user)));
+        self.named_after(user).chain(by_spelling).filter(|lock| !lock.is_unlocked)
     }
 
-    /// The lock of a principal in any spelling, also if it has ended.
+    /// The lock that is named after this principal, even if it has ended. Among several locks, an
+    /// active one is preferred, and then the newest.
     pub fn get(&self, user: &str) -> Option<&UserLock> {
-        self.spellings(user).max_by_key(|lock| (!lock.is_unlocked, lock.locked_us))
+        self.named_after(user).max_by_key(|lock| (!lock.is_unlocked, lock.locked_us))
     }
 
     pub fn is_locked(&self, user: &str) -> bool {
         self.of_address(user).next().is_some()
     }
 
-    /// Whether a lock has ended a code or token of this user that was issued at this time.
+    /// Whether a lock invalidates a code or token of this user that was issued at this time. What
+    /// was issued before a lock stays invalid after the unlock.
     pub fn covers(&self, user: &str, issued: LogTime) -> bool {
-        self.is_locked(user) || self.get(user).is_some_and(|it| issued.0 <= it.locked_us)
+        self.is_locked(user) || self.get(user).is_some_and(|lock| issued.0 <= lock.locked_us)
     }
 
-    /// The locks of the users after this one, including those that have ended, ordered by user.
+    /// All active and ended locks, ordered by name.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &UserLock> {
+        // Every name sorts after the empty text.
+        self.iter_after("")
+    }
+
+    /// The active locks, oldest change first.
+    pub(super) fn active(&self) -> impl Iterator<Item = &UserLock> {
+        self.changed_after(0).filter(|lock| !lock.is_unlocked)
+    }
+
+    /// The active and ended locks whose names sort after `user`, ordered by name.
     pub fn iter_after<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a UserLock> {
         let later = self.by_user.range::<_, str>((Bound::Excluded(user), Bound::Unbounded));
         later.map(|(_, lock)| lock.as_ref())
     }
 
-    /// The active lock that covers an address as its own, or as another one of its accounts.
+    /// The active lock that has this address as its name or among its spellings. This may scan the
+    /// whole table, and so also finds the spellings that a lock from below level 5 does not refuse.
     pub fn covering(&self, user: &str) -> Option<&UserLock> {
-        let has_name =
-            |lock: &&UserLock| lock.spellings.iter().any(|name| case::is_same(name, user));
-        self.get(user)
-            .into_iter()
-            .chain(self.after(0).filter(has_name))
-            .find(|lock| !lock.is_unlocked)
+        let by_name = self.get(user);
+        let by_spelling = self
+            .active()
+            .filter(|lock| lock.spellings.iter().any(|name| case::is_same(name, user)));
+        by_name.into_iter().chain(by_spelling).find(|lock| !lock.is_unlocked)
     }
 
-    /// Whether all ID tokens from before some active lock have expired.
-    pub(super) fn outlast_id_tokens(&self, now: LogTime) -> bool {
+    /// Whether some active lock is so old that all ID tokens from before it have expired.
+    pub(super) fn has_lock_older_than_id_tokens(&self, now: LogTime) -> bool {
         self.by_expiry.get_min().is_some_and(|(expiry, _)| *expiry < now.0)
     }
 
-    /// The revision of the last change; 0 = there is no lock.
+    /// The revision of the last lock or unlock, or 0 if the table is empty.
     pub fn revision(&self) -> u64 {
         self.by_revision.get_max().map_or(0, |(revision, _)| *revision)
     }
 
     /// The locks that have changed after a revision, oldest change first.
-    pub(super) fn after(&self, revision: u64) -> impl Iterator<Item = &UserLock> {
+    pub(super) fn changed_after(&self, revision: u64) -> impl Iterator<Item = &UserLock> {
         let newer = self.by_revision.range((Bound::Excluded(revision), Bound::Unbounded));
         newer.map(|(_, lock)| lock.as_ref())
     }
@@ -124,10 +149,11 @@ impl Locks {
         if self.is_locked(user) { Err(rejection::new(RejectionKind::UserLocked)) } else { Ok(()) }
     }
 
+    /// Adds a lock, or replaces the lock with the same name.
     pub(super) fn set(&mut self, lock: UserLock) {
         self.remove(&lock.user);
         if lock.is_unlocked {
-            self.unlocked.insert(lock.revision);
+            self.ended_revisions.insert(lock.revision);
         } else {
             self.by_expiry.insert((lock.id_tokens_until_us, lock.revision));
         }
@@ -140,7 +166,7 @@ impl Locks {
     fn remove(&mut self, user: &str) {
         if let Some(lock) = self.by_user.remove(user) {
             self.by_revision.remove(&lock.revision);
-            self.unlocked.remove(&lock.revision);
+            self.ended_revisions.remove(&lock.revision);
             self.by_expiry.remove(&(lock.id_tokens_until_us, lock.revision));
             for key in keys(&lock) {
                 self.by_key.remove(&key);
@@ -150,22 +176,28 @@ impl Locks {
 
     /// If the table is full, deletes the lock that ended first. An active one is never displaced.
     pub(super) fn make_room(&mut self) -> Result<(), Rejection> {
-        if self.by_user.len() >= limits::LOCKS_MAX {
-            let oldest = self.unlocked.get_min().and_then(|it| self.by_revision.get(it)).cloned();
-            let oldest = oldest.ok_or_else(|| rejection::too_many("locks", limits::LOCKS_MAX))?;
-            self.remove(&oldest.user);
+        if self.by_user.len() < limits::LOCKS_MAX {
+            return Ok(());
         }
+
+        let first_ended =
+            self.ended_revisions.get_min().and_then(|revision| self.by_revision.get(revision));
+        let Some(lock) = first_ended.cloned() else {
+            return Err(rejection::too_many("locks", limits::LOCKS_MAX));
+        };
+        self.remove(&lock.user);
         Ok(())
     }
 
-    pub(super) fn is_consistent(&self, revision: u64) -> bool {
+    pub(super) fn is_consistent(&self, newest_revision: u64) -> bool {
         self.by_user.len() == self.by_revision.len()
             && self.by_user.len() <= limits::LOCKS_MAX
-            && self.revision() <= revision
+            && self.revision() <= newest_revision
     }
 }
 
-/// Otherwise the record only tells agents of an unlock.
+/// Whether a record stands for a real lock. Feature level 4 also stores the unlock of a user who
+/// was never locked, and that record has neither of these times.
 pub fn was_locked(lock: &UserLock) -> bool {
     lock.id_tokens_until_us > 0 || lock.locked_us > 0
 }
@@ -180,14 +212,15 @@ pub fn check_user(user: &str) -> Result<(), Rejection> {
 }
 
 impl State {
-    /// Lets all clusters apply and confirm the locks again. After the backup of a restore, a user may
-    /// have been unlocked and got new tokens.
+    /// Makes all clusters apply and confirm the active locks again after a restore. Since the
+    /// backup, a user may have been unlocked and got new tokens.
     pub(crate) fn repeat_locks(&mut self) {
-        for lock in self.management.locks.clone().after(0).filter(|it| !it.is_unlocked) {
+        for lock in self.management.locks.clone().active() {
             let revision = self.management.next_revision(self.time);
             let id_tokens_until_us = self.id_token_expiry(self.time).0;
             self.management.locks.set(UserLock {
                 id_tokens_until_us,
+                // 0 means that clusters may still accept ID tokens of the user.
                 id_tokens_ended_us: 0,
                 revision,
                 ..lock.clone()
@@ -195,7 +228,8 @@ impl State {
         }
     }
 
-    /// When all ID tokens have expired that were issued until this time.
+    /// The time by which all ID tokens have expired that were issued up to `issued`. This includes
+    /// tokens that were issued before their lifetime was shortened.
     pub(crate) fn id_token_expiry(&self, issued: LogTime) -> LogTime {
         let by_settings = issued.plus_seconds(self.identity.id_token_seconds());
         by_settings.max(LogTime(self.management.counters.id_tokens_until_us))

@@ -4,6 +4,9 @@
 //!
 //! Each change that agents must learn gets a *revision*: its log time, increased if necessary so that
 //! it is unique. Log time never decreases, not even by a restore.
+//!
+//! All replicas must apply an entry alike, also during a rolling upgrade. So a branch on a
+//! [`Feature`] keeps the earlier rule until the group has that feature, see [`crate::level`].
 
 mod checks;
 pub mod clusters;
@@ -26,6 +29,7 @@ pub mod sync;
 mod unlocking;
 pub mod users;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use muster_log::{FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection};
@@ -42,7 +46,8 @@ use crate::auth::principal::Principal;
 use crate::level::Feature;
 use crate::{LogTime, State};
 
-/// Who may decide about the roles in managed clusters, which makes them an administrator there.
+/// The access rule of the commands that decide about roles in managed clusters. The caller of such
+/// a command can become an administrator of these clusters.
 const ADMINISTRATOR: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterModifyBindings);
 
 #[derive(Clone, Debug, Default)]
@@ -51,7 +56,8 @@ pub struct Management {
     /// The spans of log time whose changes a restore has discarded, oldest first. Empty once an
     /// operator has confirmed or changed the policies.
     discarded: imbl::Vector<LostTime>,
-    /// The lost locks that deleted clusters had reported: the users, by their folded names.
+    /// The users whose locks only the agents of deleted clusters still had after a restore, see
+    /// [`restores`]. Maps the case-folded name to the name as it was reported.
     orphaned_locks: imbl::OrdMap<String, String>,
     pub(super) clusters: ManagedClusters,
     policies: Policies,
@@ -61,7 +67,7 @@ pub struct Management {
 }
 
 impl Management {
-    /// Changes whenever an agent may have something to fetch.
+    /// The newest revision, which changes whenever an agent may have something to fetch.
     pub fn revision(&self) -> u64 {
         self.counters.revision
     }
@@ -95,6 +101,7 @@ impl Management {
 /// Settings that several commands change, and whose previous values matter.
 pub(super) struct WatchedSettings {
     license: Option<Arc<License>>,
+    /// The lifetime of ID tokens. None while the identity provider is not configured.
     id_token_seconds: Option<u64>,
 }
 
@@ -110,19 +117,26 @@ impl State {
         }
     }
 
-    /// After each command, with the settings from before it.
+    /// Runs after each command, and records a replaced license or a shortened lifetime of ID
+    /// tokens.
     pub(super) fn note_changed_settings(&mut self, before: &WatchedSettings) {
         if !self.has(Feature::CentralManagement) {
             return;
         }
         self.note_license(before.license.as_deref());
-        let after = self.identity.config().map_or(0, |_| self.identity.id_token_seconds());
-        if let Some(seconds) = before.id_token_seconds.filter(|before| *before > after) {
-            let until = &mut self.management.counters.id_tokens_until_us;
-            *until = self.time.plus_seconds(seconds).0.max(*until);
+
+        // The ID tokens that were already issued keep their longer lifetime.
+        let new_seconds = self.identity.config().map_or(0, |_| self.identity.id_token_seconds());
+        if let Some(old_seconds) = before.id_token_seconds
+            && old_seconds > new_seconds
+        {
+            let last_expiry = self.time.plus_seconds(old_seconds);
+            let counters = &mut self.management.counters;
+            counters.id_tokens_until_us = counters.id_tokens_until_us.max(last_expiry.0);
         }
     }
 
+    /// Adds an event about a user or a policy to the history of the fleet.
     fn record_change(&mut self, kind: FleetEventKind, subject: &str, caller: &Principal) {
         let subject = subject.to_owned();
         let principal = caller.name().to_owned();
@@ -130,7 +144,8 @@ impl State {
         self.fleet.monitoring.record_event(event);
     }
 
-    /// For what a command needs in addition to its access rule. Passes while auth is off.
+    /// Checks permissions that a command needs in addition to its access rule. Every caller passes
+    /// while auth is off.
     fn require_permissions(
         &self,
         caller: &Principal,
@@ -144,11 +159,11 @@ impl State {
 }
 
 /// Rejects a command of this module while older replicas may be in the group.
-fn require_feature(state: &State) -> Result<(), Rejection> {
+fn require_management(state: &State) -> Result<(), Rejection> {
     state.require(Feature::CentralManagement)
 }
 
-/// The texts in order, without duplicates.
-fn sorted<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<String> {
-    texts.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().cloned().collect()
+fn sorted_distinct<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    let distinct_texts: BTreeSet<&String> = texts.into_iter().collect();
+    distinct_texts.into_iter().cloned().collect()
 }

@@ -13,9 +13,9 @@ use muster_types::v1;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use super::{ADMINISTRATOR, require_feature, sorted};
+use super::{ADMINISTRATOR, require_management, sorted_distinct};
 use crate::access::AccessRule;
-use crate::auth::bindings::find_roles;
+use crate::auth::bindings::{RoleSet, find_roles};
 use crate::auth::principal::{
     ALL_CLUSTER_USERS, GROUP_PREFIX, Principal, ROBOT_PREFIX, USER_PREFIX,
 };
@@ -40,20 +40,21 @@ pub struct Policy {
     pub updated_by: String,
     pub updated_us: u64,
     selector: KeyedSelector,
-    /// Of [`Policy::for_agents`].
+    /// The digest of [`Policy::for_agents`], from which `version` is computed.
     digest: Digest,
 }
 
 impl Policy {
-    /// Checks a policy, and brings its lists in order.
-    pub(super) fn new(record: PolicyRecord, notes: NoteRule) -> Result<Policy, Rejection> {
+    /// Checks a policy, and sorts its principals and roles.
+    pub(super) fn new(record: PolicyRecord, note_rule: NoteRule) -> Result<Policy, Rejection> {
         let given = record.policy.unwrap_or_default();
         let definition = AccessPolicy {
-            principals: sorted(&given.principals),
-            roles: sorted(&given.roles),
+            principals: sorted_distinct(&given.principals),
+            roles: sorted_distinct(&given.roles),
             ..given
         };
-        check(&definition, notes)?;
+        check(&definition, note_rule)?;
+
         let mut policy = Policy {
             selector: KeyedSelector::new(Selector::parse(&definition.selector)?),
             definition,
@@ -67,6 +68,7 @@ impl Policy {
                 "it has no terms; leave it out to select all clusters",
             ));
         }
+
         policy.digest = Sha256::digest(policy.for_agents().encode_to_vec()).into();
         Ok(policy)
     }
@@ -85,7 +87,8 @@ impl Policy {
         v1::AccessPolicy { name, selector, principals, roles, project, description, take_over }
     }
 
-    /// Without what tells about other clusters.
+    /// The policy without its selector and description, which could tell an agent about other
+    /// clusters.
     pub fn for_agents(&self) -> v1::AccessPolicy {
         v1::AccessPolicy { selector: String::new(), description: String::new(), ..self.message() }
     }
@@ -100,7 +103,7 @@ impl Policy {
     }
 }
 
-/// With region and tier.
+/// The keys and values that a selector can match: the region, the tier and the labels.
 fn labels(attributes: Option<&Attributes>) -> impl Iterator<Item = (&str, &str)> {
     attributes.into_iter().flat_map(|attributes| {
         let built_in =
@@ -110,7 +113,7 @@ fn labels(attributes: Option<&Attributes>) -> impl Iterator<Item = (&str, &str)>
     })
 }
 
-fn check(policy: &AccessPolicy, notes: NoteRule) -> Result<(), Rejection> {
+fn check(policy: &AccessPolicy, note_rule: NoteRule) -> Result<(), Rejection> {
     for (field, is_empty) in [
         ("name", policy.name.is_empty()),
         ("principals", policy.principals.is_empty()),
@@ -121,59 +124,77 @@ fn check(policy: &AccessPolicy, notes: NoteRule) -> Result<(), Rejection> {
         }
     }
     limits::check_size("policy", policy.encoded_len(), limits::POLICY_BYTES_MAX)?;
+
     if !selector::is_label_value(&policy.name) {
         let rule = "it must have at most 63 letters, digits, '-', '_' and '.', and start and end \
                     with a letter or digit";
         return Err(invalid("name", rule));
     }
-    if !policy.project.chars().all(|it| it.is_ascii_alphanumeric() || it == '-' || it == '_') {
+    if !policy.project.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
         return Err(invalid("project", "it must have only letters, digits, '-' and '_'"));
     }
     limits::check_text("description", &policy.description, limits::NOTE_BYTES_MAX)?;
-    notes.check("description", &policy.description)?;
-    policy.principals.iter().try_for_each(|it| check_principal(it))?;
+    note_rule.check("description", &policy.description)?;
+
+    for principal in &policy.principals {
+        check_principal(principal)?;
+    }
+    check_roles(policy)
+}
+
+/// Checks that Pachyderm has the roles, and can bind them to the policy's project or to a cluster.
+fn check_roles(policy: &AccessPolicy) -> Result<(), Rejection> {
     let kind =
         if policy.project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
-    find_roles(&policy.roles, kind, false).map(drop).map_err(|refused| {
-        if refused.kind() != RejectionKind::RoleNotBindable {
-            return refused;
+    find_roles(&policy.roles, kind, RoleSet::Pachyderm).map(drop).map_err(|error| {
+        if error.kind() != RejectionKind::RoleNotBindable {
+            return error;
         }
-        let role = refused.subject;
+        let role = error.subject;
         let kind = kind.as_str_name().to_ascii_lowercase();
         let problem = format!("role: {role} cannot be bound to a {kind}");
         rejection::with_subject(RejectionKind::FieldInvalid, &problem)
     })
 }
 
-/// Whether a user is rather a list, a pattern, or an address with a name.
+/// Whether a `user:` principal looks like a list, a pattern or `Name <address>`, and not like one
+/// address.
 pub(super) fn is_mistyped_user(principal: &str) -> bool {
-    let is_odd = |it: char| it.is_whitespace() || ",;<>*:".contains(it);
+    let is_odd = |c: char| c.is_whitespace() || ",;<>*:".contains(c);
     principal.strip_prefix(USER_PREFIX).is_some_and(|email| email.contains(is_odd))
 }
 
-/// Rejects what cannot get roles from a policy.
+/// Accepts exactly one user, group or robot, or `allClusterUsers`.
 pub fn check_principal(principal: &str) -> Result<(), Rejection> {
     limits::check_text("principal", principal, limits::PRINCIPAL_BYTES_MAX)?;
     check_visible("principal", principal)?;
+
     let prefixes = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX];
     let name = prefixes.iter().find_map(|prefix| principal.strip_prefix(prefix));
-    // The name of a group can have commas and spaces.
+    // The name of a group can have commas, so only a comma before a prefix shows a list.
     let is_list = prefixes.iter().any(|prefix| principal.contains(&format!(",{prefix}")));
-    let is_name = name.is_some_and(|it| !it.is_empty() && it.trim() == it);
+    let is_name = name.is_some_and(|name| !name.is_empty() && name.trim() == name);
     if principal == ALL_CLUSTER_USERS || (is_name && !is_list && !is_mistyped_user(principal)) {
         return Ok(());
     }
-    // Without spaces, it cannot be one of the texts that clients match.
+
+    // Clients recognize some errors by their text. Spaces are replaced, so that the quoted principal
+    // cannot imitate such a text.
+    let visible_space = "\u{2423}";
     let problem = format!(
         "principal: {} must be one user:EMAIL, group:NAME, robot:NAME or allClusterUsers",
-        principal.replace(char::is_whitespace, "\u{2423}")
+        principal.replace(char::is_whitespace, visible_space)
     );
     Err(rejection::with_subject(RejectionKind::FieldInvalid, &problem))
 }
 
-/// Identifies what these policies grant. Never 0, which an agent has before its first call.
+/// A hash of what these policies grant. The hash is never 0, which is the version of an agent
+/// before its first call.
 pub fn version<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> u64 {
-    let hash = policies.into_iter().fold(Sha256::new(), |hash, it| hash.chain_update(it.digest));
+    let mut hash = Sha256::new();
+    for policy in policies {
+        hash.update(policy.digest);
+    }
     let digest: Digest = hash.finalize().into();
     digest.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)).max(1)
 }
@@ -190,17 +211,24 @@ impl Policies {
 
     /// The policies that select a cluster, ordered by name.
     pub fn of(&self, cluster: &Cluster) -> Vec<&Policy> {
-        self.iter().filter(|it| it.selects(cluster)).collect()
+        self.iter().filter(|policy| policy.selects(cluster)).collect()
     }
 
-    /// Whether other policies select a cluster after this change of its attributes.
-    pub(super) fn differ(&self, before: Option<&Attributes>, after: &Attributes) -> bool {
-        let [old, new] =
-            [before, Some(after)].map(|attributes| labels(attributes).collect::<BTreeSet<_>>());
-        let changed = &old ^ &new;
-        let mut affected =
-            self.iter().filter(|policy| changed.iter().any(|(key, _)| policy.selector.names(key)));
-        affected.any(|policy| policy.matches(before) != policy.matches(Some(after)))
+    /// Whether this change of attributes changes the set of policies that select a cluster.
+    pub(super) fn selection_differs(
+        &self,
+        before: Option<&Attributes>,
+        after: &Attributes,
+    ) -> bool {
+        let old_labels: BTreeSet<_> = labels(before).collect();
+        let new_labels: BTreeSet<_> = labels(Some(after)).collect();
+        let changed_labels: BTreeSet<_> =
+            old_labels.symmetric_difference(&new_labels).copied().collect();
+
+        let mut affected_policies = self
+            .iter()
+            .filter(|policy| changed_labels.iter().any(|(key, _)| policy.selector.names(key)));
+        affected_policies.any(|policy| policy.matches(before) != policy.matches(Some(after)))
     }
 
     pub(super) fn set(&mut self, policy: Policy) {
@@ -209,23 +237,24 @@ impl Policies {
 }
 
 impl State {
-    /// Whether other policies select a cluster with these new attributes. That needs the permission
-    /// to change the policies themselves.
+    /// Returns whether the new attributes change the set of policies that select the cluster. Such
+    /// a change gives or removes roles, so the caller then needs the permission to change policies.
     pub(crate) fn check_policy_selection(
         &self,
         caller: &Principal,
         cluster: &Cluster,
         new: &Attributes,
     ) -> Result<bool, Rejection> {
-        let differ = self.management.policies.differ(cluster.attributes.as_deref(), new);
-        if differ {
+        let selection_differs =
+            self.management.policies.selection_differs(cluster.attributes.as_deref(), new);
+        if selection_differs {
             self.require_permissions(caller, &[Permission::ClusterModifyBindings])?;
         }
-        Ok(differ)
+        Ok(selection_differs)
     }
 }
 
-/// The rejection contains the name only if a policy could have it.
+/// The rejection for a policy that does not exist. It quotes `name` only if that is a valid name.
 pub fn policy_unknown(name: &str) -> Rejection {
     let shown = if selector::is_label_value(name) { name } else { "" };
     rejection::with_subject(RejectionKind::PolicyUnknown, shown)
@@ -235,14 +264,15 @@ impl ReplicatedCommand for SetAccessPolicy {
     const ACCESS: AccessRule = ADMINISTRATOR;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("policy:{}", self.policy.as_ref().map_or("", |it| &it.name)))
+        Some(format!("policy:{}", self.policy.as_ref().map_or("", |policy| &policy.name)))
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
         let AccessPolicy { selector, principals, roles, project, .. } = self.policy.as_ref()?;
         let clusters = if selector.is_empty() { "all clusters" } else { selector };
-        let on = if project.is_empty() { String::new() } else { format!(" on project {project}") };
-        Some(format!("[{}]{on} in {clusters} for {}", roles.join(", "), principals.join(", ")))
+        let scope =
+            if project.is_empty() { String::new() } else { format!(" on project {project}") };
+        Some(format!("[{}]{scope} in {clusters} for {}", roles.join(", "), principals.join(", ")))
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -250,19 +280,20 @@ impl ReplicatedCommand for SetAccessPolicy {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         let record = PolicyRecord {
             policy: self.policy.clone(),
             updated_by: caller.name().to_owned(),
             updated_us: state.time.0,
         };
         let policy = Policy::new(record, NoteRule::of(state))?;
+
         let policies = &mut state.management.policies;
-        let known = policies.get(&policy.definition.name);
-        if known.is_some_and(|it| it.definition == policy.definition) {
+        let stored_policy = policies.get(&policy.definition.name);
+        if stored_policy.is_some_and(|stored| stored.definition == policy.definition) {
             return Ok(DONE);
         }
-        if known.is_none() && policies.by_name.len() >= limits::POLICIES_MAX {
+        if stored_policy.is_none() && policies.by_name.len() >= limits::POLICIES_MAX {
             return Err(rejection::too_many("policies", limits::POLICIES_MAX));
         }
 
@@ -283,9 +314,11 @@ impl ReplicatedCommand for RemoveAccessPolicy {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         let policies = &mut state.management.policies;
-        policies.get(&self.name).ok_or_else(|| policy_unknown(&self.name))?;
+        if policies.get(&self.name).is_none() {
+            return Err(policy_unknown(&self.name));
+        }
 
         policies.by_name.remove(&self.name);
         state.record_change(FleetEventKind::PolicyRemoved, &self.name, caller);

@@ -1,4 +1,8 @@
 //! The snapshot records of the management, and its invariants.
+//!
+//! Two lists come from restores, see [`super::restores`]: the spans of log time that a restore has
+//! *discarded*, whose protobuf field is `lost`, and the *orphaned* locks, which only agents still
+//! had afterwards.
 
 use muster_log::record::Kind;
 use muster_log::{ManagementCounters, ManagementRecords};
@@ -11,7 +15,7 @@ use crate::{State, limits};
 
 impl Management {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
-        /// The records of one list.
+        /// Splits a list into records of limited size, in which only `$field` is set.
         macro_rules! chunks {
             ($field:ident: $rows:expr) => {
                 RecordChunks::of($rows)
@@ -30,7 +34,7 @@ impl Management {
             .chain(chunks!(clusters: self.clusters.iter().cloned()))
             .chain(chunks!(policies: self.policies.iter().map(Policy::record)))
             .chain(chunks!(enrollment_tokens: self.enrollment_tokens.iter().cloned()))
-            .chain(chunks!(locks: self.locks.iter_after("").cloned()))
+            .chain(chunks!(locks: self.locks.iter().cloned()))
             .chain(chunks!(users: self.users.iter().cloned()))
             .chain(chunks!(orphaned_locks: self.orphaned_locks.values().cloned()))
             .map(Kind::Management)
@@ -44,14 +48,15 @@ impl Management {
             + self.clusters.iter().count()
             + self.policies.iter().count()
             + self.enrollment_tokens.iter().count()
-            + self.locks.iter_after("").count()
+            + self.locks.iter().count()
             + self.users.iter().count()
     }
 
+    /// Adds the content of one snapshot record.
     pub(crate) fn load(&mut self, records: ManagementRecords) -> Result<(), StateLoadError> {
         let ManagementRecords {
             counters,
-            lost,
+            lost: discarded,
             clusters,
             policies,
             enrollment_tokens,
@@ -59,14 +64,20 @@ impl Management {
             users,
             orphaned_locks,
         } = records;
-        self.counters = counters.unwrap_or(self.counters);
-        self.discarded.extend(lost);
-        self.keep_lost_locks(orphaned_locks);
+
+        if let Some(counters) = counters {
+            self.counters = counters;
+        }
+        self.discarded.extend(discarded);
+        self.keep_orphaned_locks(orphaned_locks);
+
         for cluster in clusters {
             self.clusters.set(cluster);
         }
         for record in policies {
-            let policy = Policy::new(record, NoteRule::ThoseOfEmoji)
+            // A stored description may come from any feature level, so the most lenient rule
+            // applies, which allows invisible characters within emoji.
+            let policy = Policy::new(record, NoteRule::WithinEmoji)
                 .map_err(|_| StateLoadError::FieldDamaged("policy"))?;
             self.policies.set(policy);
         }
@@ -82,22 +93,29 @@ impl Management {
         Ok(())
     }
 
-    /// See [`crate::invariants::first_broken`].
+    /// The name of the first invariant that does not hold. [`crate::invariants::first_broken`]
+    /// lists the invariants.
     pub(crate) fn first_broken(&self, state: &State) -> Option<&'static str> {
         if !self.clusters.is_consistent(state) {
             return Some("MANAGEMENT-1");
         }
+
         let is_sound = self.locks.is_consistent(self.revision())
             && self.users.is_consistent(self.revision())
-            && self.discarded.len() <= limits::LOST_TIMES_MAX
+            && self.discarded.len() <= limits::DISCARDED_SPANS_MAX
             && self.policies.iter().count() <= limits::POLICIES_MAX
             && self.enrollment_tokens.iter().count()
                 <= limits::ENROLLMENT_TOKENS_MAX + limits::REUSABLE_TOKENS_MAX;
         if !is_sound {
             return Some("MANAGEMENT-2");
         }
-        let has_locks = self.locks.revision() > 0;
-        (has_locks && state.auth.tokens.subjects().any(|it| self.locks.is_locked(it)))
-            .then_some("MANAGEMENT-3")
+
+        let has_ever_locked = self.locks.revision() > 0;
+        if has_ever_locked
+            && state.auth.tokens.subjects().any(|subject| self.locks.is_locked(subject))
+        {
+            return Some("MANAGEMENT-3");
+        }
+        None
     }
 }

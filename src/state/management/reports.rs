@@ -1,4 +1,13 @@
-//! What an agent reports about its cluster, and how it renews that report.
+//! Stores what an agent reports about its cluster.
+//!
+//! Each call of an agent carries a report. [`State::sync_record`] decides whether the call needs a
+//! log entry, and `RecordSyncs` applies that entry. An unchanged report is only *renewed*, which
+//! shows that the agent still runs. From feature level 4, the cluster's `Protection` holds the time
+//! of the last renewal and the conditions that have failed.
+//!
+//! The *observation* is the part of a report that says what the agent has read from pachd. The
+//! fields `policies`, `locks`, `license` and `rotation` are versions or revisions. `lost_locks`
+//! lists *orphaned* locks, which only the agent still has after a restore.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +22,7 @@ use prost::Message as _;
 
 use super::conditions::{Verdict, applied_locks};
 use super::locks::check_user;
-use super::require_feature;
+use super::require_management;
 use super::rotation::agent_name;
 use crate::access::AccessRule;
 use crate::audit::command_records::sanitized;
@@ -25,10 +34,11 @@ use crate::monitoring::silence::GRACE_DEFAULT;
 use crate::secret::cluster_secret_digest;
 use crate::{LogTime, State, limits, secret};
 
-/// Longer than an agent waits before it repeats a failed call.
+/// The shortest report period, which is longer than an agent waits before it repeats a failed call.
 const PERIOD_MIN_US: u64 = 4_000_000;
 
-/// Limits the renewals of a very large fleet to 1,000 in a second.
+/// The report period grows with a very large fleet. Each agent renews its report twice in a period,
+/// so this value limits the fleet to 1,000 renewals in a second.
 const PERIOD_PER_CLUSTER_US: u64 = 2_000;
 
 /// Whether pachd has a valid secret of its OIDC client. Only the holder of the data key can tell.
@@ -54,13 +64,15 @@ impl State {
         self.fleet.get(id)?.health.protection()
     }
 
-    /// How long the call of an agent may wait, so that the next one renews its report in time.
+    /// How long the server may hold an agent's call while nothing is new: half a report period, so
+    /// that the next call renews the report in time.
     pub fn sync_wait_us(&self, id: &str) -> u64 {
-        let promised = self.protection(id).map_or(u64::MAX, |known| known.period_us);
-        promised.min(self.report_period()) / 2
+        let stored_period = self.protection(id).map_or(u64::MAX, |protection| protection.period_us);
+        stored_period.min(self.report_period()) / 2
     }
 
-    /// What must be stored of the request of an agent; none if the state has all of it.
+    /// The log record for the request of an agent. Returns none unless the report has changed,
+    /// finishes a rotation, or is due for renewal.
     pub fn sync_record(
         &self,
         request: &SyncRequest,
@@ -68,111 +80,131 @@ impl State {
         now: LogTime,
     ) -> Option<SyncRecord> {
         let id = request.id.as_str();
-        let given = request.report.clone().unwrap_or_default();
-        let report = self.report_record(request, &given, secret);
+        let sent_report = request.report.clone().unwrap_or_default();
+        let report = self.report_record(request, &sent_report, secret);
 
         let is_new = self.management.clusters.report(id) != Some(&report);
         let rotation = self.management.clusters.get(id).and_then(|row| row.rotation.as_ref());
-        let finishes = rotation.is_some_and(|rotation| rotation.revision == given.rotation);
-        let renews = self.protection(id).is_some_and(|known| {
-            known.is_superseded || now.0.saturating_sub(known.renewed_us) >= self.sync_wait_us(id)
+        let finishes_rotation =
+            rotation.is_some_and(|rotation| rotation.revision == sent_report.rotation);
+        let is_renewal_due = self.protection(id).is_some_and(|protection| {
+            protection.is_superseded
+                || now.0.saturating_sub(protection.renewed_us) >= self.sync_wait_us(id)
         });
 
-        (is_new || finishes || renews).then(|| SyncRecord {
+        let stores_report = is_new || finishes_rotation;
+        if !stores_report && !is_renewal_due {
+            return None;
+        }
+        Some(SyncRecord {
             id: id.to_owned(),
             secret_digest: cluster_secret_digest(id, &request.secret).to_vec().into(),
-            report: (is_new || finishes).then_some(report),
-            rotation: given.rotation,
+            report: stores_report.then_some(report),
+            rotation: sent_report.rotation,
         })
     }
 
+    /// Converts a report to its stored form, with bounded texts and lists.
     fn report_record(
         &self,
         request: &SyncRequest,
-        given: &v1::SyncReport,
+        sent_report: &v1::SyncReport,
         secret: ClientSecret,
     ) -> SyncReport {
         let management = &self.management;
         let received = request.received.unwrap_or_default();
-        let none = SyncReport::default();
-        let stored = management.clusters.report(&request.id).unwrap_or(&none);
+        let empty_report = SyncReport::default();
+        let stored_report = management.clusters.report(&request.id).unwrap_or(&empty_report);
         // An agent cannot confirm a lock in advance.
-        let locks = management.known_revision(given.locks).min(management.locks.revision());
+        let confirmed_revision =
+            management.known_revision(sent_report.locks).min(management.locks.revision());
         let has_newer_state = self.has_newer_state(&request.id, &received);
 
-        let checks_locks = has_newer_state || given.observation.is_some();
-        let locked_users: &[String] = if checks_locks { &given.locked_users } else { &[] };
+        // The agent of an earlier release, which sends no observation, lists its locked users only
+        // while it has newer state.
+        let lists_locked_users = has_newer_state || sent_report.observation.is_some();
+        let locked_users: &[String] =
+            if lists_locked_users { &sent_report.locked_users } else { &[] };
         let mut report = SyncReport {
-            policies: given.policies,
-            locks: locks.max(stored.locks),
-            license: given.license,
-            problem: sanitized(&given.problem, limits::AGENT_PROBLEM_BYTES_MAX),
-            drift: given.drift.iter().take(limits::DRIFT_MAX).map(drift_record).collect(),
+            policies: sent_report.policies,
+            locks: confirmed_revision.max(stored_report.locks),
+            license: sent_report.license,
+            problem: sanitized(&sent_report.problem, limits::AGENT_PROBLEM_BYTES_MAX),
+            drift: sent_report.drift.iter().take(limits::DRIFT_MAX).map(drift_record).collect(),
             has_newer_state,
-            lost_locks: self.lost_locks_record(stored, locked_users, received.locks),
+            lost_locks: self.orphaned_locks_to_store(stored_report, locked_users, received.locks),
             ..SyncReport::default()
         };
+        // Replicas below feature level 4 do not know the further fields.
         if !self.has(Feature::Conditions) {
             return report;
         }
 
         if !report.lost_locks.is_empty() {
+            // The revision is at least 1, because 0 would mean that it is unknown.
             report.lost_locks_revision = management.locks.revision().max(1);
         }
-        if let Some(seen) = &given.observation {
-            report.observation = Some(self.observation_to_store(seen, locks, secret));
+        if let Some(observation) = &sent_report.observation {
+            report.observation =
+                Some(self.observation_to_store(observation, confirmed_revision, secret));
         }
 
-        if received.policies == 0 {
+        let is_new_agent = received.policies == 0;
+        if is_new_agent {
             // A new agent has not fetched the roles and the drift of its predecessor yet, so they stay.
             if has_newer_state {
-                report.policies = stored.policies;
+                report.policies = stored_report.policies;
             }
-            report.drift.clone_from(&stored.drift);
-            report.bound_roles.clone_from(&stored.bound_roles);
+            report.drift.clone_from(&stored_report.drift);
+            report.bound_roles.clone_from(&stored_report.bound_roles);
         } else {
             report.bound_roles =
-                within(BOUND_ROLES_BYTES_MAX, given.bound_roles.iter().map(role_record));
+                within(BOUND_ROLES_BYTES_MAX, sent_report.bound_roles.iter().map(role_record));
         }
         report
     }
 
-    /// The users whose locks are lost, each once: first from the stored report, and then from the
+    /// The users whose locks are orphaned, each once: first from the stored report, and then from the
     /// `locked_users` of an agent that has received the locks up to `revision`.
-    fn lost_locks_record(
+    fn orphaned_locks_to_store(
         &self,
         stored: &SyncReport,
         locked_users: &[String],
         revision: u64,
     ) -> Vec<String> {
         let management = &self.management;
-        let mut known: Vec<&String> = Vec::new();
+        let mut stored_users: Vec<&String> = Vec::new();
         if self.has(Feature::Conditions) {
-            known.extend(management.lost_locks_of(stored));
+            stored_users.extend(management.orphaned_locks_in(stored));
         }
-        let reported = locked_users.iter().filter(|user| {
-            check_user(user).is_ok() && management.is_lock_lost(user, revision.max(1))
+        // The revision is at least 1, because 0 would mean that it is unknown.
+        let reported_users = locked_users.iter().filter(|user| {
+            check_user(user).is_ok() && management.is_lock_orphaned(user, revision.max(1))
         });
 
-        let mut listed = BTreeSet::new();
-        let users = known.into_iter().chain(reported).filter(|user| listed.insert(*user));
+        // `insert` returns false for a user who is already listed.
+        let mut listed_users = BTreeSet::new();
+        let users = stored_users
+            .into_iter()
+            .chain(reported_users)
+            .filter(|user| listed_users.insert(*user));
         within(LOST_LOCKS_BYTES_MAX, users.cloned())
     }
 
-    /// As much of an observation as the feature level allows.
+    /// Converts an observation to its stored form, with only the fields that the feature level has.
     fn observation_to_store(
         &self,
-        seen: &v1::ClusterObservation,
-        locks: u64,
+        observation: &v1::ClusterObservation,
+        locks_revision: u64,
         secret: ClientSecret,
     ) -> ClusterObservation {
-        let mut record = observation_record(seen, locks);
+        let mut record = observation_record(observation, locks_revision);
         if self.has(Feature::CompleteConditions) {
             record.has_wrong_client_secret = secret == ClientSecret::Wrong;
-            record.redirect_uri = observed_name(&seen.redirect_uri);
-            record.agent_instance = observed_name(&seen.agent_instance);
-            record.license_server = observed_name(&seen.license_server);
-            record.login_problem = observed_name(&seen.login_problem);
+            record.redirect_uri = stored_form(&observation.redirect_uri);
+            record.agent_instance = stored_form(&observation.agent_instance);
+            record.license_server = stored_form(&observation.license_server);
+            record.login_problem = stored_form(&observation.login_problem);
         }
         record
     }
@@ -185,34 +217,40 @@ impl State {
         }
     }
 
-    /// Starts the first report periods when the group gets `Feature::Conditions`. Agents are then in
-    /// calls that know no period, so the first period is never short.
+    /// Starts the first report periods when the group gets `Feature::Conditions`. Agents may still
+    /// wait in calls that began without a period, so the first period is at least the default
+    /// grace.
     pub(crate) fn expect_reports(&mut self) {
         for row in self.management.clusters.clone().iter() {
-            let seen = self.time.0;
-            self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = seen);
+            let now_us = self.time.0;
+            self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = now_us);
             if row.report.is_some() {
                 let period_us = self.report_period().max(GRACE_DEFAULT);
                 let protection = Protection { period_us, ..self.fresh_protection() };
-                self.fleet.set_protection(&row.id, protection, true);
+                self.fleet.set_protection(&row.id, protection);
             }
         }
     }
 
     /// Marks the report as outdated, because the cluster has got another agent or deployment.
     pub(crate) fn supersede_report(&mut self, id: &str) {
-        if let Some(known) = self.protection(id).cloned() {
-            self.fleet.set_protection(id, Protection { is_superseded: true, ..known }, true);
+        if let Some(protection) = self.protection(id).cloned() {
+            self.fleet.set_protection(id, Protection { is_superseded: true, ..protection });
         }
     }
 
-    /// Returns the conditions for which the agent has applied further changes.
+    /// Stores a report. Returns the conditions in which the agent has made progress since its
+    /// previous report, by applying further locks or policies.
     fn store_report(&mut self, id: &str, mut report: SyncReport) -> Vec<ConditionKind> {
         let stored = self.management.clusters.report(id);
         let now = self.time;
-        // The report may have been computed from an earlier state, or be a late one.
+        // The report may have been computed from an earlier state, or have arrived late. It must
+        // neither take back confirmed locks, nor claim newer state after the policies were
+        // confirmed.
         report.locks = report.locks.max(stored.map_or(0, |stored| stored.locks));
-        report.has_newer_state &= !self.management.discarded.is_empty();
+        if self.management.discarded.is_empty() {
+            report.has_newer_state = false;
+        }
 
         let mut progress = Vec::new();
         if stored.map(applied_locks) != Some(applied_locks(&report)) {
@@ -232,14 +270,17 @@ impl State {
         progress
     }
 
+    /// Starts a new report period, and updates the failed conditions of the cluster.
     fn renew_report(&mut self, id: &str, progress: &[ConditionKind]) {
         let fresh = self.fresh_protection();
         let now = self.time;
         let Some(mut conditions) = self.reported_conditions(id, now) else { return };
-        // An agent that keeps up with a stream of changes is always a little behind.
+
+        // An agent that keeps up with a stream of changes is always a little behind. So a pending
+        // condition is no failure while the agent makes progress in it.
         conditions.retain(|condition| {
-            !(progress.contains(&condition.kind)
-                && matches!(condition.verdict, Verdict::Pending(_)))
+            let is_pending = matches!(condition.verdict, Verdict::Pending(_));
+            !is_pending || !progress.contains(&condition.kind)
         });
 
         let before = self.protection(id).unwrap_or(&fresh);
@@ -249,41 +290,50 @@ impl State {
         }
 
         let after = Protection { failures, cause: before.cause, ..fresh.clone() };
-        let is_news = protection::is_expired(before, now)
+        // The watchers of the fleet are notified unless only the time of the renewal has changed.
+        let must_notify = protection::is_expired(before, now)
             || after != Protection { renewed_us: now.0, ..before.clone() };
-        self.fleet.set_protection(id, after, is_news);
+        if must_notify {
+            self.fleet.set_protection(id, after);
+        } else {
+            self.fleet.renew_protection(id, after);
+        }
     }
 }
 
-fn observation_record(seen: &v1::ClusterObservation, locks: u64) -> ClusterObservation {
+fn observation_record(
+    observation: &v1::ClusterObservation,
+    locks_revision: u64,
+) -> ClusterObservation {
     let problem = |text: &str| sanitized(text, limits::AGENT_PROBLEM_BYTES_MAX);
     ClusterObservation {
-        pachd_problem: problem(&seen.pachd_problem),
-        deployment_id: observed_name(&seen.deployment_id),
-        is_auth_off: seen.is_auth_off,
-        is_token_refused: seen.is_token_refused,
-        issuer: observed_name(&seen.issuer),
-        client_id: observed_name(&seen.client_id),
-        has_local_issuer: seen.has_local_issuer,
-        license_state: problem(&seen.license_state),
-        license_expires: seen.license_expires,
-        locks_problem: problem(&seen.locks_problem),
-        policies_problem: problem(&seen.policies_problem),
-        locks,
+        pachd_problem: problem(&observation.pachd_problem),
+        deployment_id: stored_form(&observation.deployment_id),
+        is_auth_off: observation.is_auth_off,
+        is_token_refused: observation.is_token_refused,
+        issuer: stored_form(&observation.issuer),
+        client_id: stored_form(&observation.client_id),
+        has_local_issuer: observation.has_local_issuer,
+        license_state: problem(&observation.license_state),
+        license_expires: observation.license_expires,
+        locks_problem: problem(&observation.locks_problem),
+        policies_problem: problem(&observation.policies_problem),
+        locks: locks_revision,
         ..ClusterObservation::default()
     }
 }
 
-/// A name as a report stores it.
-pub(super) fn observed_name(name: &str) -> String {
-    sanitized(name, limits::OBSERVED_NAME_BYTES_MAX)
+/// An ID, a URL or another short text as a report stores it: sanitized and shortened. A value that
+/// this server expects must pass through this function before it is compared with a reported one.
+pub(super) fn stored_form(text: &str) -> String {
+    sanitized(text, limits::OBSERVED_NAME_BYTES_MAX)
 }
 
 fn role_record(role: &v1::BoundRole) -> BoundRole {
     BoundRole {
-        project: observed_name(&role.project),
-        principal: observed_name(&role.principal),
-        role: observed_name(&role.role),
+        project: stored_form(&role.project),
+        principal: stored_form(&role.principal),
+        role: stored_form(&role.role),
         is_withdrawn: role.is_withdrawn,
     }
 }
@@ -297,13 +347,14 @@ fn drift_record(drift: &v1::PolicyDrift) -> PolicyDrift {
         principal: text(&drift.principal),
         role: text(&drift.role),
         detail: text(&drift.detail),
-        since_seconds: drift.since.and_then(|it| u32::try_from(it.seconds).ok()).unwrap_or(0),
+        since_seconds: drift.since.and_then(|since| u32::try_from(since.seconds).ok()).unwrap_or(0),
     }
 }
 
 impl ReplicatedCommand for RecordSyncs {
     const ACCESS: AccessRule = AccessRule::Internal;
-    /// Locks must be confirmed when a disk is nearly full, and each cluster has one report.
+    /// Agents must be able to confirm locks when a disk is nearly full. The growth is bounded,
+    /// because each cluster has only one report.
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -311,23 +362,29 @@ impl ReplicatedCommand for RecordSyncs {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         for report in self.records.iter().filter_map(|record| record.report.as_ref()) {
             limits::check_size("report", report.encoded_len(), limits::SYNC_REPORT_BYTES_MAX)?;
         }
 
         for SyncRecord { id, secret_digest, report, rotation } in &self.records {
+            // One entry has the records of many agents, so a wrong secret skips only its own
+            // record.
             let secret = secret::read("secret_digest", secret_digest);
             if secret.and_then(|secret| state.authenticate_agent(id, &secret)).is_err() {
                 continue;
             }
-            let progress = report.clone().map(|report| state.store_report(id, report));
+
+            let progress = match report {
+                Some(report) => state.store_report(id, report.clone()),
+                None => Vec::new(),
+            };
             state.finish_rotation(id, *rotation);
             if state.has(Feature::LastingEnrollments) {
                 state.follow_cluster(id);
             }
             if state.has(Feature::Conditions) {
-                state.renew_report(id, &progress.unwrap_or_default());
+                state.renew_report(id, &progress);
             }
         }
         Ok(DONE)

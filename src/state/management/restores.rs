@@ -1,8 +1,12 @@
 //! A restore discards the changes after its backup, but agents have applied them. Agents must not go
 //! back to older policies unless an operator wants that.
 //!
-//! The log time between the backup and the restore is *discarded*. A lock is *lost* if an agent
-//! enforces it and the server no longer has it.
+//! The log time between the backup and the restore is *discarded*. A lock is *orphaned* if an agent
+//! enforces it and the server no longer has it. Protobuf messages and texts for users call both
+//! "lost", as in `LostTime` and `lost_locks`.
+//!
+//! An agent with changes from a discarded time has *newer* state. An operator *confirms* the
+//! policies to make all agents follow this server again.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +14,7 @@ use muster_hooks::mutant;
 use muster_log::{BoundRole, ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
 use muster_text::case;
 
-use super::policies::version;
-use super::{ADMINISTRATOR, Management, require_feature};
+use super::{ADMINISTRATOR, Management, policies, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -23,85 +26,98 @@ use crate::{LogTime, State, limits};
 pub enum AgentPolicies<'a> {
     /// The agent follows the server, or the cluster is not enrolled.
     Current,
-    /// Policies that a restore has discarded. A long list of their roles is incomplete.
+    /// The agent keeps policies that a restore has discarded, and has bound these roles. A long
+    /// list is cut off.
     Newer(&'a [BoundRole]),
     /// The agent has not reported since a restore.
     Unknown,
 }
 
 impl Management {
-    /// The last restore, until the policies are confirmed.
+    /// The span that the last restore has discarded. None once the policies are confirmed.
     pub fn unconfirmed_restore(&self) -> Option<&LostTime> {
         self.discarded.last()
     }
 
-    /// The users that agents have reported as locked, and that were neither locked nor unlocked since.
-    pub fn lost_locks(&self) -> BTreeSet<&str> {
+    /// The users with an orphaned lock. A user leaves this set by being locked or unlocked here.
+    pub fn orphaned_locks(&self) -> BTreeSet<&str> {
         let reports = self.clusters.iter().filter_map(|cluster| cluster.report.as_ref());
-        let reported = reports.flat_map(|report| self.lost_locks_of(report));
+        let reported = reports.flat_map(|report| self.orphaned_locks_in(report));
         reported.chain(self.orphaned_locks.values()).map(String::as_str).collect()
     }
 
-    pub(super) fn keep_lost_locks(&mut self, users: Vec<String>) {
+    /// Stores orphaned locks outside the reports, so that they outlast the deletion of a cluster.
+    /// Users beyond [`limits::LOCKS_MAX`] are left out.
+    pub(super) fn keep_orphaned_locks(&mut self, users: Vec<String>) {
         let room = limits::LOCKS_MAX.saturating_sub(self.orphaned_locks.len());
         self.orphaned_locks
             .extend(users.into_iter().take(room).map(|user| (case::fold(&user), user)));
     }
 
-    pub(super) fn lost_locks_of<'a>(
+    /// The users in a stored report whose locks are still orphaned.
+    pub(super) fn orphaned_locks_in<'a>(
         &'a self,
         report: &'a SyncReport,
     ) -> impl Iterator<Item = &'a String> {
-        report.lost_locks.iter().filter(|user| self.is_lock_lost(user, report.lost_locks_revision))
+        report
+            .lost_locks
+            .iter()
+            .filter(|user| self.is_lock_orphaned(user, report.lost_locks_revision))
     }
 
     /// Whether the server lacks a lock that an agent enforces. The agent has received all changes up
     /// to `revision`, which is 0 if unknown.
-    pub(super) fn is_lock_lost(&self, user: &str, revision: u64) -> bool {
+    pub(super) fn is_lock_orphaned(&self, user: &str, revision: u64) -> bool {
         if mutant!(LostLocksForgotten) && self.discarded.is_empty() {
             return false;
         }
-        self.locks
-            .get(user)
-            .is_none_or(|lock| lock.is_unlocked && (revision == 0 || lock.revision <= revision))
+        let Some(lock) = self.locks.get(user) else { return true };
+
+        // An unlock that the agent has yet to fetch will end the agent's lock.
+        let has_yet_to_fetch = revision != 0 && lock.revision > revision;
+        lock.is_unlocked && !has_yet_to_fetch
     }
 
-    pub fn has_lost_lock(&self, user: &str) -> bool {
-        self.lost_locks().iter().any(|lost| case::is_same(lost, user))
+    /// Whether this user has an orphaned lock, ignoring case.
+    pub fn has_orphaned_lock(&self, user: &str) -> bool {
+        self.orphaned_locks().iter().any(|name| case::is_same(name, user))
     }
 
     /// Whether this log time or revision lies in a span that a restore has discarded.
     pub(super) fn is_discarded(&self, time: u64) -> bool {
-        self.discarded.iter().any(|it| it.after_us < time && time < it.until_us)
+        self.discarded.iter().any(|span| span.after_us < time && time < span.until_us)
     }
 }
 
 impl State {
-    /// Deletes the row of a cluster. It may have been the last witness of a lost lock.
+    /// Deletes the row of a cluster, and the reusable tokens that have enrolled it. From feature
+    /// level 4, the orphaned locks in its report are kept, because no other cluster may know them.
     pub(crate) fn remove_managed(&mut self, id: &str) {
         if self.has(Feature::Conditions)
             && let Some(report) = self.management.clusters.report(id)
         {
-            let users = self.management.lost_locks_of(report).cloned().collect();
-            self.management.keep_lost_locks(users);
+            let users = self.management.orphaned_locks_in(report).cloned().collect();
+            self.management.keep_orphaned_locks(users);
         }
 
         if self.management.clusters.get(id).is_some() {
-            self.management.enrollment_tokens.end_reuse(id, None);
+            self.management.enrollment_tokens.delete_used_reusable(id, None);
         }
         self.management.clusters.remove(id);
     }
 
     /// Marks the time since the backup as discarded. The restore must have moved the time forward.
-    pub(crate) fn record_lost_time(&mut self, backup: LogTime) {
+    pub(crate) fn record_discarded_time(&mut self, backup: LogTime) {
         if !self.has(Feature::CentralManagement) {
             return;
         }
 
+        // A revision can be ahead of the log time, and no revision in the backup is discarded.
         let mut after_us = backup.0.max(self.management.revision());
         let spans = &mut self.management.discarded;
-        // At the limit the last span grows, which only keeps more agents from changing anything.
-        if spans.len() >= limits::LOST_TIMES_MAX
+        // At the limit, the new span is merged with the last one. A span that is too long is safe:
+        // it only makes more agents keep their policies.
+        if spans.len() >= limits::DISCARDED_SPANS_MAX
             && let Some(last) = spans.pop_back()
         {
             after_us = last.after_us;
@@ -112,35 +128,45 @@ impl State {
     pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {
         let management = &self.management;
         let Some(span) = management.unconfirmed_restore() else { return AgentPolicies::Current };
-        let Some((row, cluster)) = management.clusters.get(id).zip(self.fleet.get(id)) else {
-            return AgentPolicies::Current;
-        };
+        let Some(row) = management.clusters.get(id) else { return AgentPolicies::Current };
+        let Some(cluster) = self.fleet.get(id) else { return AgentPolicies::Current };
         let Some(report) = &row.report else { return AgentPolicies::Unknown };
 
-        if report.has_newer_state && report.policies != version(management.policies.of(cluster)) {
-            AgentPolicies::Newer(&report.bound_roles)
-        } else if cluster.health.protection().is_none_or(|known| known.renewed_us < span.until_us) {
-            AgentPolicies::Unknown
-        } else {
-            AgentPolicies::Current
+        if report.has_newer_state
+            && report.policies != policies::version(management.policies.of(cluster))
+        {
+            return AgentPolicies::Newer(&report.bound_roles);
+        }
+
+        let protection = cluster.health.protection();
+        let has_reported_since_restore =
+            protection.is_some_and(|protection| protection.renewed_us >= span.until_us);
+        if has_reported_since_restore { AgentPolicies::Current } else { AgentPolicies::Unknown }
+    }
+
+    /// Lets agents fetch the policies after a change. After a restore, the change also confirms the
+    /// policies. From feature level 4, the operator can prevent that with `keep_newer`, so that
+    /// agents keep their newer policies.
+    pub(super) fn publish_policies(&mut self, keep_newer: bool) {
+        self.management.next_revision(self.time);
+
+        let defers_confirmation = keep_newer && self.has(Feature::KeptPolicies);
+        if !defers_confirmation {
+            self.confirm_policies();
+        } else if let Some(span) = self.management.discarded.back_mut() {
+            span.has_deferred_changes = true;
         }
     }
 
-    /// Lets agents fetch the policies: all of them, or with `keep_newer` those that have no newer ones.
-    pub(super) fn publish_policies(&mut self, keep_newer: bool) {
-        self.management.next_revision(self.time);
-        if keep_newer && self.has(Feature::KeptPolicies) {
-            if let Some(span) = self.management.discarded.back_mut() {
-                span.has_deferred_changes = true;
-            }
+    /// Deletes the discarded spans, so that all agents follow the policies of this server again.
+    fn confirm_policies(&mut self) {
+        let spans = std::mem::take(&mut self.management.discarded);
+        if spans.is_empty() {
             return;
         }
 
-        if std::mem::take(&mut self.management.discarded).is_empty() {
-            return;
-        }
         for cluster in self.management.clusters.clone().iter() {
-            if cluster.report.as_ref().is_some_and(|it| it.has_newer_state) {
+            if cluster.report.as_ref().is_some_and(|report| report.has_newer_state) {
                 self.modify_managed(&cluster.id, |cluster| {
                     cluster.report.get_or_insert_default().has_newer_state = false;
                 });
@@ -162,9 +188,10 @@ impl ReplicatedCommand for ConfirmPolicies {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
 
-        state.publish_policies(false);
+        state.management.next_revision(state.time);
+        state.confirm_policies();
         Ok(DONE)
     }
 }

@@ -1,12 +1,15 @@
-//! The rotation of the secrets of a cluster and of its OIDC client. An operator requests it, and the
-//! agent submits new secrets, gives them to pachd and reports that. Until then both secrets are valid.
+//! The rotation of the secrets of a cluster and of its OIDC client:
+//!
+//! 1. An operator sends `RequestRotation`. The revision of that request identifies the rotation.
+//! 2. The agent sends new secrets with `SubmitSecrets`. The previous secrets stay valid.
+//! 3. The agent gives the new secrets to pachd and reports that, which ends the previous secrets.
 
 use muster_log::{
     Rejection, RejectionKind, RequestRotation, Rotation, SubmitSecrets, UpdateClient,
     UpdateCluster, reply,
 };
 
-use super::{ADMINISTRATOR, require_feature, sorted};
+use super::{ADMINISTRATOR, require_management, sorted_distinct};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand, changed_fields};
@@ -14,7 +17,7 @@ use crate::monitoring::attributes::invalid;
 use crate::{State, limits, rejection, secret};
 
 /// How long the previous secrets outlast a rotation, for requests that pachd has started.
-const FINISHED_SECONDS: u64 = 10;
+const OVERLAP_SECONDS: u64 = 10;
 
 impl ReplicatedCommand for RequestRotation {
     const ACCESS: AccessRule = ADMINISTRATOR;
@@ -31,21 +34,25 @@ impl ReplicatedCommand for RequestRotation {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
             return Err(rejection::too_many("clusters", limits::CLUSTERS_PER_COMMAND_MAX));
         }
 
-        let mut revision = None;
+        // All clusters share one revision, which is taken only if a rotation starts.
+        let mut shared_revision = None;
+        let now = state.time;
         for id in &self.clusters {
-            let management = &mut state.management;
-            let now = state.time;
-            let cluster = management.clusters.get(id);
-            if cluster.is_some_and(|it| it.report.is_some() && it.rotation.is_none()) {
-                let revision = *revision.get_or_insert_with(|| management.next_revision(now));
-                let rotation = Rotation { revision, requested_us: now.0, clients: Vec::new() };
-                state.modify_managed(id, |cluster| cluster.rotation = Some(rotation));
+            let Some(row) = state.management.clusters.get(id) else { continue };
+            let is_managed = row.report.is_some();
+            if !is_managed || row.rotation.is_some() {
+                continue;
             }
+
+            let revision =
+                *shared_revision.get_or_insert_with(|| state.management.next_revision(now));
+            let rotation = Rotation { revision, requested_us: now.0, clients: Vec::new() };
+            state.modify_managed(id, |cluster| cluster.rotation = Some(rotation));
         }
         Ok(DONE)
     }
@@ -57,7 +64,8 @@ pub(super) fn agent_name(id: &str) -> String {
 }
 
 impl ReplicatedCommand for SubmitSecrets {
-    /// The command has its own credentials: ID and secret.
+    /// An agent has neither a token nor a role. `execute` checks the cluster's ID and the agent's
+    /// secret instead.
     const ACCESS: AccessRule = AccessRule::Open;
     const NEEDS_ROLE: bool = false;
 
@@ -77,23 +85,21 @@ impl ReplicatedCommand for SubmitSecrets {
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
-        let id = self.client_id.as_str();
+        let client_id = self.client_id.as_str();
         before.cluster_changed(after, &self.id)
-            || before.identity.clients.get(id) != after.identity.clients.get(id)
+            || before.identity.clients.get(client_id) != after.identity.clients.get(client_id)
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
-        let agent = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
-        let cluster = state.authenticate_agent(&self.id, &agent)?;
+        require_management(state)?;
+        let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
+        let cluster = state.authenticate_agent(&self.id, &agent_secret)?;
 
-        let row = state.management.clusters.get(&self.id);
-        let rotation = row.and_then(|it| it.rotation.as_ref());
-        let rotation = rotation.filter(|it| it.revision == self.rotation);
-        let mut rotation =
-            rotation.ok_or_else(|| rejection::new(RejectionKind::RotationNotRequested))?.clone();
-        // An agent with the secret of pachd would lock itself out.
-        if secret::is_same(&cluster.secret, &agent) {
+        let Some(mut rotation) = state.unfinished_rotation(&self.id, self.rotation).cloned() else {
+            return Err(rejection::new(RejectionKind::RotationNotRequested));
+        };
+        // An agent that shares the secret of pachd would lock itself out by replacing that secret.
+        if secret::is_same(&cluster.secret, &agent_secret) {
             return Err(invalid("secret", "the agent needs one of its own: enroll the cluster"));
         }
 
@@ -110,8 +116,12 @@ impl ReplicatedCommand for SubmitSecrets {
         if !self.client_id.is_empty() {
             let update = client_update(self, state)?;
             update.execute(&mut next, &caller)?;
-            rotation.clients.retain(|it| state.management.clusters.of_client(it) == Some(&self.id));
-            rotation.clients = sorted(rotation.clients.iter().chain([&self.client_id]));
+
+            // The rotation lists the linked clients whose previous secrets must end with it.
+            rotation
+                .clients
+                .retain(|client| state.management.clusters.of_client(client) == Some(&self.id));
+            rotation.clients = sorted_distinct(rotation.clients.iter().chain([&self.client_id]));
         }
 
         next.modify_managed(&self.id, |cluster| cluster.rotation = Some(rotation));
@@ -126,33 +136,40 @@ fn client_update(command: &SubmitSecrets, state: &State) -> Result<UpdateClient,
         return Err(invalid("client_id", "the client is not linked to this cluster"));
     }
 
-    let known = state.identity.clients.get(&command.client_id);
-    let is_new = known.is_some_and(|it| it.secret_sealed != command.client_secret_sealed);
+    let client = state.identity.clients.get(&command.client_id);
+    let has_new_secret =
+        client.is_some_and(|client| client.secret_sealed != command.client_secret_sealed);
     Ok(UpdateClient {
         id: command.client_id.clone(),
         secret_sealed: command.client_secret_sealed.clone(),
-        previous_secret_seconds: is_new.then_some(limits::ROTATION_SECONDS_MAX),
+        previous_secret_seconds: has_new_secret.then_some(limits::ROTATION_SECONDS_MAX),
         ..UpdateClient::default()
     })
 }
 
 impl State {
+    /// The rotation that is in progress at a cluster, if it has this revision.
+    fn unfinished_rotation(&self, id: &str, revision: u64) -> Option<&Rotation> {
+        let rotation = self.management.clusters.get(id)?.rotation.as_ref()?;
+        if rotation.revision == revision { Some(rotation) } else { None }
+    }
+
     /// Ends the rotation that an agent has reported, so that the previous secrets expire.
     pub(super) fn finish_rotation(&mut self, id: &str, revision: u64) {
-        let rotation = self.management.clusters.get(id).and_then(|it| it.rotation.clone());
-        let Some(rotation) = rotation.filter(|it| it.revision == revision) else { return };
+        let Some(rotation) = self.unfinished_rotation(id, revision).cloned() else { return };
 
         for client in rotation.clients {
             if self.management.clusters.of_client(&client) == Some(id) {
-                let previous_secret_seconds = Some(FINISHED_SECONDS);
-                let end = UpdateClient { id: client, previous_secret_seconds, ..<_>::default() };
+                let previous_secret_seconds = Some(OVERLAP_SECONDS);
+                let update =
+                    UpdateClient { id: client, previous_secret_seconds, ..UpdateClient::default() };
                 // The result is ignored, because the update changes only a time of an existing client.
-                drop(end.execute(self, &Principal::Unauthenticated));
+                drop(update.execute(self, &Principal::Unauthenticated));
             }
         }
 
         let now = self.time;
-        self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, FINISHED_SECONDS));
+        self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, OVERLAP_SECONDS));
         self.modify_managed(id, |cluster| {
             cluster.rotation = None;
             cluster.rotated_us = now.0;

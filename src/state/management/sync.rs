@@ -1,4 +1,9 @@
 //! What an agent fetches for its cluster.
+//!
+//! The agent sends the revisions that it has *received*, and gets the changes after them. Policies
+//! have a *version* instead, which is a hash of their content. A *new agent* has no record of
+//! earlier responses, and sends the version 0. [`super::restores`] explains *discarded* and
+//! *newer*.
 
 use muster_log::{KnownUser, PolicyDrift, Rejection, RejectionKind, SyncReport, UserLock};
 use muster_types::v1::{
@@ -44,8 +49,9 @@ enum LoginProvider {
 }
 
 impl State {
-    /// The cluster of an agent. The secret of pachd does not count, as a `licenseAdmin` can set it.
-    /// The rejection never has the text that disables a cluster.
+    /// Returns the cluster if `secret` is the secret of its agent. The secret of pachd does not
+    /// count, as a `licenseAdmin` can set it. The rejection is never `IdOrSecretInvalid`, whose
+    /// text makes pachd disable its enterprise features.
     pub fn authenticate_agent(&self, id: &str, secret: &Digest) -> Result<&Cluster, Rejection> {
         // An agent that registered itself chose its own secret, so that secret proves no enrollment.
         let is_enrolled =
@@ -64,8 +70,9 @@ impl State {
         Err(rejection::new(RejectionKind::AgentUnknown))
     }
 
-    /// What is new for the agent of a cluster. Nothing is new if the response repeats the `received`
-    /// revisions. None if the cluster is unknown. The caller adds the ID of the group.
+    /// What is new for the agent of a cluster, or none if the cluster is unknown. Nothing is new if
+    /// the response repeats the `received` revisions. The caller fills in `group`, the ID of the
+    /// Raft group.
     pub fn sync_response(
         &self,
         id: &str,
@@ -121,8 +128,8 @@ impl State {
         report: Option<&'a SyncReport>,
         received: &SyncRevisions,
     ) -> PolicyUpdate<'a> {
-        let selecting = self.management.policies.of(cluster);
-        let version = policies::version(selecting.iter().copied());
+        let cluster_policies = self.management.policies.of(cluster);
+        let version = policies::version(cluster_policies.iter().copied());
         let is_current = version == received.policies;
         let is_discarded = self.management.is_discarded(received.policies_time);
 
@@ -140,11 +147,12 @@ impl State {
             inherited: if is_new_agent && !predecessor_had_newer { report } else { None },
         };
         if is_current && is_discarded {
-            // The restore has not changed these policies. A new time lets the agent follow again.
+            // The restore has not changed these policies. With a time outside the discarded span,
+            // the agent gets later changes again.
             update.time = self.time.0;
         } else if !is_current && !is_discarded && !predecessor_had_newer {
             update.policies = Some(ClusterPolicies {
-                policies: selecting.iter().map(|it| it.for_agents()).collect(),
+                policies: cluster_policies.iter().map(|policy| policy.for_agents()).collect(),
             });
             update.version = version;
             update.time = self.time.0;
@@ -156,7 +164,7 @@ impl State {
     pub(super) fn has_newer_state(&self, id: &str, received: &SyncRevisions) -> bool {
         let management = &self.management;
         let version = |cluster| policies::version(management.policies.of(cluster));
-        management.clusters.report(id).is_some_and(|it| it.has_newer_state)
+        management.clusters.report(id).is_some_and(|report| report.has_newer_state)
             || management.is_discarded(received.locks)
             || (management.is_discarded(received.policies_time)
                 && self.fleet.get(id).map(version) != Some(received.policies))
@@ -164,7 +172,8 @@ impl State {
 }
 
 impl Management {
-    /// The revision that an agent has sent, or 0 if it cannot be from this server.
+    /// The revision that an agent has sent. A revision that this server cannot have issued becomes
+    /// 0, so that the agent fetches everything again.
     pub(super) fn known_revision(&self, revision: u64) -> u64 {
         if revision <= self.revision() || self.is_discarded(revision) { revision } else { 0 }
     }
@@ -176,7 +185,7 @@ impl Management {
 
     fn locks_since(&self, received: u64) -> Page<'_, UserLock> {
         let known = self.known_revision(received);
-        let changes = page(self.locks.after(known));
+        let changes = page(self.locks.changed_after(known));
         let revision = changes.last().map_or(known, |lock| lock.revision);
         Page { changes, revision }
     }
@@ -184,7 +193,7 @@ impl Management {
     fn groups_since(&self, received: u64, provider: LoginProvider) -> Page<'_, KnownUser> {
         let known = self.known_revision(received);
         let changes = match provider {
-            LoginProvider::BuiltIn => page(self.users.after(known)),
+            LoginProvider::BuiltIn => page(self.users.changed_after(known)),
             LoginProvider::Other => Vec::new(),
         };
         let revision = changes.last().map_or(known, |user| user.revision);
@@ -200,13 +209,16 @@ impl Management {
 }
 
 fn page<'a, T: Message>(changes: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
+    let mut included = Vec::new();
     let mut bytes = 0;
-    let has_room = |change: &&T| {
-        let fits = bytes < CHANGES_BYTES_TARGET;
+    for change in changes {
+        if bytes >= CHANGES_BYTES_TARGET {
+            break;
+        }
         bytes += change.encoded_len();
-        fits
-    };
-    changes.take_while(has_room).collect()
+        included.push(change);
+    }
+    included
 }
 
 /// Leaves out the ended locks that the cluster has confirmed. Otherwise an agent without its record
@@ -226,8 +238,10 @@ fn locks_to_apply(
 }
 
 fn lock_change(lock: &UserLock, provider: LoginProvider) -> LockChange {
-    let has_ended = provider == LoginProvider::BuiltIn && lock.id_tokens_ended_us > 0;
-    let until = if has_ended { lock.id_tokens_ended_us } else { lock.id_tokens_until_us };
+    // The agent revokes repeatedly for as long as an ID token from before the lock may be accepted.
+    // Muster can end only the ID tokens of its built-in provider before they expire.
+    let are_id_tokens_ended = provider == LoginProvider::BuiltIn && lock.id_tokens_ended_us > 0;
+    let until = if are_id_tokens_ended { lock.id_tokens_ended_us } else { lock.id_tokens_until_us };
     LockChange {
         user: lock.user.clone(),
         spellings: lock.spellings.clone(),
@@ -239,7 +253,8 @@ fn lock_change(lock: &UserLock, provider: LoginProvider) -> LockChange {
 
 fn group_change(state: &State, user: &KnownUser) -> GroupChange {
     let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
-    // Before a first login, there is no ID token that could bring other groups back.
+    // A revision is the log time of its change. Before a first login, there is no ID token that
+    // could bring other groups back.
     let changed = LogTime(user.revision);
     let expiry = if user.is_first_login { changed } else { state.id_token_expiry(changed) };
     GroupChange {
@@ -253,7 +268,8 @@ fn bound_roles(report: &SyncReport) -> Vec<BoundRole> {
     report.bound_roles.iter().map(role_message).collect()
 }
 
-/// The roles that the report lists as left behind in the cluster.
+/// The roles that no policy gives any more, but that stay because the agent has not bound them
+/// itself.
 fn left_roles(report: &SyncReport) -> Vec<BoundRole> {
     report
         .drift

@@ -1,4 +1,8 @@
-//! Ends a lock, or releases a part of it that belongs to somebody else.
+//! Ends a lock, or takes a part out of it. [`super::locks`] explains the terms.
+//!
+//! - `UnlockUser` gives a person their access back.
+//! - `ReleaseFromLock` frees one address or account that belongs to somebody else, such as the
+//!   address of a leaver that a new colleague has got. The locked person stays locked.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +12,13 @@ use muster_log::{
 use muster_text::case;
 
 use super::locks::check_user;
-use super::require_feature;
+use super::require_management;
 use crate::access::AccessRule;
 use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
+use crate::identity::user::User;
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::{LogTime, State, limits};
@@ -31,19 +36,19 @@ impl ReplicatedCommand for UnlockUser {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
+        require_management(state)?;
         check_user(&self.user)?;
 
-        let mut ended: Vec<UserLock> =
+        let mut ending_locks: Vec<UserLock> =
             state.locks_to_end(&self.user).into_iter().cloned().collect();
-        for lock in &ended {
+        for lock in &ending_locks {
             state.record_change(FleetEventKind::UserUnlocked, &lock.user, caller);
         }
-        if ended.is_empty() {
-            ended.extend(state.lock_of_agents(&self.user));
+        if ending_locks.is_empty() {
+            ending_locks.extend(state.stand_in_for_orphaned_lock(&self.user));
         }
 
-        for lock in ended {
+        for lock in ending_locks {
             state.publish_lock(UserLock { is_unlocked: true, unlocked_us: state.time.0, ..lock });
         }
         state.management.orphaned_locks.remove(&case::fold(&self.user));
@@ -52,60 +57,85 @@ impl ReplicatedCommand for UnlockUser {
 }
 
 impl State {
-    /// The active locks that an unlock of this name ends. An earlier address ends none, because the
-    /// administrator may mean its next owner.
+    /// The active locks that an unlock of `name` ends:
+    ///
+    /// 1. The locks that are named after `name`.
+    /// 2. With `Feature::People`, also the locks that share an account with one of these, or with
+    ///    the person whom `name` clearly identifies.
     pub fn locks_to_end(&self, name: &str) -> Vec<&UserLock> {
         let locks = &self.management.locks;
-        let named: Vec<&UserLock> =
-            locks.spellings(name).filter(|lock| !lock.is_unlocked).collect();
+        let locks_by_name: Vec<&UserLock> =
+            locks.named_after(name).filter(|lock| !lock.is_unlocked).collect();
         if !self.has(Feature::People) {
-            return named;
+            return locks_by_name;
         }
 
-        let mut accounts: Vec<_> = named.iter().flat_map(|lock| lock.accounts.clone()).collect();
-        if let Ok(person) = self.find_person(name) {
-            let email = name.trim_start_matches(USER_PREFIX);
-            let mut current = self.accounts_of(&person).into_iter().filter_map(current_address);
-            let is_current = current.any(|address| case::is_same(&address.email, email));
-            if is_current || self.holders_of(email).is_empty() {
-                accounts.extend(person.accounts);
-            }
+        let mut accounts: Vec<_> =
+            locks_by_name.iter().flat_map(|lock| lock.accounts.clone()).collect();
+        if let Ok(person) = self.find_person(name)
+            && self.clearly_identifies(name, &person)
+        {
+            accounts.extend(person.accounts);
         }
 
-        let of_accounts = accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
-        let by_user: BTreeMap<_, _> =
-            named.into_iter().chain(of_accounts).map(|lock| (&lock.user, lock)).collect();
-        by_user.into_values().collect()
+        let locks_by_account =
+            accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
+        let distinct_locks: BTreeMap<_, _> = locks_by_name
+            .into_iter()
+            .chain(locks_by_account)
+            .map(|lock| (&lock.user, lock))
+            .collect();
+        distinct_locks.into_values().collect()
     }
 
-    /// A record for ending a lock that agents have, and that a restore has lost here.
-    fn lock_of_agents(&mut self, name: &str) -> Option<UserLock> {
-        let is_reported = self.management.has_lost_lock(name);
-        if !self.has(Feature::Accounts) || (self.has(Feature::People) && !is_reported) {
+    /// Whether `name` is a current address of the person, or a name that nobody holds as an
+    /// address, such as a login name. An earlier address of the person is ambiguous, because the
+    /// administrator may mean the next owner of that address.
+    fn clearly_identifies(&self, name: &str, person: &User) -> bool {
+        let email = name.trim_start_matches(USER_PREFIX);
+        let mut addresses = self.accounts_of(person).into_iter().filter_map(current_address);
+        let is_current_address = addresses.any(|address| case::is_same(&address.email, email));
+        is_current_address || self.holders_of(email).is_empty()
+    }
+
+    /// After a restore, agents may enforce a lock that this server no longer has. Agents learn of an
+    /// unlock only from the record of a lock, so this function supplies such a record.
+    ///
+    /// Returns none if no unlock is to be published, or if the table is full of active locks.
+    fn stand_in_for_orphaned_lock(&mut self, name: &str) -> Option<UserLock> {
+        let is_reported_by_agent = self.management.has_orphaned_lock(name);
+        // Below feature level 4, an unlock ends only the locks that this server has.
+        if !self.has(Feature::Accounts) {
             return None;
         }
-        let known = self.management.locks.get(name).cloned();
-        if known.is_none() {
+        // Level 4 stores an unlock for any name. From level 5, an agent must have reported the lock.
+        if self.has(Feature::People) && !is_reported_by_agent {
+            return None;
+        }
+
+        let ended_lock = self.management.locks.get(name).cloned();
+        if ended_lock.is_none() {
             self.management.locks.make_room().ok()?;
         }
 
-        let mut lock =
-            known.unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
-        if is_reported {
-            // It ends like any other lock, with a last revocation and with confirmations.
+        let mut lock = ended_lock
+            .unwrap_or(UserLock { user: name.to_ascii_lowercase(), ..UserLock::default() });
+        if is_reported_by_agent {
+            // With these times, agents treat the record like any other ended lock: they revoke the
+            // user's tokens a last time, and confirm the unlock.
             lock.locked_us = self.time.0;
             lock.id_tokens_until_us = self.time.0;
         }
         Some(lock)
     }
 
+    /// Frees the address in `name` for its next owner. The former owner stays locked through their
+    /// accounts, so each lock of the address must have an account.
     pub(super) fn release_address(&mut self, name: &str) -> Result<(), Rejection> {
-        let locks: BTreeMap<_, _> = self
-            .management
-            .locks
-            .of_address(name)
-            .map(|lock| (lock.revision, lock.clone()))
-            .collect();
+        // A lock can match by both its name and its spellings, and the map keeps it once.
+        let matching_locks = self.management.locks.of_address(name);
+        let locks: BTreeMap<_, _> =
+            matching_locks.map(|lock| (lock.revision, lock.clone())).collect();
         let Some(locked_us) = locks.values().map(|lock| lock.locked_us).max() else {
             return Err(invalid("user", "no lock refuses this address"));
         };
@@ -115,29 +145,40 @@ impl State {
                 "its lock has no account that could stay locked, so unlock it",
             ));
         }
+        // The freed address gets an ended lock of its own, which needs a place in the table.
         self.management.locks.make_room()?;
 
-        let email = name.trim_start_matches(USER_PREFIX);
-        for mut lock in locks.into_values() {
-            self.take_address(&lock.accounts, email);
-            lock.spellings.retain(|other| !case::is_same(other, name));
-            if case::is_same(&lock.user, name) {
-                // Agents revoke the name of a lock, so the lock continues under a name that nobody has.
-                let user = std::mem::replace(&mut lock.user, self.name_for_former_owner(email));
-                self.publish_lock(UserLock {
-                    user,
-                    locked_us,
-                    is_unlocked: true,
-                    ..UserLock::default()
-                });
-            }
-            self.publish_lock(lock);
+        for lock in locks.into_values() {
+            self.remove_address_from_lock(lock, name, locked_us);
         }
-        // An agent that was away for the whole lock must still end the tokens of the earlier owner.
+        // An agent that was offline for the whole lock must still revoke the former owner's tokens.
         self.sign_out_of_clusters(name, LogTime(locked_us), "the address has a new owner");
         Ok(())
     }
 
+    /// Takes the address in `name` from a lock and from the accounts of that lock, and publishes
+    /// the lock. `locked_us` is the start of the newest lock of this address.
+    fn remove_address_from_lock(&mut self, mut lock: UserLock, name: &str, locked_us: u64) {
+        let email = name.trim_start_matches(USER_PREFIX);
+        self.take_address(&lock.accounts, email);
+        lock.spellings.retain(|spelling| !case::is_same(spelling, name));
+
+        // Agents revoke the tokens of the user after whom a lock is named, which would hit the next
+        // owner. So the lock ends under that name, and continues under a placeholder.
+        if case::is_same(&lock.user, name) {
+            let freed_name = std::mem::replace(&mut lock.user, self.name_for_former_owner(email));
+            self.publish_lock(UserLock {
+                user: freed_name,
+                locked_us,
+                is_unlocked: true,
+                ..UserLock::default()
+            });
+        }
+        self.publish_lock(lock);
+    }
+
+    /// A placeholder as the name of a lock whose person no longer has this address, such as
+    /// `user:former/ann@example.com`. The prefix is repeated until no other lock has the name.
     pub(super) fn name_for_former_owner(&self, email: &str) -> String {
         let mut name = format!("{USER_PREFIX}former/{}", email.to_ascii_lowercase());
         while self.management.locks.get(&name).is_some() {
@@ -146,10 +187,13 @@ impl State {
         name
     }
 
-    fn release_account(&mut self, name: &str, account: &str) -> Result<(), Rejection> {
-        let mut accounts = self.applying_lock(name).into_iter().flat_map(|lock| &lock.accounts);
-        let Some(account) = accounts.find(|id| AccountRef::of_id(id).name() == account).cloned()
-        else {
+    /// Takes an account, given as `CONNECTOR:USER_ID`, out of all active locks. Agents know only
+    /// addresses, so the locks need no new revision.
+    fn release_account(&mut self, name: &str, account_name: &str) -> Result<(), Rejection> {
+        let mut locked_accounts =
+            self.applying_lock(name).into_iter().flat_map(|lock| &lock.accounts);
+        let account = locked_accounts.find(|id| AccountRef::of_id(id).name() == account_name);
+        let Some(account) = account.cloned() else {
             return Err(invalid("account", "the lock of this user has no such account"));
         };
 
@@ -158,7 +202,8 @@ impl State {
             lock.accounts.retain(|locked| *locked != account);
             self.management.locks.set(lock);
         }
-        // Its addresses and groups are those of the locked person.
+        // The stored account has the locked person's addresses and groups, which its next user must
+        // not inherit.
         self.delete_account(key);
         Ok(())
     }

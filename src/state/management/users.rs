@@ -1,5 +1,9 @@
-//! The users who have logged in at the identity provider, with the groups that it saw last. A cluster
-//! learns a user's groups only at a login there, so agents fetch the changes. `derived_groups.rs` fills this table.
+//! The users who have logged in at the identity provider, with their newest groups. A cluster
+//! learns a user's groups only at a login there, so agents fetch the changes from this table, which
+//! `derived_groups.rs` fills.
+//!
+//! Clusters compare names exactly. So each *spelling* of an address, such as `Ann@example.com` and
+//! `ann@example.com`, has its own record.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -10,20 +14,26 @@ use prost::Message as _;
 
 use crate::limits;
 
-/// The principal in lower case, and as it is spelled.
-type Key = (Arc<str>, Arc<str>);
+/// Sorts all spellings of a principal next to each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    lower_case: Arc<str>,
+    spelling: Arc<str>,
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct KnownUsers {
     by_name: OrdMap<Key, Arc<KnownUser>>,
+    /// The users in the order of their last logins.
     by_login: OrdSet<(u64, Key)>,
-    /// Only those whose groups have changed.
+    /// The users who have a change of groups for agents to fetch.
     by_revision: OrdMap<u64, Arc<KnownUser>>,
+    /// The encoded size of all records.
     bytes: usize,
 }
 
 fn key(user: &str) -> Key {
-    (Arc::from(user.to_ascii_lowercase()), Arc::from(user))
+    Key { lower_case: Arc::from(user.to_ascii_lowercase()), spelling: Arc::from(user) }
 }
 
 impl KnownUsers {
@@ -37,18 +47,21 @@ impl KnownUsers {
 
     /// The records of all spellings of a principal.
     pub fn spellings(&self, user: &str) -> Vec<&KnownUser> {
-        let (lower, _) = key(user);
-        let from: Key = (Arc::clone(&lower), Arc::from(""));
-        let records = self.by_name.range(from..).take_while(|((it, _), _)| *it == lower);
+        let lower_case = key(user).lower_case;
+        let first_key = Key { lower_case: Arc::clone(&lower_case), spelling: Arc::from("") };
+        let records =
+            self.by_name.range(first_key..).take_while(|(key, _)| key.lower_case == lower_case);
         records.map(|(_, record)| record.as_ref()).collect()
     }
 
-    /// The spelling of the user's last login, if all logins had another one than this. Clusters
-    /// compare names exactly.
+    /// The spelling of the user's last login, if no login has had exactly the spelling `user`.
     pub fn other_spelling(&self, user: &str) -> Option<&str> {
-        let known = self.spellings(user);
-        let last = known.iter().copied().max_by_key(|it| it.seen_us)?;
-        known.iter().all(|it| it.user != user).then_some(last.user.as_str())
+        let records = self.spellings(user);
+        if records.iter().any(|record| record.user == user) {
+            return None;
+        }
+        let newest_record = records.into_iter().max_by_key(|record| record.seen_us)?;
+        Some(newest_record.user.as_str())
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &KnownUser> {
@@ -56,28 +69,35 @@ impl KnownUsers {
     }
 
     /// The users whose groups have changed after a revision, oldest change first.
-    pub(super) fn after(&self, revision: u64) -> impl Iterator<Item = &KnownUser> {
+    pub(super) fn changed_after(&self, revision: u64) -> impl Iterator<Item = &KnownUser> {
         let newer = self.by_revision.range((Bound::Excluded(revision), Bound::Unbounded));
         newer.map(|(_, user)| user.as_ref())
     }
 
-    /// Beyond the limits, it displaces the users with the oldest logins.
+    /// Adds or replaces a record. If the table is then too large, the users with the oldest logins
+    /// are deleted.
     pub(super) fn set(&mut self, user: KnownUser) {
         let key = key(&user.user);
         let user = Arc::new(user);
         self.remove(&key);
+
         self.bytes += user.encoded_len();
         self.by_login.insert((user.seen_us, key.clone()));
+        // The revision is 0 until agents have something to fetch about the user.
         if user.revision > 0 {
             self.by_revision.insert(user.revision, Arc::clone(&user));
         }
         self.by_name.insert(key, user);
-        while (self.by_name.len() > limits::KNOWN_USERS_MAX
-            || self.bytes > limits::KNOWN_USERS_BYTES_MAX)
+
+        while self.is_too_large()
             && let Some((_, oldest)) = self.by_login.remove_min()
         {
             self.remove(&oldest);
         }
+    }
+
+    fn is_too_large(&self) -> bool {
+        self.by_name.len() > limits::KNOWN_USERS_MAX || self.bytes > limits::KNOWN_USERS_BYTES_MAX
     }
 
     fn remove(&mut self, key: &Key) {
@@ -88,8 +108,9 @@ impl KnownUsers {
         }
     }
 
-    pub(super) fn is_consistent(&self, revision: u64) -> bool {
-        self.by_revision.len() == self.iter().filter(|it| it.revision > 0).count()
-            && self.after(revision).next().is_none()
+    /// Whether no two users share a revision, and no revision is in the future.
+    pub(super) fn is_consistent(&self, newest_revision: u64) -> bool {
+        self.by_revision.len() == self.iter().filter(|user| user.revision > 0).count()
+            && self.changed_after(newest_revision).next().is_none()
     }
 }

@@ -15,8 +15,8 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, Fleet, cluster_unknown};
 use crate::level::Feature;
 use crate::monitoring::maintenance::check_texts;
-use crate::monitoring::selector;
 use crate::monitoring::sentences::format_seconds;
+use crate::monitoring::{Monitoring, selector};
 use crate::names::{NoteRule, check_visible};
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
@@ -116,6 +116,7 @@ impl AttributeChange<'_> {
         limits::check_text("reason", &command.mute_reason, limits::NOTE_BYTES_MAX)?;
         notes.check("reason", &command.mute_reason)?;
         check_texts(&command.maintenance_name, &command.maintenance_reason, notes)?;
+
         let removed_labels = command.remove_labels.iter().map(String::as_str).collect();
         Ok(AttributeChange { command, removed_labels })
     }
@@ -124,6 +125,7 @@ impl AttributeChange<'_> {
     pub fn apply_to(&self, cluster: &Cluster, fleet: &Fleet) -> Result<Attributes, Rejection> {
         let change = self.command;
         let mut new = cluster.attributes.as_deref().cloned().unwrap_or_default();
+
         if let Some(region) = &change.region {
             new.region = Arc::from(region.as_str());
         }
@@ -135,18 +137,8 @@ impl AttributeChange<'_> {
             new.labels.insert(label.key.clone(), label.value.clone());
         }
         new.interval_ms = change.interval_ms.unwrap_or(new.interval_ms);
-        if let Some(until) = change.maintenance_until_us {
-            let now = fleet.monitoring.now();
-            if until <= now.0 {
-                new.maintenance_since = LogTime::NEVER;
-            } else if new.maintenance_until <= now && fleet.monitoring.has(Feature::ExactDowntimes)
-            {
-                new.maintenance_since = now;
-            }
-            new.maintenance_until = LogTime(until);
-            new.maintenance_name.clone_from(&change.maintenance_name);
-            new.maintenance_reason.clone_from(&change.maintenance_reason);
-        }
+
+        self.apply_maintenance(&mut new, &fleet.monitoring);
         match change.muted {
             Some(true) => {
                 new.muted = true;
@@ -156,15 +148,32 @@ impl AttributeChange<'_> {
             Some(false) => new = new.unmuted(),
             None => (),
         }
+
         if new.labels.len() > limits::LABELS_MAX {
             return Err(rejection::too_many("labels", limits::LABELS_MAX));
         }
         fleet.counts().check_group(&new.region, &new.tier)?;
         Ok(new)
     }
+
+    /// Starts, extends or ends the maintenance by ID. An extension keeps the original start.
+    fn apply_maintenance(&self, attributes: &mut Attributes, monitoring: &Monitoring) {
+        let Some(until) = self.command.maintenance_until_us.map(LogTime) else { return };
+        let now = monitoring.now();
+
+        if until <= now {
+            attributes.maintenance_since = LogTime::NEVER;
+        } else if attributes.maintenance_until <= now && monitoring.has(Feature::ExactDowntimes) {
+            attributes.maintenance_since = now;
+        }
+
+        attributes.maintenance_until = until;
+        attributes.maintenance_name.clone_from(&self.command.maintenance_name);
+        attributes.maintenance_reason.clone_from(&self.command.maintenance_reason);
+    }
 }
 
-/// Such as `maintenance reboot for 30m00s (new disk)`.
+/// Describes a maintenance, such as `maintenance reboot for 30m00s (new disk)`.
 fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) -> String {
     if until <= now {
         return "no maintenance".to_owned();
@@ -177,47 +186,50 @@ fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) 
 
 /// What a command changes, such as `muted, label team=data`.
 pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
-    let named = |name: &str, value: &Option<String>| {
-        value
-            .as_ref()
-            .map(|it| if it.is_empty() { format!("no {name}") } else { format!("{name} {it}") })
-    };
-    let muted = change.muted.map(|muted| {
-        let duration = match change.muted_until_us.saturating_sub(now.0) {
-            0 => String::new(),
-            micros => format!(" for {}", format_seconds(micros.div_ceil(1_000_000))),
-        };
-        match (muted, change.mute_reason.as_str()) {
-            (false, _) => "unmuted".to_owned(),
-            (true, "") => format!("muted{duration}"),
-            (true, reason) => format!("muted{duration} ({reason})"),
-        }
-    });
-    let maintenance = change.maintenance_until_us.map(|until| {
+    let mut parts: Vec<String> = Vec::new();
+    match change.muted {
+        Some(true) => parts.push(describe_muting(change, now)),
+        Some(false) => parts.push("unmuted".to_owned()),
+        None => (),
+    }
+    if let Some(until) = change.maintenance_until_us {
         let name = &change.maintenance_name;
-        let reason = &change.maintenance_reason;
-        describe_maintenance(LogTime(until), name, reason, now)
-    });
-    let interval = change.interval_ms.map(|milliseconds| match milliseconds {
-        0 => "learned interval".to_owned(),
-        _ => format!("interval {milliseconds}ms"),
-    });
-    let fields = [
-        muted,
-        maintenance,
-        interval,
-        named("region", &change.region),
-        named("tier", &change.tier),
-    ];
-    let set = change.set_labels.iter().map(|it| format!("label {}={}", it.key, it.value));
-    // No cluster has an invalid key, whose text could look like other changes.
-    let removed = change
-        .remove_labels
-        .iter()
-        .filter(|key| selector::is_label_key(key))
-        .map(|key| format!("no label {key}"));
-    let parts: Vec<String> = fields.into_iter().flatten().chain(set).chain(removed).collect();
+        parts.push(describe_maintenance(LogTime(until), name, &change.maintenance_reason, now));
+    }
+
+    match change.interval_ms {
+        Some(0) => parts.push("learned interval".to_owned()),
+        Some(milliseconds) => parts.push(format!("interval {milliseconds}ms")),
+        None => (),
+    }
+    for (name, value) in [("region", &change.region), ("tier", &change.tier)] {
+        match value.as_deref() {
+            Some("") => parts.push(format!("no {name}")),
+            Some(value) => parts.push(format!("{name} {value}")),
+            None => (),
+        }
+    }
+
+    for label in &change.set_labels {
+        parts.push(format!("label {}={}", label.key, label.value));
+    }
+    // An invalid key is omitted: no cluster has it, and its text could look like other changes.
+    for key in change.remove_labels.iter().filter(|key| selector::is_label_key(key)) {
+        parts.push(format!("no label {key}"));
+    }
+
     sanitized(&parts.join(", "), limits::ATTRIBUTE_CHANGE_BYTES_MAX)
+}
+
+fn describe_muting(change: &SetClusterAttributes, now: LogTime) -> String {
+    let duration = match change.muted_until_us.saturating_sub(now.0) {
+        0 => String::new(),
+        micros => format!(" for {}", format_seconds(micros.div_ceil(1_000_000))),
+    };
+    match change.mute_reason.as_str() {
+        "" => format!("muted{duration}"),
+        reason => format!("muted{duration} ({reason})"),
+    }
 }
 
 impl Report {
@@ -328,15 +340,19 @@ impl ReplicatedCommand for SetClusterAttributes {
             ));
         }
         let change = AttributeChange::new(self, NoteRule::of(state))?;
+
         let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
         let mut changes_policies = false;
         for id in &self.clusters {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
             let attributes = change.apply_to(cluster, &state.fleet)?;
             changes_policies |= state.check_policy_selection(caller, cluster, &attributes)?;
-            let last = changed.last().filter(|(_, last)| **last == attributes);
-            let attributes =
-                last.map_or_else(|| Arc::new(attributes), |(_, last)| Arc::clone(last));
+
+            // Consecutive clusters with equal attributes share one allocation.
+            let attributes = match changed.last() {
+                Some((_, previous)) if **previous == attributes => Arc::clone(previous),
+                Some(_) | None => Arc::new(attributes),
+            };
             changed.push((id, attributes));
         }
 

@@ -12,6 +12,7 @@ pub struct ChangeLog {
     index: u64,
     /// All changes after this index are known.
     known_after: u64,
+    /// The index of each entry with the ID of a cluster that it changed, oldest first.
     changes: Vector<(u64, Arc<str>)>,
 }
 
@@ -20,7 +21,7 @@ impl ChangeLog {
         self.index = index;
     }
 
-    /// After loading a state with this index.
+    /// Starts an empty log, after a state with this index was loaded.
     pub(crate) fn start_after(&mut self, index: u64) {
         *self = ChangeLog { index, known_after: index, ..ChangeLog::default() };
     }
@@ -34,7 +35,7 @@ impl ChangeLog {
         }
     }
 
-    /// The entry may affect any cluster.
+    /// Notes that the current entry may affect any cluster.
     pub(crate) fn add_all(&mut self) {
         self.changes.clear();
         self.known_after = self.index;
@@ -48,10 +49,12 @@ impl ChangeLog {
     /// IDs of clusters that entries after `index` changed, newest first, with duplicates. `None` if
     /// more may have changed.
     pub fn after(&self, index: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
-        (index >= self.known_after && index <= self.index).then(|| {
-            let changes = self.changes.iter().rev();
-            changes.take_while(move |(at, _)| *at > index).map(|(_, id)| id)
-        })
+        if index < self.known_after || index > self.index {
+            return None;
+        }
+
+        let newest_first = self.changes.iter().rev();
+        Some(newest_first.take_while(move |(entry, _)| *entry > index).map(|(_, id)| id))
     }
 }
 

@@ -1,4 +1,7 @@
 //! Records what changes about a cluster, and keeps its incidents equal to its problems.
+//!
+//! A *fact* is an event that describes a change of the cluster's health. Each fact is recorded once:
+//! as the update of an incident if it opens, escalates or resolves one, and otherwise on its own.
 
 use std::sync::Arc;
 
@@ -23,6 +26,7 @@ impl Fleet {
         if new == old {
             return;
         }
+
         let unmuted = if new.ends_muting { cluster.attributes.as_deref() } else { None };
         let unmuted = unmuted.cloned().map(Attributes::unmuted);
         let due = self.monitoring.down_since(cluster);
@@ -31,6 +35,7 @@ impl Fleet {
             cluster.health.apply(new, now);
             cluster.health.update_downtime(due, planned_since, now);
         });
+
         let facts = self.get(id).map(|cluster| self.monitoring.facts(id, cluster, old));
         self.update_incidents(id, facts.unwrap_or_default());
         if let Some(attributes) = unmuted {
@@ -67,6 +72,7 @@ impl Monitoring {
             Kind::ClusterUnobserved
         };
         let is_overrun = old.in_maintenance && !new.in_maintenance && new.status >= Status::Late;
+
         let facts = [
             (new.flapping && !old.flapping, Kind::ClusterFlappingStarted),
             (old.flapping && !new.flapping, Kind::ClusterFlappingEnded),
@@ -84,6 +90,7 @@ impl Monitoring {
         facts.map(|(_, kind)| self.fact(kind, id, cluster, old.status)).collect()
     }
 
+    /// The event of this kind, with the details that the kind has. `old` is the previous state.
     fn fact(&self, kind: FleetEventKind, id: &str, cluster: &Cluster, old: Status) -> FleetEvent {
         let event = cluster_event(kind, id, cluster);
         let status = cluster.health.status;
@@ -96,10 +103,12 @@ impl Monitoring {
                 ..event
             };
         }
+
         let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
         if !is_unobserved && kind != event_kind(status) {
             return event;
         }
+
         let unreachable =
             self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
         let last_seen = cluster.last_seen().max(cluster.created_at);
@@ -126,6 +135,7 @@ impl Monitoring {
         Some(FleetEvent { severity: severity.into(), ..event })
     }
 
+    /// The type and severity of the cluster's problem for this kind of incident, if it has one.
     fn problem(
         &self,
         kind: IncidentKind,
@@ -136,6 +146,7 @@ impl Monitoring {
         let health = &cluster.health;
         let loss = loss_severity(cluster.tier());
         let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
+
         if kind == IncidentKind::ClusterFlapping {
             warning(health.flapping, Event::ClusterFlappingStarted)
         } else if kind == IncidentKind::ClusterRestarting {
@@ -150,6 +161,7 @@ impl Monitoring {
             let is_new = health.status == Status::Pending;
             Some((if is_new { Event::ClusterSilent } else { Event::ClusterUnobserved }, loss))
         } else {
+            // The incident about flapping covers MISSING, unless the silence has an open incident.
             let is_covered = health.flapping && self.incidents.find_open(kind, id).is_none();
             warning(health.status == Status::Missing && !is_covered, Event::ClusterMissing)
         }
@@ -160,6 +172,7 @@ impl Monitoring {
         if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
             self.record_event(overrun);
         }
+
         // Another condition needs another remedy, and an acknowledgement must not hide it.
         if facts.iter().any(|fact| fact.kind() == FleetEventKind::ClusterUnprotected)
             && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
@@ -167,37 +180,51 @@ impl Monitoring {
             let end = closure(incident, "replaced", "another condition has failed");
             self.resolve(IncidentKind::ClusterUnprotected, id, end);
         }
+
         for kind in CLUSTER_KINDS {
-            let problem = self.problem(kind, id, cluster);
-            if let (Some((event, severity)), None) = (problem, silenced_by) {
-                if self.incidents.is_news(kind, id, event, severity) {
-                    let fact = take(&mut facts, &[event]);
-                    let fact = fact
-                        .unwrap_or_else(|| self.fact(event, id, cluster, cluster.health.status));
-                    let event = FleetEvent { severity: severity.into(), ..fact };
-                    self.raise(kind, id, event, Some(cluster));
-                }
-            } else if let Some(incident) = self.incidents.find_open(kind, id) {
-                let (ends, why) = end_of(kind);
-                let event = take(&mut facts, ends).unwrap_or_else(|| match problem {
-                    Some(_) => self.silencing(incident, cluster),
-                    None => resolution(incident, why),
-                });
-                self.resolve(kind, id, event);
-            }
+            self.update_incident(kind, id, cluster, silenced_by, &mut facts);
         }
+
         for fact in facts {
-            let would_notify = fact.kind() != FleetEventKind::ClusterLate
-                && CLUSTER_KINDS.into_iter().all(|kind| !end_of(kind).0.contains(&fact.kind()));
-            let is_covered =
-                fact.kind() == FleetEventKind::ClusterMissing && cluster.health.flapping;
-            let why =
-                if would_notify { silenced_by.or(is_covered.then_some("flapping")) } else { None };
+            let reason = suppression_reason(fact.kind(), cluster, silenced_by);
             self.record_event(FleetEvent {
-                suppressed: why.unwrap_or_default().to_owned(),
+                suppressed: reason.unwrap_or_default().to_owned(),
                 ..fact
             });
         }
+    }
+
+    /// Opens, escalates or resolves the incident of one kind. If one of the `facts` describes that
+    /// change, it is removed and becomes the event of the update.
+    fn update_incident(
+        &mut self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+        silenced_by: Option<&str>,
+        facts: &mut Vec<FleetEvent>,
+    ) {
+        let problem = self.problem(kind, id, cluster);
+        if let Some((problem_kind, severity)) = problem
+            && silenced_by.is_none()
+        {
+            if self.incidents.is_news(kind, id, problem_kind, severity) {
+                let fact = take(facts, &[problem_kind])
+                    .unwrap_or_else(|| self.fact(problem_kind, id, cluster, cluster.health.status));
+                let event = FleetEvent { severity: severity.into(), ..fact };
+                self.raise(kind, id, event, Some(cluster));
+            }
+            return;
+        }
+
+        let Some(incident) = self.incidents.find_open(kind, id) else { return };
+        let ending = ending_of(kind);
+        let event = match take(facts, ending.facts) {
+            Some(fact) => fact,
+            None if problem.is_some() => self.silencing(incident, cluster),
+            None => resolution(incident, ending.reason),
+        };
+        self.resolve(kind, id, event);
     }
 
     /// Records the deletion of a cluster, which resolves its incidents.
@@ -217,7 +244,7 @@ impl Monitoring {
         }
     }
 
-    /// After all clusters were deleted.
+    /// Resolves the incidents of all clusters, after all clusters were deleted.
     pub(crate) fn resolve_all_clusters(&mut self, principal: &str) {
         for kind in CLUSTER_KINDS {
             self.update_all(kind, Vec::new(), |incident| FleetEvent {
@@ -228,22 +255,51 @@ impl Monitoring {
     }
 }
 
-/// The events that end an incident of a cluster, and the reason of an end without one.
-fn end_of(kind: IncidentKind) -> (&'static [FleetEventKind], &'static str) {
+/// Why a fact that would normally open an incident has not opened one.
+fn suppression_reason(
+    fact: FleetEventKind,
+    cluster: &Cluster,
+    silenced_by: Option<&'static str>,
+) -> Option<&'static str> {
+    let is_end = CLUSTER_KINDS.into_iter().any(|kind| ending_of(kind).facts.contains(&fact));
+    if fact == FleetEventKind::ClusterLate || is_end {
+        return None;
+    }
+
+    let is_covered = fact == FleetEventKind::ClusterMissing && cluster.health.flapping;
+    silenced_by.or(is_covered.then_some("flapping"))
+}
+
+/// How an incident of a cluster ends.
+struct Ending {
+    /// The kinds of facts that describe the end.
+    facts: &'static [FleetEventKind],
+    /// The reason of an end without such a fact.
+    reason: &'static str,
+}
+
+fn ending_of(kind: IncidentKind) -> Ending {
     use FleetEventKind::{ClusterFirstHeartbeat, ClusterFlappingEnded, ClusterRecovered};
     if kind == IncidentKind::ClusterFlapping {
-        (&[ClusterFlappingEnded], "the cluster does not change its state often any more")
+        Ending {
+            facts: &[ClusterFlappingEnded],
+            reason: "the cluster does not change its state often any more",
+        }
     } else if kind == IncidentKind::ClusterRestarting {
-        (&[], "the cluster does not restart any more")
+        Ending { facts: &[], reason: "the cluster does not restart any more" }
     } else if kind == IncidentKind::ClusterRejected {
-        (&[], "no wrong secret arrives any more")
+        Ending { facts: &[], reason: "no wrong secret arrives any more" }
     } else if kind == IncidentKind::ClusterUnprotected {
-        (&[], "the cluster enforces all locks and policies again")
+        Ending { facts: &[], reason: "the cluster enforces all locks and policies again" }
     } else {
-        (&[ClusterRecovered, ClusterFirstHeartbeat], "no heartbeat is missing")
+        Ending {
+            facts: &[ClusterRecovered, ClusterFirstHeartbeat],
+            reason: "no heartbeat is missing",
+        }
     }
 }
 
+/// Removes and returns the first fact that has one of these kinds.
 fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
     facts.iter().position(|fact| kinds.contains(&fact.kind())).map(|at| facts.remove(at))
 }

@@ -1,3 +1,8 @@
+//! The commands that evaluate the fleet, set the grace period, and declare an outage.
+//!
+//! The leader sends `EvaluateFleet` regularly, so the command is also its *report* that the group
+//! is available.
+
 use muster_log::{
     ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
     RejectionKind, Severity, reply,
@@ -44,6 +49,7 @@ impl ReplicatedCommand for EvaluateFleet {
         if !self.members.is_empty() {
             state.fleet.monitoring.report_members(&self.members, now);
         }
+
         let has_incidents = state.has(Feature::Incidents);
         state.fleet.start_windows(&self.occurrences, now);
         for id in &self.clusters {
@@ -55,6 +61,7 @@ impl ReplicatedCommand for EvaluateFleet {
         }
         state.fleet.end_windows(now);
         state.fleet.end_maintenance_by_id(&self.clusters, now);
+
         if has_incidents {
             state.evaluate_group();
         } else {
@@ -87,11 +94,12 @@ impl Monitoring {
     }
 
     fn record_outage(&mut self, Outage { start, end }: Outage, counts: &ClusterCounts) {
-        // The leader does not report without clusters.
+        // The leader does not report without clusters, so a gap from that time needs no event.
         let mut counts = counts.groups().flat_map(|(.., group)| group.by_status());
         if !counts.any(|(status, clusters)| status != Status::Pending && clusters > 0) {
             return;
         }
+
         let duration_us = end.0.saturating_sub(start.0);
         let (kind, severity) = if duration_us >= self.grace() {
             (FleetEventKind::ServerUnavailable, Severity::Info)
@@ -152,6 +160,7 @@ impl ReplicatedCommand for DeclareOutage {
         if start >= end || end > state.time {
             return Err(invalid("outage", "it must end after its start and before now"));
         }
+
         let mut outages = state.fleet.monitoring.outages.clone();
         if state.has(Feature::Incidents) {
             outages.remove_expired_regions(state.time);

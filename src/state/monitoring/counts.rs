@@ -8,7 +8,7 @@ use muster_log::Rejection;
 use crate::monitoring::status::Status;
 use crate::{limits, rejection};
 
-/// What the numbers depend on.
+/// The properties of a cluster that decide where it is counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CountedBy {
     pub(crate) region: Arc<str>,
@@ -23,12 +23,12 @@ pub(crate) struct CountedBy {
 pub struct GroupCounts {
     /// In the order of [`Status::ALL`].
     by_status: [u64; Status::ALL.len()],
-    /// LATE or worse, and not in maintenance.
+    /// The clusters that are LATE or worse, and not in maintenance.
     pub problems: u64,
     /// Clusters that show whether their region reaches the group: not those that are muted, silent
     /// during their maintenance, or PENDING.
     pub watched: u64,
-    /// Those of them that are LATE or worse.
+    /// The watched clusters that are LATE or worse.
     pub watched_problems: u64,
 }
 
@@ -53,6 +53,22 @@ pub struct ClusterCounts {
     /// By the position of the state in [`Status::ALL`], then by ID. Without the states that most
     /// clusters can have for a long time: HEALTHY and PENDING.
     by_severity: OrdSet<(usize, Arc<str>)>,
+}
+
+/// Whether a cluster enters the counts or leaves them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Counting {
+    Add,
+    Remove,
+}
+
+impl Counting {
+    fn apply(self, count: &mut u64) {
+        *count = match self {
+            Counting::Add => *count + 1,
+            Counting::Remove => count.saturating_sub(1),
+        };
+    }
 }
 
 impl ClusterCounts {
@@ -84,38 +100,38 @@ impl ClusterCounts {
         Err(rejection::too_many("regions and tiers", limits::REGION_TIERS_MAX))
     }
 
-    pub(crate) fn add(&mut self, id: &Arc<str>, by: CountedBy) {
-        self.change(id, by, true);
+    pub(crate) fn add(&mut self, id: &Arc<str>, cluster: CountedBy) {
+        self.change(id, cluster, Counting::Add);
     }
 
-    pub(crate) fn remove(&mut self, id: &Arc<str>, by: CountedBy) {
-        self.change(id, by, false);
+    pub(crate) fn remove(&mut self, id: &Arc<str>, cluster: CountedBy) {
+        self.change(id, cluster, Counting::Remove);
     }
 
-    fn change(&mut self, id: &Arc<str>, by: CountedBy, adds: bool) {
-        let CountedBy { region, tier, status, in_maintenance, muted } = by;
-        let change =
-            |count: &mut u64| *count = if adds { *count + 1 } else { count.saturating_sub(1) };
+    fn change(&mut self, id: &Arc<str>, cluster: CountedBy, counting: Counting) {
+        let CountedBy { region, tier, status, in_maintenance, muted } = cluster;
+
         let key = (region, tier);
         let group = self.groups.entry(key.clone()).or_default();
         if let Some(count) = group.by_status.get_mut(status.rank()) {
-            change(count);
+            counting.apply(count);
         }
         if status >= Status::Late && !in_maintenance {
-            change(&mut group.problems);
+            counting.apply(&mut group.problems);
         }
         if status != Status::Pending && !in_maintenance && !muted {
-            change(&mut group.watched);
+            counting.apply(&mut group.watched);
             if status >= Status::Late {
-                change(&mut group.watched_problems);
+                counting.apply(&mut group.watched_problems);
             }
         }
         if group.total() == 0 {
             self.groups.remove(&key);
         }
+
         if status > Status::Healthy {
             let entry = (status.rank(), Arc::clone(id));
-            if adds {
+            if counting == Counting::Add {
                 self.by_severity.insert(entry);
             } else {
                 self.by_severity.remove(&entry);

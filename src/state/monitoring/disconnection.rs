@@ -9,7 +9,7 @@ use crate::monitoring::Monitoring;
 use crate::monitoring::outages::Outage;
 use crate::time::LogTime;
 
-/// The longest time between the loss of a region and its report by the leader, in microseconds.
+/// The longest time between the failure of a region and its report by the leader, in microseconds.
 const DETECTION_TIME: u64 = 15_000_000;
 
 /// The regions all of whose replicas are unreachable.
@@ -20,7 +20,7 @@ pub(super) fn disconnected(members: &[GroupMemberState]) -> BTreeSet<&str> {
 }
 
 impl Monitoring {
-    /// With the time since when each is disconnected.
+    /// The disconnected regions, each with the time of its disconnection.
     pub fn disconnected_regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
         self.disconnected_regions.iter().map(|it| (it.region.as_str(), LogTime(it.since_us)))
     }

@@ -1,7 +1,7 @@
 //! Regions in which most clusters have problems at the same time. The cause is probably the network
-//! to this server. The incident is a hint at that cause, and replaces none of the clusters.
+//! to this server. The incident hints at that cause, and the clusters still get their own incidents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
@@ -14,6 +14,7 @@ const CLUSTERS_MIN: u64 = 10;
 /// Grace periods with few problems before a disruption ends.
 const RECOVERY_PERIODS: u64 = 5;
 
+/// How many watched clusters there are, and how many of them have problems.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     clusters: u64,
@@ -21,9 +22,13 @@ struct Share {
 }
 
 impl Share {
-    /// The maintenance of a few clusters does not end a disruption that `is_open`.
-    fn is_disrupted(self, is_open: bool) -> bool {
-        (is_open || self.clusters >= CLUSTERS_MIN) && self.problems > self.clusters / 2
+    fn is_majority(self) -> bool {
+        self.problems > self.clusters / 2
+    }
+
+    /// Only the start needs a minimum size, so the maintenance of a few clusters ends no disruption.
+    fn starts_disruption(self) -> bool {
+        self.clusters >= CLUSTERS_MIN && self.is_majority()
     }
 }
 
@@ -37,28 +42,47 @@ impl Monitoring {
                 share.problems += group.watched_problems;
             }
         }
-        // One large region is not the fleet, if others work.
-        let worst = regions.values().max_by_key(|it| it.problems).copied().unwrap_or_default();
-        let others = all.clusters - worst.clusters;
-        let problems = all.problems - worst.problems;
-        let is_open = self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some();
-        let is_fleet = all.is_disrupted(is_open) && (others == 0 || problems > others / 2);
-        self.update_disruption(IncidentKind::FleetDisrupted, "", all, is_fleet);
 
-        let is_fleet = self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some();
+        let worst = regions.values().max_by_key(|it| it.problems).copied().unwrap_or_default();
+        self.update_fleet_incident(all, worst);
+        self.update_region_incidents(&regions);
+    }
+
+    fn has_fleet_incident(&self) -> bool {
+        self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some()
+    }
+
+    fn update_fleet_incident(&mut self, all: Share, worst_region: Share) {
+        // One large region does not disrupt the fleet while the other regions work.
+        let others = Share {
+            clusters: all.clusters - worst_region.clusters,
+            problems: all.problems - worst_region.problems,
+        };
+        let is_widespread = others.clusters == 0 || others.is_majority();
+        let has_enough_problems =
+            if self.has_fleet_incident() { all.is_majority() } else { all.starts_disruption() };
+
+        let is_disrupted = has_enough_problems && is_widespread;
+        self.update_disruption(IncidentKind::FleetDisrupted, "", all, is_disrupted);
+    }
+
+    /// Updates the open incidents of regions. New ones open only while the fleet has no incident.
+    fn update_region_incidents(&mut self, regions: &BTreeMap<&str, Share>) {
         let kind = IncidentKind::RegionDisrupted;
-        let open: Vec<String> = self.incidents.open_of(kind).map(|it| it.subject.clone()).collect();
-        regions.retain(|region, it| {
-            (!is_fleet && it.is_disrupted(false)) || open.iter().any(|it| it == region)
-        });
-        for region in &open {
-            regions.entry(region).or_default();
+        let mut affected: BTreeSet<String> =
+            self.incidents.open_of(kind).map(|incident| incident.subject.clone()).collect();
+        if !self.has_fleet_incident() {
+            let starting = regions.iter().filter(|(_, share)| share.starts_disruption());
+            affected.extend(starting.map(|(region, _)| (*region).to_owned()));
         }
-        for (region, share) in regions {
-            self.update_disruption(kind, region, share, share.is_disrupted(true));
+
+        for region in &affected {
+            let share = regions.get(region.as_str()).copied().unwrap_or_default();
+            self.update_disruption(kind, region, share, share.is_majority());
         }
     }
 
+    /// Opens an incident at once, but resolves it only after [`RECOVERY_PERIODS`] without the problem.
     fn update_disruption(
         &mut self,
         kind: IncidentKind,
@@ -76,10 +100,15 @@ impl Monitoring {
             current: share.clusters.to_string(),
             ..region_event(kind, Severity::Critical, region)
         };
-        let calm_for = self.incidents.set_calm(kind, region, !is_disrupted, self.now());
+
         if is_disrupted {
+            self.incidents.end_calm(kind, region);
             self.raise(kind, region, event(start), None);
-        } else if calm_for >= self.grace().saturating_mul(RECOVERY_PERIODS) {
+            return;
+        }
+
+        let calm_us = self.incidents.mark_calm(kind, region, self.now());
+        if calm_us >= self.grace().saturating_mul(RECOVERY_PERIODS) {
             self.resolve(kind, region, event(end));
         }
     }

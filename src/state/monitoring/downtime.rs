@@ -1,5 +1,6 @@
 //! When a cluster was down: from its first missing heartbeat until the next one arrives, if it
-//! became MISSING in between.
+//! became MISSING in between. The part of a downtime that lies in a maintenance is *planned*, and
+//! is a period of its own.
 
 use muster_log as log;
 use muster_log::Downtime;
@@ -46,11 +47,16 @@ impl ClusterHealth {
     /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
     /// the first missing heartbeat, and `planned_since` the start of the maintenance.
     pub(super) fn update_downtime(&mut self, due: LogTime, planned_since: LogTime, now: LogTime) {
-        let wanted = (self.status >= Status::Missing).then_some(self.in_maintenance);
-        let current = self.current_downtime().map(|it| it.is_planned);
-        if wanted == current {
+        let is_down = self.status >= Status::Missing;
+        let is_planned = self.in_maintenance;
+        let is_unchanged = match self.current_downtime() {
+            Some(current) => is_down && current.is_planned == is_planned,
+            None => !is_down,
+        };
+        if is_unchanged {
             return;
         }
+
         let downtimes = &mut self.irregular.get_or_insert_default().downtimes;
         let mut start_us = due.min(now).0;
         if let Some(last) = downtimes.periods.last_mut() {
@@ -59,13 +65,27 @@ impl ClusterHealth {
             }
             start_us = start_us.max(last.end_us);
         }
-        let Some(is_planned) = wanted else { return };
+        if !is_down {
+            return;
+        }
+
+        // The time before the start of the maintenance stays unplanned.
         if is_planned && start_us < planned_since.0 && planned_since <= now {
             downtimes.push(Downtime { start_us, end_us: planned_since.0, is_planned: false });
             start_us = planned_since.0;
         }
         downtimes.push(Downtime { start_us, end_us: 0, is_planned });
     }
+}
+
+/// Moves the start of a downtime to the first heartbeat that was due after the outage. Returns
+/// whether the remainder still counts as a downtime.
+fn shorten(period: &mut Downtime, outage: Outage, interval: u64, now: LogTime) -> bool {
+    let due = period.start_us + (outage.end.0 - period.start_us).next_multiple_of(interval);
+    period.start_us = due.min(now.0);
+
+    // With a single missing heartbeat, the cluster would only have been LATE.
+    period.end_us == 0 || period.end_us > due + interval
 }
 
 impl Fleet {
@@ -80,17 +100,11 @@ impl Fleet {
         let affected: Vec<_> = affected
             .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster).max(1)))
             .collect();
+
         let now = self.monitoring.now();
         for (id, interval) in affected {
             let excuse = |period: &mut Downtime| {
-                if !is_excused(period) {
-                    return true;
-                }
-                let due =
-                    period.start_us + (outage.end.0 - period.start_us).next_multiple_of(interval);
-                period.start_us = due.min(now.0);
-                // With a single missing heartbeat, it would only have been LATE.
-                period.end_us == 0 || period.end_us > due + interval
+                !is_excused(period) || shorten(period, outage, interval, now)
             };
             self.modify(&id, |cluster| {
                 cluster

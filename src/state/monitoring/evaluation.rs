@@ -1,4 +1,10 @@
 //! Evaluates the health of one cluster at a time.
+//!
+//! An evaluation changes nothing. It returns the health that the cluster should have, and the time
+//! at which that result may change. The leader uses that time to schedule the next evaluation.
+//!
+//! A cluster is *overdue* if it was not heard for too long although it is not LOST. Either it has
+//! never sent a heartbeat, or it is *unobserved*, because outages keep excusing its silence.
 
 use muster_hooks::mutant;
 use muster_log::{ConditionKind, FleetEventKind, Severity};
@@ -6,7 +12,7 @@ use muster_log::{ConditionKind, FleetEventKind, Severity};
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource};
+use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceSilence};
 use crate::monitoring::outages::Outage;
 use crate::monitoring::silence::Silence;
 use crate::monitoring::status::Status;
@@ -23,19 +29,20 @@ pub fn resembles_production(tier: &str) -> bool {
 
 /// A cluster is unobserved after this many intervals and grace periods without a heartbeat: later
 /// than it would be LOST after one excused heartbeat.
-const UNOBSERVED_AFTER: (u64, u64) = (4, 15);
+const UNOBSERVED_INTERVALS: u64 = 4;
+const UNOBSERVED_PERIODS: u64 = 15;
 
 /// A cluster without an agent is restarting if it sends this many times more heartbeats than expected.
 const RESTART_FACTOR: u64 = 6;
 
-/// The health that a cluster should have. The fields are those of its stored health.
+/// The health that a cluster should have. [`ClusterHealth`](super::health::ClusterHealth) stores
+/// it, and explains the fields that both have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Evaluation {
     pub status: Status,
     pub in_maintenance: bool,
-    /// If it fell silent during a maintenance: when that ended; [`LogTime::NEVER`] while it runs.
-    pub maintenance_ended: Option<LogTime>,
+    pub maintenance_silence: MaintenanceSilence,
     pub flapping: bool,
     pub alerted: bool,
     pub overdue: bool,
@@ -43,20 +50,27 @@ pub struct Evaluation {
     pub rejected: bool,
     pub unprotected: Option<ConditionKind>,
     pub has_incidents: bool,
-    /// It has a downtime without an end.
+    /// The cluster has a downtime without an end.
     pub is_down: bool,
-    /// The time for which it was muted is over.
+    /// The time for which the cluster was muted is over.
     pub ends_muting: bool,
-    /// The time of its maintenance by ID is over.
+    /// The time of the cluster's maintenance by ID is over.
     pub ends_maintenance: bool,
 }
 
-/// The earliest of several times.
+impl Evaluation {
+    /// Whether the cluster has a problem other than missing heartbeats.
+    fn has_other_problem(&self) -> bool {
+        self.flapping || self.restarting || self.rejected || self.unprotected.is_some()
+    }
+}
+
+/// Collects the earliest time at which the result of an evaluation may change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Earliest(Option<LogTime>);
 
 impl Earliest {
-    /// Whether `time` has come; otherwise it is added.
+    /// Whether `time` has come. A time in the future is collected.
     pub(super) fn has_come(&mut self, time: LogTime, now: LogTime) -> bool {
         self.add((now < time).then_some(time));
         now >= time
@@ -64,8 +78,8 @@ impl Earliest {
 
     fn add(&mut self, time: Option<LogTime>) {
         self.0 = match (self.0, time) {
-            (Some(own), Some(time)) => Some(own.min(time)),
-            (own, time) => own.or(time),
+            (Some(earliest), Some(time)) => Some(earliest.min(time)),
+            (earliest, time) => earliest.or(time),
         };
     }
 }
@@ -80,54 +94,76 @@ impl Monitoring {
         let maintenance_end = self.maintenance_end(cluster, now);
         let (flapping, flapping_end) = health.evaluate_flapping(self.flapping_span(cluster), now);
         next.add(flapping_end);
+
         let in_maintenance = status >= Status::Late && maintenance_end.is_some();
         let mut new = Evaluation { status, in_maintenance, flapping, ..Evaluation::default() };
-        if in_maintenance && self.has(Feature::ExactDowntimes) && !mutant!(MaintenanceEndAlerts) {
-            let was_healthy = health.status < Status::Late;
-            new.maintenance_ended = if was_healthy {
-                Some(LogTime::NEVER)
-            } else {
-                self.maintenance_ended(cluster, now)
-            };
+        if in_maintenance {
+            new.maintenance_silence = self.evaluate_maintenance_silence(cluster, now);
+            next.add(maintenance_end);
         }
-        let mut has_problem = false;
-        if self.has_incidents {
-            new.is_down = status >= Status::Missing;
-            new.overdue = status != Status::Lost
-                && (health.overdue || next.has_come(self.overdue_at(cluster), now));
-            new.restarting = self.restarts_until(cluster).is_some_and(|it| !next.has_come(it, now));
-            new.rejected = self.rejected_until(cluster).is_some_and(|it| !next.has_come(it, now));
-            new.unprotected = self.evaluate_protection(cluster, status, now, &mut next);
-            let muted_until =
-                cluster.attributes.as_ref().map_or(LogTime::NEVER, |it| it.muted_until);
-            new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
-            let planned = cluster.attributes.as_ref().and_then(|own| own.unfinished_maintenance());
-            new.ends_maintenance = planned.is_some_and(|end| next.has_come(end, now));
-            // The incident of a flapping cluster covers its short absences.
-            let is_unheard = new.overdue
-                || status == Status::Lost
-                || (status == Status::Missing && (!flapping || health.alerted));
-            let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
-            has_problem = is_unheard
-                || flapping
-                || new.restarting
-                || new.rejected
-                || new.unprotected.is_some();
-            new.alerted = is_unheard && is_watched;
-            new.has_incidents = has_problem && is_watched;
-        } else {
+
+        if !self.has_incidents {
             let (alerted, end) = self.alerts_at_level_2(cluster, new, now);
-            new.alerted = alerted;
             next.add(end);
+            return (Evaluation { alerted, ..new }, next.0);
         }
-        if in_maintenance || has_problem {
+
+        self.evaluate_problems(cluster, &mut new, now, &mut next);
+        if let Some(attributes) = &cluster.attributes {
+            let muted_until = attributes.muted_until;
+            new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
+            new.ends_maintenance =
+                attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
+        }
+
+        // The incident of a flapping cluster covers its short absences.
+        let is_missing = status == Status::Missing && (!flapping || health.alerted);
+        let is_unheard = new.overdue || status == Status::Lost || is_missing;
+        let has_problem = is_unheard || new.has_other_problem();
+        let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
+
+        new.alerted = is_unheard && is_watched;
+        new.has_incidents = has_problem && is_watched;
+        if has_problem {
             next.add(maintenance_end);
         }
         (new, next.0)
     }
 
-    /// When the first heartbeat is overdue, or when a cluster is unobserved. For that, only long
-    /// outages of the whole group are excused.
+    /// Adds the problems that only groups with incidents know to the `new` evaluation.
+    fn evaluate_problems(
+        &self,
+        cluster: &Cluster,
+        new: &mut Evaluation,
+        now: LogTime,
+        next: &mut Earliest,
+    ) {
+        new.is_down = new.status >= Status::Missing;
+        new.overdue = new.status != Status::Lost
+            && (cluster.health.overdue || next.has_come(self.overdue_at(cluster), now));
+        new.restarting = self.restarts_until(cluster).is_some_and(|end| !next.has_come(end, now));
+        new.rejected = self.rejected_until(cluster).is_some_and(|end| !next.has_come(end, now));
+        new.unprotected = self.evaluate_protection(cluster, new.status, now, next);
+    }
+
+    /// Evaluates a cluster that is in maintenance and is LATE or worse at `now`.
+    fn evaluate_maintenance_silence(&self, cluster: &Cluster, now: LogTime) -> MaintenanceSilence {
+        if !self.has(Feature::ExactDowntimes) || mutant!(MaintenanceEndAlerts) {
+            return MaintenanceSilence::None;
+        }
+        let was_healthy = cluster.health.status < Status::Late;
+        if was_healthy {
+            return MaintenanceSilence::Running;
+        }
+
+        let stored = cluster.health.maintenance_silence();
+        let has_just_ended =
+            stored == MaintenanceSilence::Running && self.planned_end(cluster, now).is_none();
+        if has_just_ended { MaintenanceSilence::Ended(now) } else { stored }
+    }
+
+    /// When a cluster becomes overdue. Without any heartbeat, that is when it would be LOST if its
+    /// registration had been a heartbeat.
     fn overdue_at(&self, cluster: &Cluster) -> LogTime {
         if cluster.last_heartbeat == LogTime::NEVER {
             let silence = self.silence_since(cluster, cluster.created_at);
@@ -137,19 +173,23 @@ impl Monitoring {
         self.unobserved_at(cluster, cluster.last_seen())
     }
 
+    /// When a silent cluster becomes unobserved. Only long outages of the whole group delay that.
     fn unobserved_at(&self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
-        let (intervals, periods) = UNOBSERVED_AFTER;
-        let silence = Silence::new(last_seen, self.interval(cluster), (self.grace(), true), vec![]);
-        let missing = silence.expected_at(intervals).0.saturating_add(silence.slack() + 1);
-        let mut at = missing.max(last_seen.0.saturating_add(self.grace().saturating_mul(periods)));
+        let grace = self.grace();
+        let silence = Silence::new(last_seen, self.interval(cluster), grace, Vec::new());
+        let intervals_end =
+            silence.expected_at(UNOBSERVED_INTERVALS).0.saturating_add(silence.slack() + 1);
+        let periods_end = last_seen.0.saturating_add(grace.saturating_mul(UNOBSERVED_PERIODS));
+
+        let mut deadline = intervals_end.max(periods_end);
         for outage in self.outages.since("", last_seen) {
-            if outage.start.0 <= at && outage.duration() >= self.grace() {
-                at = at.saturating_add(outage.end.0 - outage.start.max(last_seen).0);
+            if outage.start.0 <= deadline && outage.duration() >= grace {
+                deadline = deadline.saturating_add(outage.end.0 - outage.start.max(last_seen).0);
                 // The cluster needs time to notice that the group is back.
-                at = at.max(outage.end.0.saturating_add(self.grace()));
+                deadline = deadline.max(outage.end.0.saturating_add(grace));
             }
         }
-        LogTime(at)
+        LogTime(deadline)
     }
 
     /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
@@ -157,12 +197,13 @@ impl Monitoring {
         if cluster.report.is_some() || !self.has_incidents {
             return None;
         }
+
         let longest = self.interval(cluster) / RESTART_FACTOR;
         // Shorter gaps are retries, or come from several pods.
         let restarts = self.grace() / 12..longest;
         let gaps = cluster.health.gaps_ms().map(|gap| u64::from(gap) * 1000);
-        (gaps.take_while(|gap| restarts.contains(gap)).count() == GAPS)
-            .then(|| LogTime(cluster.last_heartbeat.0.saturating_add(longest)))
+        let is_restarting = gaps.take_while(|gap| restarts.contains(gap)).count() == GAPS;
+        is_restarting.then(|| LogTime(cluster.last_heartbeat.0.saturating_add(longest)))
     }
 
     /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
@@ -186,6 +227,7 @@ impl Monitoring {
         if cluster.last_heartbeat == LogTime::NEVER {
             return Status::Pending;
         }
+
         let silence = self.silence(cluster);
         let current = cluster.health.status;
         let least = if cluster.health.is_locked_out() { Status::Missing } else { Status::Healthy };
@@ -193,6 +235,7 @@ impl Monitoring {
         // Only a heartbeat ends a problem, not an outage.
         let status = if current >= Status::Late { status.max(current) } else { status };
         next.add(silence.next_status(status, now).map(|(_, at)| at));
+
         if status == Status::Healthy && cluster.health.status == Status::Recovering {
             let end = LogTime(cluster.health.since.0.saturating_add(silence.interval / 2));
             if now < end {
@@ -205,40 +248,46 @@ impl Monitoring {
 
     /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
     pub fn silenced_by(&self, cluster: &Cluster, now: LogTime) -> Option<&'static str> {
-        let maintenance = self.maintenance_end(cluster, now).map(|_| "maintenance");
-        maintenance.or(cluster.is_muted().then_some("muted"))
+        if self.maintenance_end(cluster, now).is_some() {
+            return Some("maintenance");
+        }
+        cluster.is_muted().then_some("muted")
     }
 
     /// The end of the maintenance of a cluster, if it is in maintenance at `now`. For a cluster that
     /// fell silent during it, a maintenance lasts until the next heartbeat is missing.
     pub fn maintenance_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        self.planned_end(cluster, now).or_else(|| {
-            let ended = self.maintenance_ended(cluster, now)?;
-            let seen = cluster.last_seen();
-            let interval = self.interval(cluster).max(1);
-            let last_due = LogTime(ended.0 - ended.0.saturating_sub(seen.0) % interval);
-            let (_, late) = self
-                .silence_since(cluster, last_due)
-                .next_status(Status::Healthy, LogTime::NEVER)?;
-            // An agent that retries has lost its rhythm.
-            let earliest = LogTime(ended.0.saturating_add(self.grace()));
-            Some(late.min(self.unobserved_at(cluster, last_due)).max(earliest))
-                .filter(|end| *end > now)
-        })
+        if let Some(end) = self.planned_end(cluster, now) {
+            return Some(end);
+        }
+
+        let ended = match cluster.health.maintenance_silence() {
+            MaintenanceSilence::None => return None,
+            // No evaluation has stored the end yet.
+            MaintenanceSilence::Running => now,
+            MaintenanceSilence::Ended(time) => time,
+        };
+        let end = self.return_deadline(cluster, ended)?;
+        (end > now).then_some(end)
+    }
+
+    /// When the first heartbeat after a maintenance that has `ended` counts as missing.
+    fn return_deadline(&self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
+        let interval = self.interval(cluster).max(1);
+        let silent_us = ended.0.saturating_sub(cluster.last_seen().0);
+        let last_due = LogTime(ended.0 - silent_us % interval);
+
+        let silence = self.silence_since(cluster, last_due);
+        let (_, late_at) = silence.next_status(Status::Healthy, LogTime::NEVER)?;
+        let deadline = late_at.min(self.unobserved_at(cluster, last_due));
+
+        // An agent that retries does not send at its regular times, so it gets a grace period.
+        let earliest = LogTime(ended.0.saturating_add(self.grace()));
+        Some(deadline.max(earliest))
     }
 
     fn planned_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
         self.maintenance.end_for(cluster).filter(|end| *end > now)
-    }
-
-    /// The stored [`Evaluation::maintenance_ended`], with an end that is noticed at `now`.
-    fn maintenance_ended(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        let stored = cluster.health.maintenance_ended()?;
-        Some(if stored == LogTime::NEVER && self.planned_end(cluster, now).is_none() {
-            now
-        } else {
-            stored
-        })
     }
 
     /// The time since the last heartbeat of a cluster that is available.
@@ -254,24 +303,24 @@ impl Monitoring {
         let health = &cluster.health;
         let mut outages = self.excusing_outages(cluster, cluster.last_seen());
         outages.retain(|outage| health.status < Status::Late || outage.start < health.since);
-        Silence::new(cluster.last_seen(), self.interval(cluster), (self.grace(), true), outages)
+        Silence::new(cluster.last_seen(), self.interval(cluster), self.grace(), outages)
             .unexcused_at(1)
     }
 
     pub(super) fn silence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Silence {
         let outages = self.excusing_outages(cluster, last_heartbeat);
-        Silence::new(
-            last_heartbeat,
-            self.interval(cluster),
-            (self.grace(), self.has_incidents),
-            outages,
-        )
+        let interval = self.interval(cluster);
+        if self.has_incidents {
+            Silence::new(last_heartbeat, interval, self.grace(), outages)
+        } else {
+            Silence::at_level_2(last_heartbeat, interval, self.grace(), outages)
+        }
     }
 
     fn excusing_outages(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Vec<Outage> {
         let mut outages = self.outages.since(cluster.region(), last_heartbeat);
         if self.has_incidents && !cluster.problem().is_empty() {
-            // The agent has reported after them that the cluster is down.
+            // An outage is no excuse if the agent has reported since then that the cluster is down.
             outages.retain(|outage| outage.end > cluster.last_heartbeat);
         }
         outages
@@ -291,20 +340,23 @@ impl Monitoring {
     pub fn interval_ms(&self, cluster: &Cluster) -> (u64, IntervalSource) {
         let configured = cluster.attributes.as_ref().map_or(0, |it| it.interval_ms);
         let report = cluster.report.as_deref();
-        // Such an agent uses a shorter interval only after its next heartbeat.
-        let adopts = report.is_some_and(|it| it.is_recommended) || !self.has_incidents;
-        match (configured, report.map_or(0, |it| it.interval_ms)) {
-            (0, 0) => match cluster.health.learned_interval_ms() {
-                // Only a crash loop makes pachd send more often.
-                (..INTERVAL_DEFAULT_MS, _) if self.has_incidents => {
-                    (INTERVAL_DEFAULT_MS, IntervalSource::Default)
-                }
-                learned => learned,
-            },
-            (_, reported) if configured == 0 || (adopts && reported > configured) => {
-                (reported, IntervalSource::Reported)
+        let reported = report.map_or(0, |it| it.interval_ms);
+
+        if configured == 0 && reported == 0 {
+            let (learned, source) = cluster.health.learned_interval_ms();
+            // Only a crash loop makes pachd send more often than by default.
+            if learned < INTERVAL_DEFAULT_MS && self.has_incidents {
+                return (INTERVAL_DEFAULT_MS, IntervalSource::Default);
             }
-            _ => (configured, IntervalSource::Configured),
+            return (learned, source);
+        }
+
+        // An agent that follows the server adopts a shorter interval only after its next heartbeat.
+        let follows_server = report.is_some_and(|it| it.is_recommended) || !self.has_incidents;
+        if configured == 0 || (follows_server && reported > configured) {
+            (reported, IntervalSource::Reported)
+        } else {
+            (configured, IntervalSource::Configured)
         }
     }
 }

@@ -22,14 +22,12 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    /// Records an event, and returns it with its number. A cluster with too many events loses its
-    /// own oldest one.
+    /// Records an event, and returns it with its number. If a cluster has too many events, its own
+    /// oldest event is removed.
     pub(super) fn record(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
         if let Some(id) = cluster_of(&event) {
-            let own = self.sequences_of(id);
-            if own.count() >= limits::CLUSTER_EVENTS_MAX
-                && let Some(oldest) = { self.sequences_of(id).next() }
-            {
+            let is_full = self.sequences_of(id).count() >= limits::CLUSTER_EVENTS_MAX;
+            if is_full && let Some(oldest) = { self.sequences_of(id).next() } {
                 self.remove(oldest);
             }
         }
@@ -41,10 +39,11 @@ impl EventLog {
         self.last += 1;
         let event = Arc::new(FleetEvent { sequence: self.last, ..event });
         self.insert(Arc::clone(&event));
+
         let is_expired = |old: &FleetEvent| {
             LogTime(old.time_us).plus_seconds(limits::EVENT_SECONDS_MAX).0 < event.time_us
         };
-        // Two at most, so that applying an entry takes limited time.
+        // At most two events are removed, so that applying an entry takes limited time.
         for _ in 0..2 {
             if let Some((first, old)) = self.events.get_min()
                 && (self.events.len() > limits::EVENTS_MAX || is_expired(old))
@@ -117,8 +116,8 @@ impl EventLog {
 
     /// Whether the index and the limit are correct.
     pub(crate) fn is_consistent(&self) -> bool {
-        let of_clusters = self.events.values().filter_map(|event| cluster_of(event)).count();
-        of_clusters == self.by_cluster.len() && self.events.len() <= limits::EVENTS_MAX
+        let cluster_events = self.events.values().filter_map(|event| cluster_of(event)).count();
+        cluster_events == self.by_cluster.len() && self.events.len() <= limits::EVENTS_MAX
     }
 }
 
@@ -129,7 +128,7 @@ pub fn is_about_cluster(kind: FleetEventKind) -> bool {
 
 /// The ID of the cluster that an event is about.
 pub fn cluster_of(event: &FleetEvent) -> Option<&str> {
-    // Events that any incident can have name its kind.
+    // An acknowledgement or a general resolution has the type of its problem in `previous`.
     let is_cluster = is_about_cluster(event.kind())
         || (event.kind() >= FleetEventKind::IncidentAcknowledged
             && event.previous.starts_with("Cluster"));
@@ -137,7 +136,7 @@ pub fn cluster_of(event: &FleetEvent) -> Option<&str> {
 }
 
 pub fn all_kinds() -> impl Iterator<Item = FleetEventKind> {
-    // Their numbers have gaps.
+    // The numbers of the kinds have gaps.
     (1..=i32::from(u8::MAX)).filter_map(|number| FleetEventKind::try_from(number).ok())
 }
 

@@ -97,9 +97,9 @@ impl State {
     /// Keeps the incidents that are not about one cluster equal to the problems.
     pub(super) fn evaluate_group(&mut self) {
         use FleetEventKind::{RestoreConfirmed, RestoreQuarantined};
-        let is_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
+        let was_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
         let license = license_problem(self);
-        let quota = quota_event(self, is_quota_near);
+        let quota = quota_event(self, was_quota_near);
         let quarantine = self
             .quarantine
             .is_active()
@@ -118,16 +118,11 @@ impl State {
             Vec::from_iter(unregistered),
             |incident| resolution(incident, "Muster is registered again"),
         );
-        let replaced = |incident: &Incident| resolution(incident, "the license was replaced");
-        let known = monitoring.incidents.find_open(IncidentKind::License, "");
-        if known.zip(license.as_ref()).is_some_and(|(old, new)| old.problem().reason != new.reason)
-        {
-            monitoring.update_all(IncidentKind::License, Vec::new(), replaced);
-        }
-        monitoring.update_all(IncidentKind::License, Vec::from_iter(license), replaced);
+        monitoring.update_license_incident(license);
         monitoring.update_all(IncidentKind::Quota, Vec::from_iter(quota), |incident| {
             resolution(incident, "less than 70 % are registered now")
         });
+
         self.evaluate_receivers();
         self.fleet.monitoring.incidents.remove_expired(self.time);
     }
@@ -137,6 +132,20 @@ impl Monitoring {
     /// The replicas as of the last report, ordered by ID.
     pub fn members(&self) -> &[GroupMemberState] {
         &self.members
+    }
+
+    /// The reason of the `problem` is the end of the license, so another reason means another
+    /// license, which gets a new incident.
+    fn update_license_incident(&mut self, problem: Option<FleetEvent>) {
+        let replaced = |incident: &Incident| resolution(incident, "the license was replaced");
+        if let Some(incident) = self.incidents.find_open(IncidentKind::License, "")
+            && let Some(problem) = &problem
+            && incident.problem().reason != problem.reason
+        {
+            self.update_all(IncidentKind::License, Vec::new(), replaced);
+        }
+
+        self.update_all(IncidentKind::License, Vec::from_iter(problem), replaced);
     }
 
     /// Stores the replicas of the group, and records what changed since the last report.
@@ -149,29 +158,29 @@ impl Monitoring {
         if known.is_empty() {
             return;
         }
+
         for member in members {
-            let old = known.iter().find(|old| old.id == member.id);
-            if old.is_none() {
-                self.record_event(member_event(
-                    FleetEventKind::MemberJoined,
-                    Severity::None,
-                    member,
-                ));
-            }
-            if member.votes && !old.is_some_and(|old| old.votes) {
-                self.record_event(member_event(
-                    FleetEventKind::MemberPromoted,
-                    Severity::None,
-                    member,
-                ));
-            }
-            if !self.has_incidents {
-                self.record_reachability_at_level_2(member, &known);
-            }
+            self.record_member_changes(member, &known);
         }
         for member in known.iter().filter(|old| !members.iter().any(|it| it.id == old.id)) {
             self.record_event(member_event(FleetEventKind::MemberRemoved, Severity::None, member));
             self.resolve_removed_replica(&member.name);
+        }
+    }
+
+    /// Records how a replica has changed since the `known` report.
+    fn record_member_changes(&mut self, member: &GroupMemberState, known: &[GroupMemberState]) {
+        let old = known.iter().find(|old| old.id == member.id);
+        let was_voter = old.is_some_and(|old| old.votes);
+
+        if old.is_none() {
+            self.record_event(member_event(FleetEventKind::MemberJoined, Severity::None, member));
+        }
+        if member.votes && !was_voter {
+            self.record_event(member_event(FleetEventKind::MemberPromoted, Severity::None, member));
+        }
+        if !self.has_incidents {
+            self.record_reachability_at_level_2(member, known);
         }
     }
 
@@ -180,8 +189,8 @@ impl Monitoring {
         for kind in
             [IncidentKind::ReplicaUnreachable, IncidentKind::Certificate, IncidentKind::AuditFile]
         {
-            let own = self.incidents.open_of(kind).filter(|it| it.problem().subject == name);
-            for incident in own.cloned().collect::<Vec<_>>() {
+            let incidents = self.incidents.open_of(kind).filter(|it| it.problem().subject == name);
+            for incident in incidents.cloned().collect::<Vec<_>>() {
                 let event = closure(&incident, "deleted", "the replica was removed");
                 self.resolve(kind, &incident.subject, event);
             }
@@ -203,6 +212,7 @@ impl Monitoring {
         let regions = regions
             .iter()
             .map(|it| region_event(Event::RegionDisconnected, Severity::Critical, it));
+
         self.update_all(IncidentKind::RegionDisconnected, regions.collect(), |incident| {
             region_event(Event::RegionReconnected, Severity::Info, &incident.subject)
         });
@@ -229,13 +239,15 @@ pub(super) fn member_event(
     }
 }
 
-/// The event if 80 % of the allowed clusters are registered, or 70 % while the limit `is_near`.
-pub(super) fn quota_event(state: &State, is_near: bool) -> Option<FleetEvent> {
+/// The event if 80 % of the allowed clusters are registered. Once the limit `was_near`, the problem
+/// lasts until less than 70 % are registered.
+pub(super) fn quota_event(state: &State, was_near: bool) -> Option<FleetEvent> {
     let clusters = count_licensed_clusters(&state.fleet, &state.enterprise);
-    let most = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
+    let supported = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
     let licensed = state.licensing.record().and_then(|it| it.max_clusters);
-    let limit = licensed.map_or(most, |max| max.min(most));
-    let percent = if is_near { 70 } else { 80 };
+    let limit = licensed.map_or(supported, |max| max.min(supported));
+
+    let percent = if was_near { 70 } else { 80 };
     (clusters > 0 && clusters * 100 >= limit * percent).then(|| FleetEvent {
         current: limit.to_string(),
         ..plain_event(FleetEventKind::QuotaNear, Severity::Warning)
@@ -256,6 +268,7 @@ pub(super) fn license_notices(state: &State) -> Vec<FleetEvent> {
         end.as_ref().is_some_and(|end| state.time.plus_seconds(days * DAY).is_after(end))
     };
     let due = LICENSE_NOTICES.into_iter().filter(|(days, _)| is_due(*days));
+
     let event = |(days, severity): (u64, Severity)| {
         let kind = if days == 0 {
             FleetEventKind::LicenseExpired

@@ -20,22 +20,23 @@ const LEARNED_MS_MAX: u32 = 24 * 3_600_000;
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of a small record")]
 pub struct ClusterHealth {
     pub status: Status,
-    /// When it got this state.
+    /// When the cluster got this state.
     pub since: LogTime,
-    /// Its problem was notified.
+    /// The silence of the cluster is a problem that receivers get.
     pub alerted: bool,
-    /// There was a notification about its problem, which must be ended.
+    /// There was a notification about the problem, so the recovery needs one too.
     pub(crate) notified: bool,
+    /// Problems of the cluster start and end too often.
     pub flapping: bool,
-    /// As of the last evaluation.
+    /// At the last evaluation, the cluster was in maintenance and LATE or worse.
     pub in_maintenance: bool,
-    /// It was not heard for too long, which its state does not show.
+    /// The cluster was not heard for too long, which its state does not show.
     pub overdue: bool,
-    /// Its heartbeats arrive as from a crash loop.
+    /// Heartbeats arrive as from a crash loop.
     pub restarting: bool,
     /// A heartbeat with a wrong secret has arrived recently.
     pub rejected: bool,
-    /// It has an open incident.
+    /// The cluster has an open incident.
     pub has_incidents: bool,
     /// Number of last gaps from which the interval can be learned.
     regular_gaps: u8,
@@ -45,8 +46,8 @@ pub struct ClusterHealth {
     pub(super) irregular: Option<Box<Irregularities>>,
 }
 
-/// Milliseconds in two bytes, as there can be a million clusters: 11 significant bits, which is more
-/// exact than a thousandth, and their shift.
+/// A duration in only two bytes, because there can be a million clusters. The low 11 bits are the
+/// leading bits of the milliseconds, and the high bits are their shift. The error is below 0.1 %.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ShortGap(u16);
 
@@ -74,10 +75,48 @@ pub(super) struct Irregularities {
     pub(super) locked_out: LogTime,
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(super) agent_seen: LogTime,
-    /// As in [`Evaluation`].
-    pub(super) maintenance_ended: Option<LogTime>,
+    pub(super) maintenance_silence: MaintenanceSilence,
     pub(super) downtimes: Downtimes,
     pub(super) protection: Option<Box<log::Protection>>,
+}
+
+/// Whether a cluster fell silent during a maintenance. Such a cluster gets time for one heartbeat
+/// after the end of the maintenance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MaintenanceSilence {
+    /// No maintenance explains a silence of the cluster.
+    #[default]
+    None,
+    /// The maintenance was still running at the last evaluation.
+    Running,
+    /// An evaluation noticed the end of the maintenance at this time.
+    Ended(LogTime),
+}
+
+impl MaintenanceSilence {
+    fn load(ended_us: Option<u64>) -> MaintenanceSilence {
+        match ended_us {
+            None => MaintenanceSilence::None,
+            Some(0) => MaintenanceSilence::Running,
+            Some(time) => MaintenanceSilence::Ended(LogTime(time)),
+        }
+    }
+
+    fn to_proto(self) -> Option<u64> {
+        match self {
+            MaintenanceSilence::None => None,
+            MaintenanceSilence::Running => Some(0),
+            MaintenanceSilence::Ended(time) => Some(time.0),
+        }
+    }
+}
+
+/// Whether the time between two heartbeats shows the interval of their cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GapKind {
+    Regular,
+    /// The cluster was restarted, or the group had an outage.
+    Irregular,
 }
 
 /// Where the expected interval comes from.
@@ -103,27 +142,35 @@ impl ClusterHealth {
         self.gaps.into_iter().map(ShortGap::milliseconds).take_while(|gap| *gap > 0)
     }
 
-    /// Stores the time between two heartbeats. `is_regular` is false after a restart of the cluster
-    /// or an outage of the group, when it does not show the interval. Returns whether that changes
-    /// the learned interval.
-    pub(super) fn add_gap(&mut self, gap_us: u64, is_regular: bool) -> bool {
+    /// Stores the time between two heartbeats. Returns whether that changes the learned interval.
+    pub(super) fn add_gap(&mut self, gap_us: u64, kind: GapKind) -> bool {
+        let is_regular = kind == GapKind::Regular;
         let gap = u32::try_from(gap_us / 1000).unwrap_or(u32::MAX).max(1);
         self.gaps.rotate_right(1);
         self.gaps[0] = ShortGap::new(gap);
         self.regular_gaps = if is_regular { (self.regular_gaps + 1).min(8) } else { 0 };
+
         let is_known_short = (1..INTERVAL_DEFAULT_MS).contains(&self.learned_ms.into());
         if is_regular && is_known_short && gap / 2 > self.learned_ms {
-            // It was learned from a cluster that was restarted regularly, or from an agent.
+            // The short interval was learned from regular restarts, or from an agent.
             self.learned_ms = 0;
             return true;
         }
+        self.learn_interval()
+    }
+
+    /// Adopts the median gap as the interval, if all gaps are regular and similar. Returns whether
+    /// the learned interval has changed.
+    fn learn_interval(&mut self) -> bool {
         if usize::from(self.regular_gaps) < GAPS {
             return false;
         }
+
         let mut sorted = self.gaps.map(ShortGap::milliseconds);
         sorted.sort_unstable();
         let [shortest, .., longest] = sorted;
         let median = sorted[GAPS / 2];
+
         let agree = |a: u32, b: u32| a.abs_diff(b) <= median / 5;
         let learned = median.min(LEARNED_MS_MAX).next_multiple_of(1000);
         if !agree(shortest, longest) || agree(learned, self.learned_ms) {
@@ -133,7 +180,7 @@ impl ClusterHealth {
         true
     }
 
-    /// Whether it was not heard for a long time, most of which is excused.
+    /// Whether the cluster was not heard for a long time, most of which is excused.
     pub fn is_unobserved(&self) -> bool {
         self.overdue && self.status != Status::Pending
     }
@@ -152,14 +199,14 @@ impl ClusterHealth {
             is_down: self.current_downtime().is_some(),
             ends_muting: false,
             ends_maintenance: false,
-            maintenance_ended: self.maintenance_ended(),
+            maintenance_silence: self.maintenance_silence(),
         }
     }
 
     pub(super) fn apply(&mut self, evaluation: Evaluation, now: LogTime) {
         self.set_status(evaluation.status, now);
         self.in_maintenance = evaluation.in_maintenance;
-        self.change_irregular(|stored| stored.maintenance_ended = evaluation.maintenance_ended);
+        self.change_irregular(|stored| stored.maintenance_silence = evaluation.maintenance_silence);
         self.set_unprotected(evaluation.unprotected);
         self.flapping = evaluation.flapping;
         self.alerted = evaluation.alerted;
@@ -174,14 +221,16 @@ impl ClusterHealth {
         if status == self.status {
             return;
         }
+
         let is_problem = |status: Status| status >= Status::Late;
         let has_changed = is_problem(self.status) != is_problem(status);
         self.status = status;
         self.since = now;
+
         if has_changed {
-            let Irregularities { changes, maintenance_ended, .. } =
+            let Irregularities { changes, maintenance_silence, .. } =
                 &mut **self.irregular.get_or_insert_default();
-            *maintenance_ended = None;
+            *maintenance_silence = MaintenanceSilence::None;
             if changes.len() >= CHANGES_MAX {
                 changes.remove(0);
             }
@@ -195,7 +244,9 @@ impl ClusterHealth {
         let changes = self.irregular.as_deref().map_or(&[][..], |it| it.changes.as_slice());
         let recent = changes.iter().rev().take_while(|at| at.0.saturating_add(span) > now.0);
         let recent: Vec<LogTime> = recent.copied().collect();
-        let is_flapping = recent.len() >= if self.flapping { 3 } else { 6 };
+
+        let changes_min = if self.flapping { 3 } else { 6 };
+        let is_flapping = recent.len() >= changes_min;
         let ends = if is_flapping { recent.get(2) } else { None };
         (is_flapping, ends.map(|third| LogTime(third.0.saturating_add(span))))
     }
@@ -218,8 +269,8 @@ impl ClusterHealth {
         self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
-    pub(super) fn maintenance_ended(&self) -> Option<LogTime> {
-        self.irregular.as_ref()?.maintenance_ended
+    pub(super) fn maintenance_silence(&self) -> MaintenanceSilence {
+        self.irregular.as_ref().map_or(MaintenanceSilence::None, |it| it.maintenance_silence)
     }
 
     pub(super) fn forget_gaps(&mut self) {
@@ -246,6 +297,7 @@ impl ClusterHealth {
         for (gap, stored) in gaps.iter_mut().zip(record.gaps_ms.iter()) {
             *gap = ShortGap::new(*stored);
         }
+
         let irregular = Irregularities {
             changes: record.changes_us.iter().copied().map(LogTime).collect(),
             secret_rejected: LogTime(record.secret_rejected_us),
@@ -253,7 +305,7 @@ impl ClusterHealth {
             locked_out: LogTime(record.locked_out_us),
             agent_seen: LogTime(record.agent_seen_us),
             downtimes: Downtimes::load(record),
-            maintenance_ended: record.maintenance_ended_us.map(LogTime),
+            maintenance_silence: MaintenanceSilence::load(record.maintenance_ended_us),
             protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {
@@ -274,7 +326,7 @@ impl ClusterHealth {
         }
     }
 
-    /// None if it has only the state that follows from the last heartbeat.
+    /// None if the cluster has only the state that follows from the last heartbeat.
     pub(crate) fn to_proto(&self, derived: Status) -> Option<log::ClusterHealth> {
         let irregular = self.irregular.as_deref().cloned().unwrap_or_default();
         let record = log::ClusterHealth {
@@ -297,7 +349,7 @@ impl ClusterHealth {
             rejected: self.rejected,
             has_incidents: self.has_incidents,
             downtimes: irregular.downtimes.periods,
-            maintenance_ended_us: irregular.maintenance_ended.map(|end| end.0),
+            maintenance_ended_us: irregular.maintenance_silence.to_proto(),
             downtimes_known_since_us: irregular.downtimes.known_since.0,
             protection: irregular.protection.map(|protection| *protection),
         };
@@ -322,17 +374,17 @@ mod tests {
     fn the_interval_is_learned_from_eight_regular_gaps() {
         let mut health = ClusterHealth::default();
         for number in 0..7 {
-            assert!(!health.add_gap(600_000_000 + number * 1_000_000, true));
+            assert!(!health.add_gap(600_000_000 + number * 1_000_000, GapKind::Regular));
         }
-        assert!(!health.add_gap(5_000_000, false), "the cluster was restarted");
+        assert!(!health.add_gap(5_000_000, GapKind::Irregular), "the cluster was restarted");
         for _ in 0..7 {
-            assert!(!health.add_gap(600_000_000, true));
+            assert!(!health.add_gap(600_000_000, GapKind::Regular));
         }
         assert_eq!(health.learned_interval_ms(), (3_600_000, IntervalSource::Default));
-        assert!(health.add_gap(600_000_000, true));
+        assert!(health.add_gap(600_000_000, GapKind::Regular));
         assert_eq!(health.learned_interval_ms(), (600_000, IntervalSource::Learned));
-        assert!(!health.add_gap(620_000_000, true), "almost the same");
-        assert!(!health.add_gap(900_000_000, true), "the gaps do not agree");
+        assert!(!health.add_gap(620_000_000, GapKind::Regular), "almost the same");
+        assert!(!health.add_gap(900_000_000, GapKind::Regular), "the gaps do not agree");
     }
 
     #[test]

@@ -1,13 +1,19 @@
 //! The effect of heartbeats on the health of clusters.
+//!
+//! A cluster can have two senders: pachd, and an agent, whose heartbeats carry a *report*. A
+//! heartbeat passes three steps here. `merge_senders` adds what only the other sender knows, and
+//! `observe_heartbeat` updates the health. If more than the time has changed, `finish_heartbeat`
+//! then updates the counts and incidents.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use muster_log::{Beat, FleetEvent, FleetEventKind, Severity};
+use muster_log::{AgentReport, Beat, FleetEvent, FleetEventKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
 use crate::monitoring::attributes::Report;
 use crate::monitoring::counts::CountedBy;
+use crate::monitoring::health::GapKind;
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::status::Status;
 use crate::monitoring::{Monitoring, cluster_event};
@@ -29,11 +35,12 @@ const REJECTION_SECONDS: u64 = 60;
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct HeartbeatChange {
+    /// How the cluster was counted before the heartbeat.
     counted_by: CountedBy,
-    /// There was a notification about its problem.
+    /// There was a notification about the cluster's problem.
     notified: bool,
     was_overdue: bool,
-    /// Since the cluster was last seen working.
+    /// The time since the cluster was last seen working.
     silence_us: u64,
     /// The previous version, if it changed.
     version: Option<String>,
@@ -49,28 +56,24 @@ impl Monitoring {
         heartbeat: &'a Beat,
         now: LogTime,
     ) -> Cow<'a, Beat> {
-        if let Some(report) = &heartbeat.report {
-            cluster.health.change_irregular(|it| {
-                it.agent_seen = LogTime::NEVER;
-                if it.locked_out.plus_seconds(LOCKED_OUT_SECONDS) < now {
-                    it.locked_out = LogTime::NEVER;
-                }
-            });
-            if report.problem.is_empty() && heartbeat.client_id == cluster.client_id() {
-                return Cow::Borrowed(heartbeat);
-            }
-            let mut merged =
-                Beat { client_id: cluster.client_id().to_owned(), ..heartbeat.clone() };
-            if !report.problem.is_empty() && cluster.last_heartbeat != LogTime::NEVER {
-                cluster.version().clone_into(&mut merged.version);
-                merged.auth_enabled = cluster.auth_enabled;
-            }
-            return Cow::Owned(merged);
+        match &heartbeat.report {
+            Some(report) => complete_agent_heartbeat(cluster, heartbeat, report, now),
+            None => self.complete_pachd_heartbeat(cluster, heartbeat, now),
         }
+    }
+
+    /// Adds the stored report of the agent, so that a heartbeat of pachd does not remove it.
+    fn complete_pachd_heartbeat<'a>(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &'a Beat,
+        now: LogTime,
+    ) -> Cow<'a, Beat> {
         cluster.health.change_irregular(|it| it.locked_out = LogTime::NEVER);
         let Some(mut report) = cluster.report.as_ref().map(|it| it.to_proto()) else {
             return Cow::Borrowed(heartbeat);
         };
+
         let irregular = cluster.health.irregular.get_or_insert_default();
         if irregular.agent_seen == LogTime::NEVER {
             irregular.agent_seen = cluster.last_heartbeat;
@@ -79,6 +82,7 @@ impl Monitoring {
         if self.silence_since(cluster, agent_seen).status(now) < Status::Late {
             return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
         }
+
         // The agent has stopped: from now on, only the heartbeats of pachd are expected.
         cluster.health.reset_learned_interval();
         if agent_seen.plus_seconds(REPORT_SECONDS) < now {
@@ -90,8 +94,8 @@ impl Monitoring {
         Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() })
     }
 
-    /// Updates the health of a cluster before its heartbeat is stored. Returns what else than the
-    /// time changes, which is rare.
+    /// Updates the health of a cluster before its heartbeat is stored. Returns `None` in the usual
+    /// case that only the time of the last heartbeat changes.
     pub(crate) fn observe_heartbeat(
         &self,
         cluster: &mut Cluster,
@@ -104,33 +108,28 @@ impl Monitoring {
             let has_changed = before.status != Status::Healthy;
             return has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)));
         }
+
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
         let mut change = None;
         let mut is_faster = false;
-        let has_report = heartbeat.report.is_some() || cluster.report.is_some();
-        if cluster.health.status != Status::Healthy
+        let may_change = cluster.health.status != Status::Healthy
             || cluster.health.overdue
-            || has_report
+            || heartbeat.report.is_some()
+            || cluster.report.is_some()
             || cluster.version() != heartbeat.version
-            || cluster.auth_enabled != heartbeat.auth_enabled
-        {
+            || cluster.auth_enabled != heartbeat.auth_enabled;
+        if may_change {
             let before = cluster.counted_by();
             let interval = self.interval(cluster);
             change = self.observe_change(cluster, heartbeat, now, before);
             is_faster = self.has_incidents && self.interval(cluster) < interval;
         }
+
         if is_faster {
             // At the interval of a new agent, the earlier gaps would show as missed heartbeats.
             cluster.health.forget_gaps();
         } else if !is_first {
-            let gap = now.0.saturating_sub(cluster.last_heartbeat.0);
-            let was_available =
-                self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
-            let is_regular = gap >= self.grace() / 2 && was_available;
-            let has_changed = cluster.health.add_gap(gap, is_regular)
-                || self.restarts_until(cluster).is_some() != cluster.health.restarting
-                // The report of a problem withdraws the excuse.
-                || (!was_available && !cluster.problem().is_empty());
+            let has_changed = self.observe_gap(cluster, now);
             if has_changed && change.is_none() {
                 change = Some(HeartbeatChange::new(cluster.counted_by(), cluster));
             }
@@ -138,6 +137,24 @@ impl Monitoring {
         change.map(Box::new)
     }
 
+    /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
+    /// again.
+    fn observe_gap(&self, cluster: &mut Cluster, now: LogTime) -> bool {
+        let gap = now.0.saturating_sub(cluster.last_heartbeat.0);
+        let was_available =
+            self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
+        let is_regular = gap >= self.grace() / 2 && was_available;
+        let kind = if is_regular { GapKind::Regular } else { GapKind::Irregular };
+
+        let has_new_interval = cluster.health.add_gap(gap, kind);
+        // An outage stops being an excuse when the agent reports a problem.
+        let ends_excuse = !was_available && !cluster.problem().is_empty();
+        has_new_interval
+            || self.restarts_until(cluster).is_some() != cluster.health.restarting
+            || ends_excuse
+    }
+
+    /// Stores the report of a heartbeat, and updates the state. Returns what has changed.
     fn observe_change(
         &self,
         cluster: &mut Cluster,
@@ -151,54 +168,104 @@ impl Monitoring {
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
         let old_interval = self.interval(cluster);
         let was_available = cluster.health.available_until() == LogTime::NEVER;
+
         let report = heartbeat.report.as_ref().map(Report::load);
         if cluster.report.as_deref() != report.as_ref() {
             cluster.report = report.map(Arc::new);
         }
         let has_problem = !cluster.problem().is_empty();
         if has_problem {
-            if was_available {
-                // The agent may be new, and then the last heartbeat was sent at another interval.
-                let interval = self.interval(cluster);
-                let last_seen = cluster.last_heartbeat.max(LogTime(now.0.saturating_sub(interval)));
-                cluster.health.irregular.get_or_insert_default().available_until = last_seen;
-            }
-            if is_first {
-                cluster.health.set_status(Status::Healthy, now);
-                (cluster.health.overdue, cluster.health.alerted) =
-                    (false, cluster.health.alerted && !self.has_incidents);
-            }
+            self.observe_problem(cluster, now);
         } else {
-            cluster.health.change_irregular(|it| it.available_until = LogTime::NEVER);
-            let status = match cluster.health.status {
-                Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
-                Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
-            };
-            cluster.health.set_status(status, now);
-            cluster.health.alerted = false;
-            cluster.health.in_maintenance = false;
-            cluster.health.notified = false;
-            cluster.health.overdue = false;
-            if self.has_incidents {
-                cluster.health.update_downtime(now, now, now);
-            }
+            self.observe_working(cluster, now);
         }
+
+        let version_changed = cluster.version() != heartbeat.version;
+        let auth_changed = cluster.auth_enabled != heartbeat.auth_enabled;
+        let availability_changed = was_available == has_problem;
         let has_changed = before != cluster.counted_by()
             || was_overdue != cluster.health.overdue
-            || was_available == has_problem
+            || availability_changed
             || old_interval != self.interval(cluster)
-            || cluster.version() != heartbeat.version
-            || cluster.auth_enabled != heartbeat.auth_enabled;
-        has_changed.then(|| HeartbeatChange {
+            || version_changed
+            || auth_changed;
+        if !has_changed {
+            return None;
+        }
+
+        Some(HeartbeatChange {
             counted_by: before,
             notified,
             was_overdue,
             silence_us,
-            version: (!is_first && cluster.version() != heartbeat.version)
-                .then(|| cluster.version().to_owned()),
-            auth_changed: !is_first && cluster.auth_enabled != heartbeat.auth_enabled,
+            version: (!is_first && version_changed).then(|| cluster.version().to_owned()),
+            auth_changed: !is_first && auth_changed,
         })
     }
+
+    /// A cluster with a problem counts as silent, although the heartbeats of its agent arrive.
+    fn observe_problem(&self, cluster: &mut Cluster, now: LogTime) {
+        let is_new_problem = cluster.health.available_until() == LogTime::NEVER;
+        if is_new_problem {
+            // The agent may be new, and then the last heartbeat was sent at another interval.
+            let interval = self.interval(cluster);
+            let last_seen = cluster.last_heartbeat.max(LogTime(now.0.saturating_sub(interval)));
+            cluster.health.irregular.get_or_insert_default().available_until = last_seen;
+        }
+
+        if cluster.last_heartbeat == LogTime::NEVER {
+            cluster.health.set_status(Status::Healthy, now);
+            cluster.health.overdue = false;
+            if self.has_incidents {
+                cluster.health.alerted = false;
+            }
+        }
+    }
+
+    /// A heartbeat without a problem ends the silence of a cluster.
+    fn observe_working(&self, cluster: &mut Cluster, now: LogTime) {
+        let health = &mut cluster.health;
+        health.change_irregular(|it| it.available_until = LogTime::NEVER);
+        let status = match health.status {
+            Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
+            Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
+        };
+        health.set_status(status, now);
+
+        health.alerted = false;
+        health.in_maintenance = false;
+        health.notified = false;
+        health.overdue = false;
+        if self.has_incidents {
+            health.update_downtime(now, now, now);
+        }
+    }
+}
+
+/// Adds the stored client ID. An agent that reports a problem cannot use its cluster, so the stored
+/// version and state of auth are then kept too.
+fn complete_agent_heartbeat<'a>(
+    cluster: &mut Cluster,
+    heartbeat: &'a Beat,
+    report: &AgentReport,
+    now: LogTime,
+) -> Cow<'a, Beat> {
+    cluster.health.change_irregular(|it| {
+        it.agent_seen = LogTime::NEVER;
+        if it.locked_out.plus_seconds(LOCKED_OUT_SECONDS) < now {
+            it.locked_out = LogTime::NEVER;
+        }
+    });
+    if report.problem.is_empty() && heartbeat.client_id == cluster.client_id() {
+        return Cow::Borrowed(heartbeat);
+    }
+
+    let mut merged = Beat { client_id: cluster.client_id().to_owned(), ..heartbeat.clone() };
+    if !report.problem.is_empty() && cluster.last_heartbeat != LogTime::NEVER {
+        cluster.version().clone_into(&mut merged.version);
+        merged.auth_enabled = cluster.auth_enabled;
+    }
+    Cow::Owned(merged)
 }
 
 impl HeartbeatChange {
@@ -220,31 +287,15 @@ impl Fleet {
     pub(crate) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
         let Some((id, cluster)) = self.get_shared(id) else { return };
         self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
-        let event = |kind| cluster_event(kind, &id, &cluster);
-        let old = change.counted_by.status;
-        let new = cluster.health.status;
-        let has_incidents = self.monitoring.has_incidents;
-        let is_heard = change.was_overdue && !cluster.health.overdue;
-        let fact = if old == Status::Pending {
-            Some(event(FleetEventKind::ClusterFirstHeartbeat))
-        } else if is_heard || (old >= Status::Late && new < Status::Late) {
-            // Webhooks also get the recovery of a cluster that was muted after their notification.
-            let severity = if change.notified { Severity::Info } else { Severity::None };
-            Some(FleetEvent {
-                previous: if is_heard { UNOBSERVED } else { old.name() }.to_owned(),
-                current: new.name().to_owned(),
-                severity: severity.into(),
-                duration_us: if has_incidents { change.silence_us } else { 0 },
-                ..event(FleetEventKind::ClusterRecovered)
-            })
-        } else {
-            None
-        };
-        if has_incidents {
+
+        let fact = self.arrival_event(&id, &cluster, &change);
+        if self.monitoring.has_incidents {
             self.update_incidents(&id, fact.into_iter().collect());
         } else if let Some(fact) = fact {
             self.monitoring.record_at_level_2(fact);
         }
+
+        let event = |kind| cluster_event(kind, &id, &cluster);
         if let Some(previous) = change.version {
             self.monitoring.record_event(FleetEvent {
                 previous,
@@ -262,6 +313,36 @@ impl Fleet {
         }
     }
 
+    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its silence.
+    fn arrival_event(
+        &self,
+        id: &str,
+        cluster: &Cluster,
+        change: &HeartbeatChange,
+    ) -> Option<FleetEvent> {
+        let old = change.counted_by.status;
+        let new = cluster.health.status;
+        if old == Status::Pending {
+            return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
+        }
+
+        let was_unobserved = change.was_overdue && !cluster.health.overdue;
+        let has_recovered = old >= Status::Late && new < Status::Late;
+        if !was_unobserved && !has_recovered {
+            return None;
+        }
+
+        // Webhooks also get the recovery of a cluster that was muted after their notification.
+        let severity = if change.notified { Severity::Info } else { Severity::None };
+        Some(FleetEvent {
+            previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
+            current: new.name().to_owned(),
+            severity: severity.into(),
+            duration_us: if self.monitoring.has_incidents { change.silence_us } else { 0 },
+            ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
+        })
+    }
+
     /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
     /// send such heartbeats, so the state changes only for a secret that the cluster had.
     pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
@@ -270,12 +351,14 @@ impl Fleet {
             return self.record_rejection_at_level_2(id, now);
         }
         let Some(cluster) = self.get(id) else { return };
+
         // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
-        let is_own = heartbeat.report.is_none()
+        let is_former_secret = heartbeat.report.is_none()
             && secret::read("secret_digest", &heartbeat.secret_digest)
                 .is_ok_and(|secret| cluster.had_secret(&secret));
-        let last = cluster.health.secret_rejected();
-        if is_own {
+        let last_rejection = cluster.health.secret_rejected();
+
+        if is_former_secret {
             if !cluster.health.is_locked_out() {
                 let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
                 self.monitoring.record_event(event);
@@ -288,7 +371,9 @@ impl Fleet {
             });
             self.monitoring.report_heartbeat(&self.counts, now);
             self.evaluate(id, now);
-        } else if last == LogTime::NEVER || last.plus_seconds(REJECTION_SECONDS) <= now {
+        } else if last_rejection == LogTime::NEVER
+            || last_rejection.plus_seconds(REJECTION_SECONDS) <= now
+        {
             self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }
     }

@@ -5,7 +5,7 @@ use crate::monitoring::Monitoring;
 use crate::monitoring::silence::Silence;
 use crate::time::LogTime;
 
-/// Shown heartbeats that did not arrive between two that did.
+/// The most absent heartbeats that are shown between two received ones.
 const ABSENT_MAX: u64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,27 +24,40 @@ impl Monitoring {
         if cluster.last_heartbeat == LogTime::NEVER {
             return Vec::new();
         }
-        let since = |last_heartbeat: LogTime| self.silence_since(cluster, last_heartbeat);
-        let mut time = cluster.last_heartbeat;
-        let silence = since(time);
-        let passed = now.0.saturating_sub(silence.last_seen.0).saturating_sub(silence.slack() + 1);
-        let mut heartbeats = absent(&silence, passed / silence.interval.max(1));
+
+        let silence = self.silence_since(cluster, cluster.last_heartbeat);
+        let silent_us = now.0.saturating_sub(silence.last_seen.0);
+        let absent_count = silent_us.saturating_sub(silence.slack() + 1) / silence.interval.max(1);
+        let mut heartbeats = absent(&silence, absent_count);
+
+        // Only the gaps are stored, so each earlier arrival is computed from the next one.
+        let mut arrival = cluster.last_heartbeat;
         for gap in cluster.health.gaps_ms() {
-            let previous = LogTime(time.0.saturating_sub(u64::from(gap) * 1000));
-            let silence = since(previous);
-            let interval = silence.interval.max(1);
-            let passed = time.0.saturating_sub(silence.last_seen.0);
-            let number = (passed + interval / 2) / interval;
-            let expected = silence.expected_at(number.max(1)).0.saturating_add(silence.slack());
-            let result =
-                if time.0 > expected { HeartbeatResult::Late } else { HeartbeatResult::Received };
-            heartbeats.push((time, result));
-            heartbeats.extend(absent(&silence, number.saturating_sub(1)));
-            time = previous;
+            let previous = LogTime(arrival.0.saturating_sub(u64::from(gap) * 1000));
+            let silence = self.silence_since(cluster, previous);
+            let number = nearest_expected(&silence, arrival);
+            let deadline = silence.expected_at(number).0.saturating_add(silence.slack());
+            let result = if arrival.0 > deadline {
+                HeartbeatResult::Late
+            } else {
+                HeartbeatResult::Received
+            };
+
+            heartbeats.push((arrival, result));
+            heartbeats.extend(absent(&silence, number - 1));
+            arrival = previous;
         }
-        heartbeats.push((time, HeartbeatResult::Received));
+
+        heartbeats.push((arrival, HeartbeatResult::Received));
         heartbeats
     }
+}
+
+/// The number of the heartbeat that was expected closest to an arrival, counted from 1.
+fn nearest_expected(silence: &Silence, arrival: LogTime) -> u64 {
+    let interval = silence.interval.max(1);
+    let silent_us = arrival.0.saturating_sub(silence.last_seen.0);
+    ((silent_us + interval / 2) / interval).max(1)
 }
 
 /// The last of `number` heartbeats that did not arrive, newest first.

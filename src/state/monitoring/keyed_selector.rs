@@ -29,7 +29,8 @@ impl KeyedSelector {
                 Condition::Exists => rule.is_required = true,
                 Condition::Absent => rule.allowed = Some(BTreeSet::new()),
                 Condition::In(values) => {
-                    rule.allowed = Some(rule.allowed.as_ref().unwrap_or(&values) & &values);
+                    let so_far = rule.allowed.as_ref().unwrap_or(&values);
+                    rule.allowed = Some(so_far.intersection(&values).cloned().collect());
                     rule.is_required = true;
                 }
                 Condition::NotIn(values) => rule.excluded.extend(values),
@@ -48,13 +49,18 @@ impl KeyedSelector {
 
     /// Each key must occur only once in `labels`.
     pub(crate) fn matches<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        let named = labels.filter_map(|(key, value)| Some((self.rules.get(key)?, value)));
-        let found = named.take(self.rules.len()).try_fold(0, |found, (rule, value)| {
+        let ruled_labels = labels.filter_map(|(key, value)| Some((self.rules.get(key)?, value)));
+
+        let mut required_found = 0;
+        // Once each rule has found its label, the remaining labels need not be read.
+        for (rule, value) in ruled_labels.take(self.rules.len()) {
             let is_allowed = rule.allowed.as_ref().is_none_or(|allowed| allowed.contains(value));
-            (is_allowed && !rule.excluded.contains(value))
-                .then(|| found + usize::from(rule.is_required))
-        });
-        found == Some(self.required)
+            if !is_allowed || rule.excluded.contains(value) {
+                return false;
+            }
+            required_found += usize::from(rule.is_required);
+        }
+        required_found == self.required
     }
 }
 

@@ -1,4 +1,7 @@
 //! Named maintenance windows, and the commands that change them.
+//!
+//! A window selects clusters by a selector or by a list of IDs. It is *waiting* before its start,
+//! and between the occurrences of a schedule.
 
 use std::sync::Arc;
 
@@ -22,13 +25,13 @@ use crate::snapshot::StateLoadError;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
-/// Of a cron expression: enough to list all minutes of an hour.
+/// The size limit of a cron expression, which suffices to list all minutes of an hour.
 pub const SCHEDULE_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default)]
 pub struct MaintenanceWindows {
     windows: OrdMap<String, Arc<ParsedWindow>>,
-    /// The selectors of those that are running, with their starts and ends.
+    /// The selectors of the running windows, with their starts and ends.
     index: SelectorIndex<(LogTime, LogTime)>,
 }
 
@@ -38,18 +41,18 @@ const _: () = assert!(limits::MAINTENANCE_WINDOWS_MAX <= SELECTORS_MAX);
 pub struct ParsedWindow {
     pub window: MaintenanceWindow,
     pub selector: Selector,
-    /// In the index; none if it is waiting or has IDs.
+    /// The position in the index. A window that is waiting or has IDs is not indexed.
     position: Option<usize>,
 }
 
 impl ParsedWindow {
-    /// By its selector or its IDs, whether it is running or not.
+    /// Whether the window applies to a cluster, even if the window is not running.
     pub fn selects(&self, id: &str, cluster: &Cluster) -> bool {
         let ids = &self.window.clusters;
         if ids.is_empty() {
             cluster.matches(&self.selector)
         } else {
-            ids.iter().any(|own| own == id)
+            ids.iter().any(|listed| listed == id)
         }
     }
 }
@@ -93,15 +96,15 @@ impl MaintenanceWindows {
     fn periods_of(&self, cluster: &Cluster) -> impl Iterator<Item = (LogTime, LogTime)> {
         let by_id = self.naming(cluster).filter(|it| !it.is_waiting);
         let by_id = by_id.map(|it| (LogTime(it.start_us), LogTime(it.end_us)));
-        let own =
-            cluster.attributes.as_ref().map(|own| (own.maintenance_since, own.maintenance_until));
-        self.index.matching(cluster.selectable_labels()).chain(by_id).chain(own)
+        let in_attributes =
+            cluster.attributes.as_ref().map(|it| (it.maintenance_since, it.maintenance_until));
+        self.index.matching(cluster.selectable_labels()).chain(by_id).chain(in_attributes)
     }
 
-    /// The latest of these ends.
+    /// The latest end of any maintenance of the cluster, which may be in the past.
     pub(super) fn end_for(&self, cluster: &Cluster) -> Option<LogTime> {
         if self.windows.is_empty() {
-            return cluster.attributes.as_ref().map(|own| own.maintenance_until);
+            return cluster.attributes.as_ref().map(|it| it.maintenance_until);
         }
         self.periods_of(cluster).map(|(_, end)| end).max()
     }
@@ -167,6 +170,7 @@ fn check_window(
         return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
     }
     check_texts(&window.name, &window.reason, NoteRule::of(state))?;
+
     let selector = Selector::parse(&window.selector)?;
     if window.end_us <= now.0 {
         return Err(invalid("end", "it is in the past"));
@@ -174,6 +178,7 @@ fn check_window(
     if is_extended(window) {
         check_extensions(window, state)?;
     }
+
     let windows = &state.fleet.monitoring.maintenance.windows;
     if windows.len() >= limits::MAINTENANCE_WINDOWS_MAX && !windows.contains_key(&window.name) {
         return Err(rejection::too_many("maintenance windows", limits::MAINTENANCE_WINDOWS_MAX));
@@ -185,6 +190,7 @@ fn check_extensions(window: &MaintenanceWindow, state: &State) -> Result<(), Rej
     if !state.has(Feature::Incidents) {
         return Err(rejection::new(RejectionKind::CommandIncomplete));
     }
+
     limits::check_text("schedule", &window.schedule, SCHEDULE_BYTES_MAX)?;
     limits::check_text("time zone", &window.time_zone, SCHEDULE_BYTES_MAX)?;
     if window.is_waiting && window.start_us >= window.end_us {
@@ -193,6 +199,7 @@ fn check_extensions(window: &MaintenanceWindow, state: &State) -> Result<(), Rej
     if window.schedule.is_empty() != (window.duration_us == 0) {
         return Err(invalid("duration", "it must be given if and only if there is a schedule"));
     }
+
     if !window.clusters.is_empty() && !window.selector.is_empty() {
         return Err(invalid("selector", "it cannot be combined with IDs"));
     }
@@ -267,8 +274,9 @@ impl ReplicatedCommand for EndMaintenance {
         }
 
         let now = state.time;
-        let over = MaintenanceWindow { start_us: now.0, end_us: now.0, ..old.window.clone() };
-        let new = recurs.then(|| (over, old.selector.clone()));
+        let ended_window =
+            MaintenanceWindow { start_us: now.0, end_us: now.0, ..old.window.clone() };
+        let new = recurs.then(|| (ended_window, old.selector.clone()));
         state.fleet.replace_window(&self.name, new, caller.name(), now);
         Ok(DONE)
     }

@@ -1,5 +1,6 @@
-//! The starts and ends of a maintenance by ID. It follows the rules of a window, but is stored with each
-//! of its clusters, because neither their number nor that of the names is limited.
+//! Records the starts and ends of a maintenance by ID. Such a maintenance follows the rules of a
+//! window, but is stored in the attributes of each of its clusters. So there is no limit on the
+//! number of its clusters, or on the number of names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,10 +17,16 @@ impl Attributes {
     pub(super) fn unfinished_maintenance(&self) -> Option<LogTime> {
         (self.maintenance_since != LogTime::NEVER).then_some(self.maintenance_until)
     }
+
+    fn has_same_maintenance(&self, other: &Attributes) -> bool {
+        self.maintenance_since == other.maintenance_since
+            && self.maintenance_name == other.maintenance_name
+    }
 }
 
 impl Fleet {
-    /// Before clusters get these attributes, which all have the same maintenance or none.
+    /// Records which maintenance starts or ends. Must be called before the clusters get the
+    /// `changed` attributes, which all have the same maintenance or none.
     pub(super) fn record_maintenance(
         &mut self,
         changed: &[(&str, Arc<Attributes>)],
@@ -29,16 +36,17 @@ impl Fleet {
         let mut started = BTreeSet::new();
         for (id, new) in changed {
             let old = self.get(id).and_then(|cluster| cluster.attributes.as_deref());
-            let stops = |old: &&Attributes| {
-                old.unfinished_maintenance().is_some()
-                    && (old.maintenance_since, &old.maintenance_name)
-                        != (new.maintenance_since, &new.maintenance_name)
-            };
-            if let Some(old) = old.filter(stops) {
+            if let Some(old) = old
+                && old.unfinished_maintenance().is_some()
+                && !old.has_same_maintenance(new)
+            {
                 ended.entry(old.maintenance_name.clone()).or_default().insert(id);
             }
-            started.extend(new.unfinished_maintenance().map(|_| *id));
+            if new.unfinished_maintenance().is_some() {
+                started.insert(*id);
+            }
         }
+
         let event = |kind: FleetEventKind, name: &str| FleetEvent {
             kind: kind.into(),
             subject: name.to_owned(),
@@ -61,25 +69,26 @@ impl Fleet {
         }
     }
 
-    /// Records the end for those of these clusters whose time is over.
+    /// Ends the maintenance of each of these clusters if its time is over.
     pub(super) fn end_maintenance_by_id(&mut self, ids: &[String], now: LogTime) {
-        let over = ids.iter().filter_map(|id| {
-            let old = self.get(id)?.attributes.as_deref()?;
-            old.unfinished_maintenance().filter(|end| *end <= now)?;
-            Some((
-                id.as_str(),
-                Arc::new(Attributes { maintenance_since: LogTime::NEVER, ..old.clone() }),
-            ))
-        });
-        let over: Vec<_> = over.collect();
-        self.record_maintenance(&over, "");
-        for (id, attributes) in over {
+        let mut changed = Vec::new();
+        for id in ids {
+            if let Some(old) = self.get(id).and_then(|cluster| cluster.attributes.as_deref())
+                && old.unfinished_maintenance().is_some_and(|end| end <= now)
+            {
+                let new = Attributes { maintenance_since: LogTime::NEVER, ..old.clone() };
+                changed.push((id.as_str(), Arc::new(new)));
+            }
+        }
+
+        self.record_maintenance(&changed, "");
+        for (id, attributes) in changed {
             self.modify(id, |cluster| cluster.attributes = Some(attributes));
         }
     }
 }
 
-/// No longer than the list of a window.
+/// Lists the IDs, within the size limit that the list of a window has.
 fn ids_text(ids: BTreeSet<&str>) -> String {
     sanitized(&Vec::from_iter(ids).join(", "), limits::SELECTOR_BYTES_MAX)
 }

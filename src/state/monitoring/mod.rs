@@ -61,12 +61,12 @@ use crate::time::LogTime;
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Monitoring {
-    /// The group's feature level includes it.
+    /// The group's feature level includes the monitoring of the fleet.
     is_enabled: bool,
-    /// The group's feature level includes them.
+    /// The group's feature level includes incidents.
     has_incidents: bool,
     level: u32,
-    /// In microseconds; 0 = the default.
+    /// The grace period in microseconds; 0 = the default.
     grace: u64,
     outages: Outages,
     maintenance: MaintenanceWindows,
@@ -75,8 +75,9 @@ pub struct Monitoring {
     members: Vec<GroupMemberState>,
     /// Ordered by region.
     disconnected_regions: Vec<log::Disruption>,
-    /// Index and time of the current entry; not stored.
-    entry: (u64, LogTime),
+    /// The index and time of the log entry that is being applied. `MonitoringRecord` has neither.
+    entry_index: u64,
+    entry_time: LogTime,
 
     // Only for `level2`.
     disruptions: Disruptions,
@@ -91,9 +92,12 @@ pub struct Monitoring {
 impl Monitoring {
     pub(crate) fn enable(&mut self, level: u32) {
         self.level = level;
-        (self.is_enabled, self.has_incidents) = (true, self.has(Feature::Incidents));
+        self.is_enabled = true;
+        self.has_incidents = self.has(Feature::Incidents);
+
         if self.has_incidents {
-            (self.disruptions, self.event_windows) = Default::default();
+            self.disruptions = Disruptions::default();
+            self.event_windows = EventWindows::default();
         }
     }
 
@@ -103,7 +107,7 @@ impl Monitoring {
 
     /// The time of the current entry.
     pub(crate) fn now(&self) -> LogTime {
-        self.entry.1
+        self.entry_time
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -111,7 +115,8 @@ impl Monitoring {
     }
 
     pub(crate) fn start_entry(&mut self, index: u64, time: LogTime) {
-        self.entry = (index, time);
+        self.entry_index = index;
+        self.entry_time = time;
     }
 
     /// The least time without heartbeats before a cluster is LATE, in microseconds.
@@ -136,16 +141,18 @@ impl Monitoring {
         if self.has_incidents {
             self.recorded(event);
         } else if self.is_enabled {
-            let (index, time) = self.entry;
-            let event = FleetEvent { index, time_us: time.0, ..event };
+            let event = FleetEvent { index: self.entry_index, time_us: self.entry_time.0, ..event };
             self.event_windows.record(&mut self.events, event);
         }
     }
 
     /// Records an event of the current entry, and returns it with its number and time.
     pub(crate) fn recorded(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
-        let (index, time) = self.entry;
-        self.events.record(FleetEvent { index, time_us: time.0, ..event })
+        self.events.record(FleetEvent {
+            index: self.entry_index,
+            time_us: self.entry_time.0,
+            ..event
+        })
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
@@ -168,6 +175,7 @@ impl Monitoring {
             quota_near: self.quota_near,
         };
         let record = (record != MonitoringRecord::default()).then_some(record);
+
         let events = self.events.after(0).map(|event| event.as_ref().clone());
         let events =
             RecordChunks::of(events).map(|events| Kind::FleetEvents(FleetEventRecords { events }));
@@ -191,7 +199,8 @@ impl Monitoring {
             disconnected_regions: record.disconnected_regions,
             license_notices: record.license_notices,
             quota_near: record.quota_near,
-            entry: self.entry,
+            entry_index: self.entry_index,
+            entry_time: self.entry_time,
         };
         Ok(())
     }

@@ -1,6 +1,7 @@
-//! Starts and ends maintenance windows. A window stores the times of one occurrence, and the leader
-//! sends those of the next one: no rule here depends on time zone data.
+//! Starts and ends maintenance windows. A recurring window stores the times of only one
+//! *occurrence*. The leader sends the start of the next one, so no rule here depends on time zone data.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use muster_log::{FleetEvent, FleetEventKind, MaintenanceWindow, NextOccurrence};
@@ -12,7 +13,7 @@ use crate::monitoring::maintenance::{MaintenanceWindows, ParsedWindow, clusters_
 use crate::monitoring::selector::Selector;
 use crate::time::LogTime;
 
-/// A start that is recorded less late than this, in microseconds, has the whole duration in its event.
+/// If a start is recorded with less delay than this, its event states the whole duration.
 const PUNCTUAL_US: u64 = 60_000_000;
 
 impl ParsedWindow {
@@ -30,12 +31,14 @@ fn is_within(window: &MaintenanceWindow, now: LogTime) -> bool {
     (window.start_us..window.end_us).contains(&now.0)
 }
 
-/// Whether both run, for the same clusters. The start of a schedule determines its next one.
+/// Whether the `new` window extends the `old` one: both run, for the same clusters. A window with a
+/// schedule keeps its own start, because the next occurrence is computed from it.
 fn continues(old: &MaintenanceWindow, new: &MaintenanceWindow, now: LogTime) -> bool {
     is_within(old, now)
         && is_within(new, now)
         && new.schedule.is_empty()
-        && (&old.selector, &old.clusters) == (&new.selector, &new.clusters)
+        && old.selector == new.selector
+        && old.clusters == new.clusters
 }
 
 impl MaintenanceWindows {
@@ -60,18 +63,19 @@ impl Fleet {
                 self.replace_window(&next.name, Some(new), "", now);
             }
         }
-        for it in self.windows_where(|it| it.must_start(now)) {
-            let new = (it.window.clone(), it.selector.clone());
-            self.replace_window(&it.window.name, Some(new), "", now);
+
+        for parsed in self.windows_where(|it| it.must_start(now)) {
+            let new = (parsed.window.clone(), parsed.selector.clone());
+            self.replace_window(&parsed.window.name, Some(new), "", now);
         }
     }
 
     /// Ends the windows whose time is over. Only those that recur are kept.
     pub(super) fn end_windows(&mut self, now: LogTime) {
-        for it in self.windows_where(|it| it.must_end(now)) {
-            let recurs = !it.window.schedule.is_empty();
-            let new = recurs.then(|| (it.window.clone(), it.selector.clone()));
-            self.replace_window(&it.window.name, new, "", now);
+        for parsed in self.windows_where(|it| it.must_end(now)) {
+            let recurs = !parsed.window.schedule.is_empty();
+            let new = recurs.then(|| (parsed.window.clone(), parsed.selector.clone()));
+            self.replace_window(&parsed.window.name, new, "", now);
         }
     }
 
@@ -90,43 +94,63 @@ impl Fleet {
     ) {
         let old = self.monitoring.maintenance.remove(name);
         let stopped = old.as_ref().map(|it| &it.window).filter(|it| !it.is_waiting);
+
         let ids = new.as_ref().map(|(it, _)| it.clusters.as_slice()).unwrap_or_default();
         let former = old.iter().flat_map(|it| &it.window.clusters);
         for id in former.filter(|id| !ids.contains(id)) {
-            self.link_window(id, name, false);
+            self.change_window_names(id, |names| names.remove(name));
         }
         for id in ids {
-            self.link_window(id, name, true);
+            self.change_window_names(id, |names| names.insert(name.to_owned()));
         }
+
         let mut started = None;
         if let Some((mut window, selector)) = new {
             window.is_waiting = !is_within(&window, now);
             started = (!window.is_waiting).then(|| window.clone());
-            // Otherwise the planned time before an extension would count as downtime.
-            if let Some(extended) = stopped.filter(|old| continues(old, &window, now))
+            // An extension keeps the start, or the planned time before it would count as downtime.
+            if let Some(extended) = stopped
+                && continues(extended, &window, now)
                 && self.monitoring.has(Feature::ExactDowntimes)
             {
                 window.start_us = extended.start_us;
             }
             self.monitoring.maintenance.insert(window, selector);
         }
-        if stopped.is_none() && started.is_none() {
-            return;
+
+        if stopped.is_some() || started.is_some() {
+            self.record_window_events(name, stopped, started.as_ref(), principal, now);
+            self.all_changed();
         }
+    }
+
+    /// Records the end of the window that was running, and the start of the window that runs now.
+    fn record_window_events(
+        &mut self,
+        name: &str,
+        stopped: Option<&MaintenanceWindow>,
+        started: Option<&MaintenanceWindow>,
+        principal: &str,
+        now: LogTime,
+    ) {
         let event = |kind: FleetEventKind| FleetEvent {
             kind: kind.into(),
             subject: name.to_owned(),
             principal: principal.to_owned(),
             ..FleetEvent::default()
         };
+
         // A running window that is replaced by another running one continues.
         let is_past_occurrence =
             |it: &MaintenanceWindow| !it.schedule.is_empty() && it.end_us <= now.0;
-        if let Some(ended) = stopped.filter(|it| started.is_none() || is_past_occurrence(it)) {
+        if let Some(ended) = stopped
+            && (started.is_none() || is_past_occurrence(ended))
+        {
             let event = event(FleetEventKind::MaintenanceEnded);
             self.monitoring.record_event(FleetEvent { previous: clusters_text(ended), ..event });
         }
-        if let Some(window) = &started {
+
+        if let Some(window) = started {
             let is_punctual = now.0 - window.start_us < PUNCTUAL_US;
             self.monitoring.record_event(FleetEvent {
                 current: clusters_text(window),
@@ -135,19 +159,18 @@ impl Fleet {
                 ..event(FleetEventKind::MaintenanceStarted)
             });
         }
-        self.all_changed();
     }
 
-    /// Adds the name of a window to the attributes of a cluster, or removes it. That includes a
-    /// deleted cluster, which gets its attributes back when it is registered again.
-    fn link_window(&mut self, id: &str, name: &str, is_linked: bool) {
+    /// Changes the names of the windows in a cluster's attributes. `change` returns whether it had
+    /// an effect. A deleted cluster is changed too, because it gets its attributes back when it is
+    /// registered again.
+    fn change_window_names(&mut self, id: &str, change: impl Fn(&mut BTreeSet<String>) -> bool) {
         let changed = |old: Option<&Attributes>| {
             let mut new = old.cloned().unwrap_or_default();
-            let names = &mut new.maintenance_windows;
-            let differs =
-                if is_linked { names.insert(name.to_owned()) } else { names.remove(name) };
+            let differs = change(&mut new.maintenance_windows);
             differs.then(|| Arc::new(new))
         };
+
         if let Some(new) = self.get(id).and_then(|it| changed(it.attributes.as_deref())) {
             self.modify(id, |cluster| {
                 cluster.attributes = (*new != Attributes::default()).then_some(new);

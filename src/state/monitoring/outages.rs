@@ -29,7 +29,8 @@ impl Outage {
 
 #[derive(Clone, Debug, Default)]
 pub struct Outages {
-    /// By region and end, with the start; the empty region is the whole group. They do not overlap.
+    /// For each region, a map from the end of each outage to its start. The empty region stands for
+    /// the whole group. The outages of one region do not overlap.
     by_region: OrdMap<Arc<str>, OrdMap<LogTime, LogTime>>,
     available_until: LogTime,
     /// The Raft term of the last report.
@@ -39,20 +40,28 @@ pub struct Outages {
 }
 
 impl Outages {
-    /// Records that the group is available. Returns the outage before this report, if any.
+    /// Records a report of the leader. Returns the outage before this report, if any.
     ///
-    /// Also when the reports of one leader stop for long, there was no quorum, or log time has
-    /// stepped to the clocks of the replicas.
+    /// 1. A long gap is an outage even under one leader: there was no quorum, or log time has
+    ///    stepped to the clocks of the replicas.
+    /// 2. In a new term, the longest gap since the last report is an outage, however short it is.
     pub(super) fn report_available(&mut self, term: u64, now: LogTime) -> Option<Outage> {
         let gap = self.end_gap(now);
-        let longest = self.longest_gap.take().filter(|it| it.duration() > gap.duration());
-        let is_new_term = std::mem::replace(&mut self.term, term) != term;
-        let outage = match longest {
-            // A long gap has its own outage already.
-            Some(longest) => (is_new_term && longest.duration() <= GAP_MAX).then_some(longest),
-            None => (is_new_term || gap.duration() > GAP_MAX).then_some(gap),
+        let longest = match self.longest_gap.take() {
+            Some(earlier) if earlier.duration() > gap.duration() => earlier,
+            Some(_) | None => gap,
         };
-        let outage = outage.or((gap.duration() > GAP_MAX).then_some(gap))?;
+        let is_new_term = self.term != term;
+        self.term = term;
+
+        // The heartbeat that ended an earlier long gap has recorded that outage already.
+        let outage = if gap.duration() > GAP_MAX {
+            gap
+        } else if is_new_term && longest.duration() <= GAP_MAX {
+            longest
+        } else {
+            return None;
+        };
         self.insert("", outage);
         Some(outage)
     }
@@ -66,9 +75,12 @@ impl Outages {
         if self.longest_gap.is_none_or(|longest| gap.duration() > longest.duration()) {
             self.longest_gap = Some(gap);
         }
-        let outage = (gap.duration() > GAP_MAX).then_some(gap)?;
-        self.insert("", outage);
-        Some(outage)
+        if gap.duration() <= GAP_MAX {
+            return None;
+        }
+
+        self.insert("", gap);
+        Some(gap)
     }
 
     fn end_gap(&mut self, now: LogTime) -> Outage {
@@ -85,8 +97,10 @@ impl Outages {
 
     /// Adds an outage of the clusters in `region`, and merges it with those that it overlaps.
     pub(crate) fn insert(&mut self, region: &str, outage: Outage) {
-        let most = if region.is_empty() { limits::OUTAGES_MAX } else { limits::REGION_OUTAGES_MAX };
+        let count_max =
+            if region.is_empty() { limits::OUTAGES_MAX } else { limits::REGION_OUTAGES_MAX };
         let outages = self.by_region.entry(Arc::from(region)).or_default();
+
         let mut merged = outage;
         while let Some((end, start)) = outages.range(merged.start..).next().map(|(e, s)| (*e, *s))
             && start <= merged.end
@@ -95,8 +109,10 @@ impl Outages {
             outages.remove(&end);
         }
         outages.insert(merged.end, merged.start);
+
         while let Some((end, _)) = outages.get_min().copied()
-            && (outages.len() > most || end.plus_seconds(limits::OUTAGE_SECONDS_MAX) < merged.end)
+            && (outages.len() > count_max
+                || end.plus_seconds(limits::OUTAGE_SECONDS_MAX) < merged.end)
         {
             outages.remove(&end);
         }
@@ -104,9 +120,9 @@ impl Outages {
 
     /// The outages for clusters in `region` that ended after `time`, ordered by start.
     pub fn since(&self, region: &str, time: LogTime) -> Vec<Outage> {
-        let mut found = self.of("", time);
+        let mut found = self.ended_since("", time);
         if !region.is_empty() {
-            let regional = self.of(region, time);
+            let regional = self.ended_since(region, time);
             if !regional.is_empty() {
                 found.extend(regional);
                 found.sort_by_key(|outage| (outage.start, outage.end));
@@ -115,7 +131,7 @@ impl Outages {
         found
     }
 
-    fn of(&self, region: &str, time: LogTime) -> Vec<Outage> {
+    fn ended_since(&self, region: &str, time: LogTime) -> Vec<Outage> {
         let outages = self.of_region(region).into_iter();
         let outages = outages.flat_map(|outages| outages.range(time..));
         outages.map(|(end, start)| Outage { start: *start, end: *end }).collect()
@@ -151,7 +167,7 @@ impl Outages {
         self.available_until
     }
 
-    /// Of the leader that has reported last.
+    /// The Raft term of the leader that has reported last.
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -182,15 +198,15 @@ impl Outages {
     }
 
     pub(super) fn records(&self) -> Vec<log::Outage> {
-        self.iter().map(record).collect()
+        self.iter().map(|(region, outage)| record(region, outage)).collect()
     }
 
     pub(super) fn longest_gap_record(&self) -> Option<log::Outage> {
-        self.longest_gap.map(|gap| record(("", gap)))
+        self.longest_gap.map(|gap| record("", gap))
     }
 }
 
-fn record((region, outage): (&str, Outage)) -> log::Outage {
+fn record(region: &str, outage: Outage) -> log::Outage {
     log::Outage { start_us: outage.start.0, end_us: outage.end.0, region: region.to_owned() }
 }
 

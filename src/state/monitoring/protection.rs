@@ -1,7 +1,8 @@
 //! When the failed conditions of a managed cluster, or the silence of its agent, make it unprotected.
 //!
 //! The agent renews its report once in each *period*, like a lease. Only reports make a failure
-//! older, so an outage of the group never does.
+//! older, so an outage of the group never does. A failure is *lasting* once its tolerated time is
+//! used up. The *cause* is the one condition that the incident of the cluster names.
 
 use muster_hooks::mutant;
 use muster_log::{ConditionKind, FailedCondition, Protection};
@@ -84,7 +85,7 @@ impl ClusterHealth {
         if cause == ConditionKind::Unspecified { None } else { Some(cause) }
     }
 
-    /// The detail of that condition.
+    /// The detail of the condition that makes the cluster unprotected.
     pub(super) fn unprotected_reason(&self) -> &str {
         let mut failures =
             self.protection().into_iter().flat_map(|protection| &protection.failures);
@@ -96,7 +97,7 @@ impl ClusterHealth {
     pub(super) fn set_unprotected(&mut self, cause: Option<ConditionKind>) {
         let Some(protection) = self.protection_mut() else { return };
         if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
-            // So that only a report ends it, and not an outage that excuses the silence.
+            // The silence is stored as a failure, so that an outage cannot excuse it afterwards.
             let kind = ConditionKind::Agent.into();
             let detail = AGENT_SILENT.to_owned();
             protection
@@ -128,17 +129,18 @@ impl Monitoring {
         let current = cluster.health.unprotected();
         let renewed = LogTime(protection.renewed_us);
         let outages = self.outages.since(cluster.region(), renewed);
-        let silence = Silence::new(renewed, protection.period_us, (self.grace(), true), outages);
+        let silence = Silence::new(renewed, protection.period_us, self.grace(), outages);
         let missing = silence.next_status(Status::Late, LogTime::NEVER);
         let is_silent = missing.is_some_and(|(_, at)| next.has_come(at, now));
 
         // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
         let settled = LogTime(cluster.health.since.0.saturating_add(protection.period_us));
-        let counts = |kind: &ConditionKind| {
+        let can_be_cause = |kind: &ConditionKind| {
             *kind > ConditionKind::Pachd
                 || current == Some(*kind)
                 || (status < Status::Late && next.has_come(settled, now))
         };
+
         let mut lasting: Vec<&FailedCondition> =
             protection.failures.iter().filter(|failure| failure.tolerated_us == 0).collect();
         if self.has(Feature::CompleteConditions) {
@@ -149,7 +151,7 @@ impl Monitoring {
         let silent_agent = is_silent.then_some(ConditionKind::Agent);
         let mut causes =
             silent_agent.into_iter().chain(lasting.into_iter().map(FailedCondition::kind));
-        let cause = causes.find(counts);
+        let cause = causes.find(can_be_cause);
 
         // The cluster is protected again only when nothing fails.
         if cause.is_none() && !protection.failures.is_empty() {

@@ -49,7 +49,8 @@ impl Selector {
         self.requirements.is_empty()
     }
 
-    /// Whether labels match that `value` returns by key; none if a label is absent.
+    /// Whether a set of labels matches. `value` returns the value of a key, or `None` if the label
+    /// is absent.
     pub fn matches<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.requirements.iter().all(|requirement| {
             let value = value(&requirement.key);
@@ -65,13 +66,13 @@ impl Selector {
 
 impl Requirement {
     fn parse(text: &str) -> Option<Requirement> {
-        let one = |value: &str| BTreeSet::from([value.trim().to_owned()]);
+        let single_value = |value: &str| BTreeSet::from([value.trim().to_owned()]);
         let (key, condition) = if let Some(key) = text.strip_prefix('!') {
             (key, Condition::Absent)
         } else if let Some((key, value)) = text.split_once("!=") {
-            (key, Condition::NotIn(one(value)))
+            (key, Condition::NotIn(single_value(value)))
         } else if let Some((key, value)) = text.split_once("==").or_else(|| text.split_once('=')) {
-            (key, Condition::In(one(value)))
+            (key, Condition::In(single_value(value)))
         } else if let Some((head, values)) = text.split_once('(') {
             let values = values.strip_suffix(')')?.split(',');
             let values = values.map(|value| value.trim().to_owned()).collect();
@@ -84,6 +85,7 @@ impl Requirement {
         } else {
             (text, Condition::Exists)
         };
+
         let key = key.trim();
         let are_valid = match &condition {
             Condition::Exists | Condition::Absent => true,
@@ -129,6 +131,7 @@ pub fn is_label_value(text: &str) -> bool {
 /// Whether a text can be the key of a label in Kubernetes: like a value, not empty, and optionally
 /// with a DNS name and a slash before it.
 pub fn is_label_key(text: &str) -> bool {
+    // A key without a prefix is checked with a valid placeholder.
     let (prefix, name) = text.split_once('/').unwrap_or(("dns", text));
     let is_part = |part: &str| {
         let inner = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';

@@ -1,5 +1,9 @@
 //! Matches many selectors at once. The time depends on the number of labels, not on the length of
 //! the selectors, so long selectors cannot hold up the log while clusters are evaluated.
+//!
+//! Each selector has one bit. For each label of a cluster, the index gives the selectors that reject
+//! the value and the selectors that require the key. A selector matches if it rejects no label and
+//! finds all its required keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,16 +27,29 @@ pub(super) struct SelectorIndex<T: Clone> {
 /// The selectors with a condition for one key.
 #[derive(Clone, Debug, Default)]
 struct KeyIndex {
+    /// The selectors that match only if the key is present.
     requiring: Mask,
-    /// They reject each value that does not list them as `allowing`.
+    /// The selectors that reject each value unless they are `allowing` it.
     restricting: Mask,
     values: OrdMap<String, ValueIndex>,
 }
 
+/// The selectors that list one value of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ValueIndex {
     allowing: Mask,
     denying: Mask,
+}
+
+impl KeyIndex {
+    /// Changes the masks of a value. A value that no selector lists is not stored.
+    fn change_value(&mut self, value: &str, change: impl FnOnce(&mut ValueIndex)) {
+        let mut masks = self.values.remove(value).unwrap_or_default();
+        change(&mut masks);
+        if masks != ValueIndex::default() {
+            self.values.insert(value.to_owned(), masks);
+        }
+    }
 }
 
 /// All conditions of one selector for one key.
@@ -78,22 +95,25 @@ impl<T: Copy> SelectorIndex<T> {
 
     /// Sets or clears the bits of a selector. Returns the number of keys that it requires.
     fn toggle(&mut self, selector: &Selector, position: usize) -> usize {
-        let bit = |is_meant: bool| Mask::from(is_meant) << position;
+        let bit: Mask = 1 << position;
         let conditions = conditions(selector);
         for (key, KeyConditions { is_required, allowed, denied }) in &conditions {
             let mut index = self.keys.remove(*key).unwrap_or_default();
-            index.requiring ^= bit(*is_required);
-            index.restricting ^= bit(allowed.is_some());
-            let allowed = allowed.iter().flatten().map(|value| (*value, true));
-            for (value, is_allowed) in allowed.chain(denied.iter().map(|value| (*value, false))) {
-                let mut masks = index.values.remove(value).unwrap_or_default();
-                masks.allowing ^= bit(is_allowed);
-                masks.denying ^= bit(!is_allowed);
-                if masks != ValueIndex::default() {
-                    index.values.insert(value.clone(), masks);
+            if *is_required {
+                index.requiring ^= bit;
+            }
+            if let Some(allowed) = allowed {
+                index.restricting ^= bit;
+                for value in allowed {
+                    index.change_value(value, |masks| masks.allowing ^= bit);
                 }
             }
-            if index.requiring | index.restricting != 0 || !index.values.is_empty() {
+            for value in denied {
+                index.change_value(value, |masks| masks.denying ^= bit);
+            }
+
+            let is_used = index.requiring | index.restricting != 0 || !index.values.is_empty();
+            if is_used {
                 self.keys.insert((*key).clone(), index);
             }
         }
@@ -113,6 +133,7 @@ impl<T: Copy> SelectorIndex<T> {
             rejecting |= (key.restricting & !value.allowing) | value.denying;
             requiring.push(key.requiring);
         }
+
         self.selectors.iter().filter_map(move |(position, (required, value))| {
             let has = |mask: Mask| (mask >> position) & 1 == 1;
             let is_complete = || requiring.iter().filter(|mask| has(**mask)).count() == *required;

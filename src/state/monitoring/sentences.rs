@@ -10,7 +10,7 @@ use crate::time::LogTime;
 /// The problem of a cluster that sends a secret which is no longer valid.
 pub const LOCKED_OUT: &str = "its secret was replaced and is rejected: register it again";
 
-/// In place of the state of a cluster that was not heard for a long time, most of which is excused.
+/// Replaces the state of a cluster that was not heard for a long time, most of which is excused.
 pub const UNOBSERVED: &str = "UNOBSERVED";
 
 /// Describes an event, such as `cluster pach-1 is LOST: 3 heartbeats are missing`.
@@ -30,6 +30,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         "" => String::new(),
         names => format!("; it may use only the address of an unreachable replica ({names})"),
     };
+
     match event.kind() {
         Kind::Unspecified => "unknown event".to_owned(),
         Kind::ClusterRegistered => format!("{clusters} registered"),
@@ -212,6 +213,7 @@ pub fn state_sentence(
     if !cluster.problem().is_empty() {
         return problem_sentence(cluster.problem());
     }
+
     match cluster.health.status {
         Status::Pending => "no heartbeat since the registration".to_owned(),
         _ if cluster.health.is_unobserved() => {
@@ -248,7 +250,7 @@ fn in_region(region: &str) -> String {
     if region.is_empty() { "without a region".to_owned() } else { format!("in region {region}") }
 }
 
-/// One by ID may have no name.
+/// A maintenance by ID may have no name.
 fn maintenance(name: &str) -> String {
     if name.is_empty() { "maintenance".to_owned() } else { format!("maintenance {name}") }
 }
@@ -257,7 +259,7 @@ fn all_if_empty(selector: &str) -> &str {
     if selector.is_empty() { "all clusters" } else { selector }
 }
 
-/// In the one or two largest units.
+/// Formats a duration in its one or two largest units.
 pub fn format_seconds(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),

@@ -16,9 +16,20 @@ const MINUTE: u64 = 60_000_000;
 /// The default of the grace period, in microseconds.
 pub const GRACE_DEFAULT: u64 = MINUTE;
 
-/// The missing heartbeats, and the grace periods without a heartbeat, that each state requires.
-const REQUIREMENTS: [(Status, u64, u64); 3] =
-    [(Status::Late, 1, 1), (Status::Missing, 2, 3), (Status::Lost, 3, 10)];
+/// A cluster reaches a state when both of these amounts are reached.
+struct Threshold {
+    status: Status,
+    /// The number of missing heartbeats.
+    missed: u64,
+    /// The number of grace periods without a heartbeat, not counting outages.
+    periods: u64,
+}
+
+const THRESHOLDS: [Threshold; 3] = [
+    Threshold { status: Status::Late, missed: 1, periods: 1 },
+    Threshold { status: Status::Missing, missed: 2, periods: 3 },
+    Threshold { status: Status::Lost, missed: 3, periods: 10 },
+];
 
 /// The time since the last heartbeat of a cluster.
 #[derive(Clone, Debug)]
@@ -28,52 +39,79 @@ pub struct Silence {
     pub last_seen: LogTime,
     /// The expected time between two heartbeats, in microseconds.
     pub interval: u64,
-    /// In microseconds.
+    /// The grace period, in microseconds.
     pub grace: u64,
-    /// Since `last_seen`, ordered by start.
+    /// The outages since `last_seen`, ordered by start.
     pub outages: Vec<Outage>,
     /// Outages below this duration are short, in microseconds.
     short_below: u64,
 }
 
 impl Silence {
-    /// `outages` are those since `last_heartbeat`. At feature level 2, none counts as short.
+    /// Expects the `outages` since `last_heartbeat`. An outage below the grace period is short.
     pub fn new(
         last_heartbeat: LogTime,
         interval: u64,
-        (grace, has_short_outages): (u64, bool),
+        grace: u64,
         outages: Vec<Outage>,
     ) -> Silence {
+        Silence::with_short_limit(last_heartbeat, interval, grace, outages, grace)
+    }
+
+    /// As [`Silence::new`], with the rule of feature level 2 that no outage is short.
+    pub(super) fn at_level_2(
+        last_heartbeat: LogTime,
+        interval: u64,
+        grace: u64,
+        outages: Vec<Outage>,
+    ) -> Silence {
+        Silence::with_short_limit(last_heartbeat, interval, grace, outages, 0)
+    }
+
+    fn with_short_limit(
+        last_heartbeat: LogTime,
+        interval: u64,
+        grace: u64,
+        outages: Vec<Outage>,
+        short_below: u64,
+    ) -> Silence {
         let outages = if mutant!(OutageUnexcused) { Vec::new() } else { outages };
-        let short_below = if has_short_outages { grace } else { 0 };
+
         let is_long = |outage: &&Outage| outage.duration() >= interval.max(short_below);
         let last_outage = outages.iter().filter(is_long).map(|outage| outage.end).max();
         let last_seen = last_outage.map_or(last_heartbeat, |end| end.max(last_heartbeat));
+
         let outages = outages.into_iter().filter(|outage| outage.end > last_seen).collect();
         Silence { last_seen, interval, grace, outages, short_below }
     }
 
     /// The state at `now`: HEALTHY, LATE, MISSING or LOST.
     pub fn status(&self, now: LogTime) -> Status {
-        let reached = REQUIREMENTS.iter().rev().find(|it| now >= self.deadline(it.1, it.2));
-        reached.map_or(Status::Healthy, |(status, ..)| *status)
+        let reached = THRESHOLDS.iter().rev().find(|threshold| now >= self.deadline(threshold));
+        reached.map_or(Status::Healthy, |threshold| threshold.status)
     }
 
     /// The next state that is worse than `current`, and when it is reached without a heartbeat.
     pub fn next_status(&self, current: Status, now: LogTime) -> Option<(Status, LogTime)> {
-        let worse = REQUIREMENTS.iter().filter(|(status, ..)| *status > current);
-        worse.map(|it| (it.0, self.deadline(it.1, it.2))).find(|(_, at)| *at > now)
+        THRESHOLDS
+            .iter()
+            .filter(|threshold| threshold.status > current)
+            .map(|threshold| (threshold.status, self.deadline(threshold)))
+            .find(|(_, deadline)| *deadline > now)
     }
 
     /// The number of missing heartbeats at `now`.
     pub fn missed(&self, now: LogTime) -> u64 {
-        let expected =
-            now.0.saturating_sub(self.slack()).saturating_sub(self.last_seen.0).saturating_sub(1)
-                / self.interval();
-        let excused = self.excused_ranges().into_iter().map(|(first, last)| {
-            last.min(expected).saturating_sub(first).saturating_add(u64::from(first <= expected))
-        });
-        expected.saturating_sub(excused.sum())
+        let beyond_slack_us = now.0.saturating_sub(self.slack()).saturating_sub(self.last_seen.0);
+        let expected = beyond_slack_us.saturating_sub(1) / self.interval();
+
+        let mut excused = 0;
+        for (first, last) in self.excused_ranges() {
+            if first <= expected {
+                excused += last.min(expected) - first + 1;
+            }
+        }
+        expected.saturating_sub(excused)
     }
 
     /// When the `number`-th heartbeat is expected.
@@ -107,19 +145,20 @@ impl Silence {
         self.interval.max(1)
     }
 
-    /// When `missed` heartbeats are missing and the cluster was silent for `periods` grace periods,
-    /// not counting outages.
-    fn deadline(&self, missed: u64, periods: u64) -> LogTime {
-        let mut silent = self.last_seen.0.saturating_add(self.grace.saturating_mul(periods));
+    /// When the cluster reaches a threshold, unless a heartbeat arrives.
+    fn deadline(&self, threshold: &Threshold) -> LogTime {
+        let periods_us = self.grace.saturating_mul(threshold.periods);
+        let mut periods_end = self.last_seen.0.saturating_add(periods_us);
         for outage in self.outages.iter().filter(|it| it.end > self.last_seen) {
-            if outage.start.0 > silent {
+            if outage.start.0 > periods_end {
                 break;
             }
             let start = outage.start.max(self.last_seen).0;
-            silent = silent.saturating_add(outage.end.0.saturating_sub(start));
+            periods_end = periods_end.saturating_add(outage.end.0.saturating_sub(start));
         }
-        let missing = self.unexcused_at(missed).0.saturating_add(self.slack());
-        LogTime(missing.max(silent).saturating_add(1))
+
+        let slack_end = self.unexcused_at(threshold.missed).0.saturating_add(self.slack());
+        LogTime(slack_end.max(periods_end).saturating_add(1))
     }
 
     /// The numbers of excused heartbeats as inclusive ranges, ascending and without overlaps.
@@ -131,13 +170,16 @@ impl Silence {
             let (before, after) = self.margins(outage);
             let start = outage.start.0.saturating_sub(before).saturating_sub(self.last_seen.0);
             let end = outage.end.0.saturating_add(after).saturating_sub(self.last_seen.0);
+
             let first = start.div_ceil(self.interval()).max(1);
             let first = ranges.last().map_or(first, |(_, last)| first.max(last.saturating_add(1)));
             let mut last = end / self.interval();
+
             if outage.duration() < self.short_below {
                 short_duration = short_duration.saturating_add(outage.duration().max(1));
-                let left = short_duration.div_ceil(self.interval()).saturating_sub(short_excused);
-                last = last.min(first.saturating_add(left) - 1);
+                let allowance =
+                    short_duration.div_ceil(self.interval()).saturating_sub(short_excused);
+                last = last.min(first.saturating_add(allowance) - 1);
                 short_excused += last.saturating_add(1).saturating_sub(first);
             }
             if first <= last {
@@ -149,7 +191,7 @@ impl Silence {
 
     /// How far from the outage an expected heartbeat is still excused: before it, as the request
     /// may have waited for its timeout; after it, as the interval is not exact. Replicas delay
-    /// requests during an election, so around a short outage few are lost.
+    /// requests during an election, so around a short outage few requests fail.
     fn margins(&self, outage: &Outage) -> (u64, u64) {
         if outage.duration() < self.grace {
             return (self.grace / 12, self.grace / 12);
@@ -171,7 +213,7 @@ mod tests {
             end: LogTime(START + end),
         };
         let outages = outages.iter().map(outage).collect();
-        Silence::new(LogTime(START), interval, (GRACE_DEFAULT, true), outages)
+        Silence::new(LogTime(START), interval, GRACE_DEFAULT, outages)
     }
 
     /// Minutes after the last heartbeat at which the cluster becomes LATE, MISSING and LOST.

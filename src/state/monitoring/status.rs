@@ -1,3 +1,5 @@
+//! The health states of a cluster.
+
 use muster_log::HealthStatus;
 
 /// The state of a cluster, ordered by severity.

@@ -14,7 +14,7 @@ pub struct Transitions {
 }
 
 impl Transitions {
-    /// After loading a state with this index.
+    /// Restarts the counts, after a state with this index was loaded.
     pub(crate) fn start_after(&mut self, index: u64) {
         *self = Transitions { loaded: index, counts: OrdMap::new() };
     }

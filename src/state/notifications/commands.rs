@@ -1,4 +1,12 @@
 //! The commands that change a receiver, and that record what was delivered to it.
+//!
+//! - A receiver's `position` is the sequence number up to which it is done with the events that
+//!   belong to no incident. Updates of incidents track their own deliveries.
+//! - An update is *skipped* when the leader gives it up. A failure without a further attempt has
+//!   `next_us` 0.
+//! - A [`RecordDeliveries`] names the receiver's `id`, so a new ID rejects the results of requests
+//!   that are still running. A new `revision` makes the leader end its delays.
+//! - *Sealed* means encrypted with the data key.
 
 use std::sync::Arc;
 
@@ -17,7 +25,7 @@ use crate::incidents::{IncidentExt as _, Recipient};
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::severity_name;
-use crate::notifications::{bit_of, check, needs_incidents, urls_of};
+use crate::notifications::{UrlForm, bit_of, check, needs_incidents, urls_of};
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -25,7 +33,8 @@ use crate::{State, limits, rejection};
 const OPERATOR_CHANGE: AccessRule =
     AccessRule::PermissionIfAuthOn(Permission::ClusterEnterprisePause);
 
-/// The resource in the audit log. A URL that was given instead of the name may contain a credential.
+/// The resource in the audit log. A URL that was given instead of the name is hidden, because it
+/// may contain a credential.
 pub fn resource(name: &str, state: &State) -> String {
     let is_url = name.contains('/') && state.has(Feature::EncryptedReceiverUrls);
     let name = if is_url { "(not a name)" } else { name };
@@ -75,13 +84,13 @@ impl ReplicatedCommand for SetReceiver {
         };
         rotate_secret(self, &mut receiver, state.time);
 
-        let is_moved = has_new_destination(self, &receiver);
+        let is_destination_new = has_new_destination(self, &receiver);
         let previous_addresses = addresses_of(&receiver).to_vec();
         receiver.settings = Some(settings.clone());
         if previous_addresses != settings.email_to && state.has(Feature::SeparateDeliveries) {
             reset_recipients(state, &mut receiver, &previous_addresses);
         }
-        if state.has(Feature::Incidents) && is_moved {
+        if state.has(Feature::Incidents) && is_destination_new {
             // With a new ID, a message on its way to the previous destination is not recorded.
             receiver.id = state.index;
             state.fleet.monitoring.incidents.send_again(bit_of(&receiver));
@@ -91,11 +100,11 @@ impl ReplicatedCommand for SetReceiver {
             receiver.credentials_sealed = sealed.clone();
         }
         receiver.results.retain(|result| settings.urls.contains(&result.url));
-        for own in &mut receiver.recipients {
-            own.results.retain(|result| settings.urls.contains(&result.url));
+        for recipient in &mut receiver.recipients {
+            recipient.results.retain(|result| settings.urls.contains(&result.url));
         }
 
-        resume(state, receiver);
+        resume_and_store(state, receiver);
         state.fleet.monitoring.incidents.route_all_again();
         Ok(DONE)
     }
@@ -113,11 +122,15 @@ fn checked_settings<'a>(
 ) -> Result<&'a ReceiverSettings, Rejection> {
     let incomplete = || rejection::with_subject(RejectionKind::CommandIncomplete, "settings");
     let settings = command.settings.as_ref().ok_or_else(incomplete)?;
-    let is_newer = needs_incidents(settings) || command.credentials_sealed.is_some();
-    if !state.has(if is_newer { Feature::Incidents } else { Feature::FleetMonitoring }) {
+    let required_feature = if needs_incidents(settings) || command.credentials_sealed.is_some() {
+        Feature::Incidents
+    } else {
+        Feature::FleetMonitoring
+    };
+    if !state.has(required_feature) {
         return Err(incomplete());
     }
-    check(settings, state.has(Feature::EncryptedReceiverUrls))?;
+    check(settings, UrlForm::of(state))?;
 
     let current = state.receivers.get(&settings.name);
     let has_secret = match current {
@@ -158,8 +171,8 @@ fn rotate_secret(command: &SetReceiver, receiver: &mut ReceiverRecord, now: LogT
         std::mem::replace(&mut receiver.secret_sealed, command.secret_sealed.clone());
 }
 
-/// Forgets the attempts of a receiver whose addresses have changed. Records name a recipient by its
-/// position, so the receiver gets a new ID, and records that are on their way are rejected.
+/// Deletes the attempts of a receiver whose e-mail addresses have changed. The receiver gets a new
+/// ID, because a [`RecordDeliveries`] on its way names a recipient by its place in the old list.
 fn reset_recipients(
     state: &mut State,
     receiver: &mut ReceiverRecord,
@@ -175,11 +188,11 @@ fn reset_recipients(
 }
 
 /// Stores a receiver that an operator has changed, and ends all its delays.
-fn resume(state: &mut State, mut receiver: ReceiverRecord) {
+fn resume_and_store(state: &mut State, mut receiver: ReceiverRecord) {
     receiver.revision = state.index;
     receiver.disabled = false;
     receiver.paused_until_us = 0;
-    receiver.recipients.iter_mut().for_each(|own| own.paused_until_us = 0);
+    receiver.recipients.iter_mut().for_each(|recipient| recipient.paused_until_us = 0);
     state.repeat_skipped(&mut receiver);
     state.receivers.insert(receiver);
 }
@@ -187,9 +200,11 @@ fn resume(state: &mut State, mut receiver: ReceiverRecord) {
 /// Whether messages may reach a user who did not get the earlier ones. Credentials count, because a
 /// routing key, token or header can select the service or tenant.
 pub fn has_new_destination(command: &SetReceiver, current: &ReceiverRecord) -> bool {
-    let (Some(new), Some(old)) = (&command.settings, &current.settings) else { return false };
+    let Some(new) = &command.settings else { return false };
+    let Some(old) = &current.settings else { return false };
+
     new.urls.iter().any(|url| !old.urls.contains(url))
-        || new.email_to.iter().any(|to| !old.email_to.contains(to))
+        || new.email_to.iter().any(|address| !old.email_to.contains(address))
         || command.credentials_sealed.as_ref().is_some_and(|it| *it != current.credentials_sealed)
 }
 
@@ -221,11 +236,13 @@ impl ReplicatedCommand for RetryDeliveries {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
 
-        let of_recipients = receiver.recipients.iter_mut().flat_map(|own| &mut own.failed);
-        for failed in receiver.failed.iter_mut().chain(of_recipients) {
+        let recipient_failures =
+            receiver.recipients.iter_mut().flat_map(|recipient| &mut recipient.failed);
+        for failed in receiver.failed.iter_mut().chain(recipient_failures) {
+            // The attempt is due now. The time 0 would mean that there is no further attempt.
             failed.next_us = state.time.0.max(1);
         }
-        resume(state, receiver);
+        resume_and_store(state, receiver);
         Ok(DONE)
     }
 }
@@ -239,30 +256,32 @@ impl ReplicatedCommand for RecordDeliveries {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let whole = Arc::clone(state.receivers.require(&self.name)?);
+        let receiver = Arc::clone(state.receivers.require(&self.name)?);
         let is_known =
-            whole.id == self.id && recipients_of(&whole, state).contains(&self.recipient);
+            receiver.id == self.id && recipients_of(&receiver, state).contains(&self.recipient);
         if !is_known {
             return Err(rejection::with_subject(RejectionKind::ReceiverUnknown, &self.name));
         }
-        let mut receiver = recipient_view(&whole, self.recipient);
-        let position = receiver.position.max(self.position);
+
+        // The view is a copy of the receiver with only the recipient that the command is about.
+        let mut view = recipient_view(&receiver, self.recipient);
+        let position = view.position.max(self.position);
         check_deliveries(self, position, state)?;
 
-        receiver.position = position;
-        record_attempts(self, &mut receiver, state.time);
-        record_updates(self, &mut receiver, Recipient::new(&whole, self.recipient), state);
-        record_times(self, &mut receiver, state.time);
+        view.position = position;
+        record_attempts(self, &mut view, state.time);
+        record_updates(self, &mut view, Recipient::new(&receiver, self.recipient), state);
+        record_times(self, &mut view, state.time);
 
         let is_accepted = self.result.as_ref().is_some_and(|result| result.error.is_empty());
-        let accepts_again = is_accepted && state.has_undeliverable_mail(&receiver);
-        let mut whole = with_view(&whole, self.recipient, receiver);
-        if accepts_again {
-            state.repeat_skipped(&mut whole);
+        let is_mail_deliverable_again = is_accepted && state.has_undeliverable_mail(&view);
+        let mut receiver = with_view(&receiver, self.recipient, view);
+        if is_mail_deliverable_again {
+            state.repeat_skipped(&mut receiver);
         }
-        state.receivers.insert(whole);
+        state.receivers.insert(receiver);
 
-        // The incident opens in this entry, so that no reader sees a disabled receiver without it.
+        // A disabled receiver gets its incident in the same log entry, so readers see both together.
         if self.disable && state.has(Feature::Incidents) {
             state.evaluate_receivers();
         }
@@ -277,9 +296,10 @@ fn check_deliveries(
     position: u64,
     state: &State,
 ) -> Result<(), Rejection> {
-    let last = state.fleet.monitoring().events().last();
-    let last_failed = if state.has(Feature::Incidents) { last } else { position };
-    let is_ahead = position > last || command.failed.iter().any(|it| it.event > last_failed);
+    let last_event = state.fleet.monitoring().events().last();
+    let failed_event_max = if state.has(Feature::Incidents) { last_event } else { position };
+    let is_ahead =
+        position > last_event || command.failed.iter().any(|it| it.event > failed_event_max);
     if is_ahead {
         return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "position"));
     }
@@ -299,7 +319,7 @@ fn check_deliveries(
     Ok(())
 }
 
-/// Records which deliveries have failed or are settled, and the result of the last attempt.
+/// Updates the list of failed deliveries, and records the result of the last attempt.
 fn record_attempts(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
     receiver.failed.retain(|failed| !command.settled.contains(&failed.event));
     for failed in &command.failed {
@@ -316,7 +336,7 @@ fn record_attempts(command: &RecordDeliveries, receiver: &mut ReceiverRecord, no
 fn record_updates(
     command: &RecordDeliveries,
     receiver: &mut ReceiverRecord,
-    to: Recipient,
+    recipient: Recipient,
     state: &mut State,
 ) {
     let can_skip = state.has(Feature::SeparateDeliveries);
@@ -326,10 +346,10 @@ fn record_updates(
             continue;
         }
 
-        incidents.deliver(update, to);
+        incidents.deliver(update, recipient);
         if update.is_skipped
             && let Some(incident) = incidents.get(update.incident)
-            && has_skipped_start_or_end(to, incident)
+            && has_skipped_start_or_end(recipient, incident)
         {
             receiver.set_skipped_severity(receiver.skipped_severity().max(incident.severity()));
         }
@@ -341,14 +361,14 @@ fn record_updates(
     }
 }
 
-fn has_skipped_start_or_end(to: Recipient, incident: &Incident) -> bool {
-    incident
-        .updates
-        .iter()
-        .any(|update| to.has_skipped(update) && update.change() != IncidentChange::Acknowledged)
+fn has_skipped_start_or_end(recipient: Recipient, incident: &Incident) -> bool {
+    incident.updates.iter().any(|update| {
+        recipient.has_skipped(update) && update.change() != IncidentChange::Acknowledged
+    })
 }
 
-/// Records since when the receiver fails, until when it pauses, and when it last got a repetition.
+/// Records since when the receiver fails, until when it pauses, and when it last got a repetition,
+/// such as a reminder.
 fn record_times(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
     match command.is_failing {
         Some(true) if receiver.failing_since_us == 0 => {
@@ -363,19 +383,20 @@ fn record_times(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: 
     }
 }
 
-/// Adds or replaces a failed delivery. There is a limit; the oldest one without a further attempt is
-/// removed first.
-fn add_failed(all: &mut Vec<FailedDelivery>, failed: FailedDelivery) {
-    match all.binary_search_by_key(&failed.event, |it| it.event) {
+/// Adds or replaces a failed delivery. The list stays sorted by event. Above its limit, the oldest
+/// failure that was given up is removed, or else the oldest of all.
+fn add_failed(failures: &mut Vec<FailedDelivery>, failed: FailedDelivery) {
+    match failures.binary_search_by_key(&failed.event, |it| it.event) {
         Ok(at) => {
-            if let Some(current) = all.get_mut(at) {
+            if let Some(current) = failures.get_mut(at) {
                 *current = failed;
             }
         }
-        Err(at) => all.insert(at, failed),
+        Err(at) => failures.insert(at, failed),
     }
-    if all.len() > limits::FAILED_DELIVERIES_MAX {
-        all.remove(all.iter().position(|it| it.next_us == 0).unwrap_or(0));
+    if failures.len() > limits::FAILED_DELIVERIES_MAX {
+        let oldest_given_up = failures.iter().position(|failure| failure.next_us == 0);
+        failures.remove(oldest_given_up.unwrap_or(0));
     }
 }
 
@@ -397,6 +418,8 @@ impl ReplicatedCommand for ReencryptReceiver {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
+
+        // One command replaces either the credentials, or the URLs, or the secrets of a webhook.
         if state.has(Feature::Incidents) && !self.credentials_sealed.is_empty() {
             state.receivers.insert(with_reencrypted_credentials(receiver, self)?);
             return Ok(DONE);
@@ -433,7 +456,7 @@ fn with_reencrypted_credentials(
     Ok(ReceiverRecord { credentials_sealed, ..receiver })
 }
 
-/// Each URL keeps the result of its last attempt.
+/// Replaces the stored form of each URL, also in the results, which name their URL by that form.
 fn with_reencrypted_urls(
     mut receiver: ReceiverRecord,
     command: &ReencryptReceiver,
@@ -443,12 +466,14 @@ fn with_reencrypted_urls(
     if command.revision != receiver.revision || previous.len() != settings.urls.len() {
         return Err(invalid("urls", "the receiver was changed"));
     }
-    check(&settings, true)?;
+    check(&settings, UrlForm::PlainOrEncrypted)?;
 
-    let of_recipients = receiver.recipients.iter_mut().flat_map(|own| &mut own.results);
-    for result in receiver.results.iter_mut().chain(of_recipients) {
-        if let Some((_, url)) = previous.iter().zip(&settings.urls).find(|it| *it.0 == result.url) {
-            result.url.clone_from(url);
+    let recipient_results =
+        receiver.recipients.iter_mut().flat_map(|recipient| &mut recipient.results);
+    for result in receiver.results.iter_mut().chain(recipient_results) {
+        let mut replacements = previous.iter().zip(&settings.urls);
+        if let Some((_, new_url)) = replacements.find(|(old_url, _)| **old_url == result.url) {
+            result.url.clone_from(new_url);
         }
     }
     Ok(ReceiverRecord { settings: Some(settings), ..receiver })

@@ -1,4 +1,10 @@
 //! The incident about a receiver that misses notifications.
+//!
+//! A receiver misses notifications if it is disabled, keeps failing, or has *skipped* an update of
+//! an incident, which means that the leader gave the update up after rejections. To *repeat* a
+//! skipped update is to queue it again.
+//!
+//! Times are multiples of the fleet's *grace period* for heartbeats, which is a minute by default.
 
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
 
@@ -9,19 +15,20 @@ use crate::level::Feature;
 
 /// Grace periods for which a receiver must fail before that is an incident.
 const RECEIVER_FAILURE_PERIODS: u64 = 2;
-/// Grace periods for which a skipped update is a problem. Then it is repeated, if it is still true.
+/// Grace periods after which skipped updates are repeated, if they still matter.
 const SKIPPED_PERIODS: u64 = 60;
 
 impl State {
-    /// Opens an incident for each receiver that misses notifications, and resolves the other ones.
+    /// Opens an incident for each receiver that misses notifications, and ends the incidents of all
+    /// other receivers.
     pub(crate) fn evaluate_receivers(&mut self) {
         self.repeat_overdue_updates();
 
-        let failing = self.failing_receivers();
+        let problems = self.failure_events();
         let can_skip = self.has(Feature::SeparateDeliveries);
-        self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
+        self.fleet.monitoring.update_all(IncidentKind::Receiver, problems, |incident| {
             match self.receivers.get(&incident.subject) {
-                Some(receiver) if can_skip && has_failed_last(receiver) => {
+                Some(receiver) if can_skip && has_last_attempt_failed(receiver) => {
                     resolution(incident, "nothing is overdue now, but the last attempt has failed")
                 }
                 Some(_) => resolution(incident, "the receiver works again"),
@@ -51,16 +58,16 @@ impl State {
         since_us != 0 && since_us <= self.time.0.saturating_sub(delay)
     }
 
-    fn failing_receivers(&self) -> Vec<FleetEvent> {
+    fn failure_events(&self) -> Vec<FleetEvent> {
         let failing = self.receivers.iter().filter(|receiver| {
             receiver.disabled
                 || self.has_lasted_periods(receiver.failing_since_us, RECEIVER_FAILURE_PERIODS)
                 || receiver.skipped_us > 0
         });
-        failing.map(|receiver| self.receiver_failure(receiver)).collect()
+        failing.map(|receiver| self.failure_event(receiver)).collect()
     }
 
-    fn receiver_failure(&self, receiver: &ReceiverRecord) -> FleetEvent {
+    fn failure_event(&self, receiver: &ReceiverRecord) -> FleetEvent {
         let errors = receiver.results.iter().map(|it| &it.error);
         let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
         FleetEvent {
@@ -75,11 +82,10 @@ impl State {
     /// The highest severity that the receiver has missed since it began to fail, and at least a warning.
     fn missed_severity(&self, receiver: &ReceiverRecord) -> Severity {
         let waiting = self.incidents().undelivered(bit_of(receiver));
-        let mut missed = self
-            .incidents()
-            .find_open(IncidentKind::Receiver, name_of(receiver))
-            .into_iter()
-            .chain(waiting);
+        // The open incident about the receiver has the highest severity that was missed earlier.
+        let failure = self.incidents().find_open(IncidentKind::Receiver, name_of(receiver));
+        let mut missed = failure.into_iter().chain(waiting);
+
         let is_critical = self.has(Feature::SeparateDeliveries)
             && (receiver.skipped_severity() == Severity::Critical
                 || missed.any(|incident| incident.severity() == Severity::Critical));
@@ -103,30 +109,34 @@ impl State {
         }
     }
 
-    /// If anything is repeated, the receiver counts as failing until it has accepted that.
+    /// Queues the skipped updates again, and deletes the failures that were given up. If any update
+    /// is queued, the receiver counts as failing until it has accepted the update.
     pub(super) fn repeat_skipped(&mut self, receiver: &mut ReceiverRecord) {
         if receiver.skipped_us == 0 {
             return;
         }
 
-        let is_repeated = self.fleet.monitoring.incidents.repeat_skipped(receiver, self.index);
-        let parts =
-            receiver.recipients.iter_mut().map(|own| (&mut own.failed, &mut own.failing_since_us));
-        for (failed, since) in parts.chain([(&mut receiver.failed, &mut receiver.failing_since_us)])
-        {
-            failed.retain(|failed| failed.next_us > 0);
-            if is_repeated {
-                *since = receiver.skipped_us;
+        let has_queued_any = self.fleet.monitoring.incidents.repeat_skipped(receiver, self.index);
+        if has_queued_any {
+            receiver.failing_since_us = receiver.skipped_us;
+            for recipient in &mut receiver.recipients {
+                recipient.failing_since_us = receiver.skipped_us;
             }
         }
 
+        receiver.failed.retain(|failed| failed.next_us > 0);
+        for recipient in &mut receiver.recipients {
+            recipient.failed.retain(|failed| failed.next_us > 0);
+        }
         receiver.skipped_us = 0;
         receiver.skipped_severity = 0;
     }
 }
 
 /// Whether the last attempt for the receiver, or for one of its recipients, has failed at all URLs.
-fn has_failed_last(receiver: &ReceiverRecord) -> bool {
-    let mut all = receiver.recipients.iter().map(|own| &own.results).chain([&receiver.results]);
-    all.any(|results| !results.is_empty() && results.iter().all(|result| !result.error.is_empty()))
+fn has_last_attempt_failed(receiver: &ReceiverRecord) -> bool {
+    let mut result_lists =
+        receiver.recipients.iter().map(|recipient| &recipient.results).chain([&receiver.results]);
+    result_lists
+        .any(|results| !results.is_empty() && results.iter().all(|result| !result.error.is_empty()))
 }

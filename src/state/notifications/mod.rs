@@ -18,15 +18,17 @@ use muster_log::{
 pub use self::commands::{has_new_destination, resource as audited_resource};
 pub use self::recipients::{addresses_of, recipient_view, recipients_of};
 pub use self::routing::{Route, bit_of, plain_events, queue_len};
+use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::EventLog;
 use crate::monitoring::selector::{Selector, is_label_value};
 use crate::snapshot::{RecordChunks, StateLoadError};
-use crate::{limits, rejection};
+use crate::{State, limits, rejection};
 
-/// Starts the stored form of an encrypted URL.
+/// A stored URL has this prefix if it is encrypted.
 pub const ENCRYPTED_URL_PREFIX: &str = "encrypted:";
-/// Bytes of that form: the prefix, and the base64 of the envelope.
+/// The most bytes of an encrypted URL: the prefix, and the base64 of the URL with the overhead of
+/// encryption.
 pub const ENCRYPTED_URL_BYTES_MAX: usize = ENCRYPTED_URL_PREFIX.len()
     + (limits::URL_BYTES_MAX + limits::ENCRYPTION_OVERHEAD_BYTES_MAX).div_ceil(3) * 4;
 /// The limit of SMTP.
@@ -62,6 +64,7 @@ impl Receivers {
         self.0.insert(name_of(&receiver).to_owned(), Arc::new(receiver));
     }
 
+    /// The receivers as records of a snapshot.
     pub(super) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let receivers = self.iter().map(|receiver| receiver.as_ref().clone());
         RecordChunks::of(receivers).map(|receivers| Kind::Receivers(ReceiverRecords { receivers }))
@@ -78,16 +81,19 @@ impl Receivers {
         Ok(())
     }
 
-    /// Whether all receivers are complete and within their limits, and none is ahead of the events.
+    /// Whether all receivers are complete and within their limits, and none refers to a future event.
     pub(super) fn is_consistent(&self, events: &EventLog) -> bool {
         let is_sound = |receiver: &Arc<ReceiverRecord>| {
             let is_ordered = receiver.failed.is_sorted_by(|one, next| one.event < next.event);
-            let is_behind = receiver.position <= events.last()
+            let has_only_past_events = receiver.position <= events.last()
                 && receiver.failed.iter().all(|failed| failed.event <= events.last());
-            receiver.settings.as_ref().is_some_and(|settings| check(settings, true).is_ok())
+            receiver
+                .settings
+                .as_ref()
+                .is_some_and(|settings| check(settings, UrlForm::PlainOrEncrypted).is_ok())
                 && receiver.failed.len() <= limits::FAILED_DELIVERIES_MAX
                 && is_ordered
-                && is_behind
+                && has_only_past_events
         };
         self.len() <= limits::RECEIVERS_MAX && self.iter().all(is_sound)
     }
@@ -97,12 +103,12 @@ pub fn name_of(receiver: &ReceiverRecord) -> &str {
     receiver.settings.as_ref().map_or("", |settings| &settings.name)
 }
 
-/// The URLs in their stored form.
+/// The URLs as they are stored, so they may be encrypted.
 pub fn urls_of(receiver: &ReceiverRecord) -> &[String] {
     receiver.settings.as_ref().map_or(&[], |settings| &settings.urls)
 }
 
-/// Removes everything that the delivery of notifications changes.
+/// Clears every field that deliveries change. The remaining fields are the same after a restore.
 pub(super) fn clear_deliveries(receiver: &mut ReceiverRecord) {
     receiver.position = 0;
     receiver.disabled = false;
@@ -117,8 +123,25 @@ pub(super) fn clear_deliveries(receiver: &mut ReceiverRecord) {
     receiver.skipped_severity = 0;
 }
 
+/// The forms in which a receiver's URLs may be stored. An encrypted URL has a higher size limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum UrlForm {
+    Plain,
+    PlainOrEncrypted,
+}
+
+impl UrlForm {
+    fn of(state: &State) -> UrlForm {
+        if state.has(Feature::EncryptedReceiverUrls) {
+            UrlForm::PlainOrEncrypted
+        } else {
+            UrlForm::Plain
+        }
+    }
+}
+
 /// Checks the settings, except for what only a URL parser can check.
-fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Rejection> {
+fn check(settings: &ReceiverSettings, url_form: UrlForm) -> Result<(), Rejection> {
     if settings.name.is_empty() {
         return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
     }
@@ -129,18 +152,18 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
              letter or digit",
         ));
     }
-    let is_kind = settings.kind() != ReceiverKind::Unspecified;
-    if !is_kind || settings.min_severity() == Severity::None {
+    let has_kind = settings.kind() != ReceiverKind::Unspecified;
+    if !has_kind || settings.min_severity() == Severity::None {
         return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "settings"));
     }
 
-    check_urls(settings, has_encrypted_urls)?;
+    check_urls(settings, url_form)?;
     check_regions(settings)?;
     check_email(settings)?;
     Selector::parse(&settings.selector).map(drop)
 }
 
-fn check_urls(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Rejection> {
+fn check_urls(settings: &ReceiverSettings, url_form: UrlForm) -> Result<(), Rejection> {
     match (settings.kind(), settings.urls.len()) {
         (_, 0) => return Err(rejection::with_subject(RejectionKind::FieldEmpty, "urls")),
         (ReceiverKind::Webhook, 2..) => {
@@ -158,11 +181,12 @@ fn check_urls(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(
         _ => {}
     }
 
-    for (number, url) in settings.urls.iter().enumerate() {
-        let is_encrypted = has_encrypted_urls && url.starts_with(ENCRYPTED_URL_PREFIX);
+    for (position, url) in settings.urls.iter().enumerate() {
+        let is_encrypted =
+            url_form == UrlForm::PlainOrEncrypted && url.starts_with(ENCRYPTED_URL_PREFIX);
         let bytes_max = if is_encrypted { ENCRYPTED_URL_BYTES_MAX } else { limits::URL_BYTES_MAX };
         limits::check_text("url", url, bytes_max)?;
-        if settings.urls.iter().take(number).any(|earlier| earlier == url) {
+        if settings.urls.iter().take(position).any(|earlier| earlier == url) {
             return Err(invalid("urls", "the same one is given twice"));
         }
     }
@@ -181,25 +205,25 @@ fn check_regions(settings: &ReceiverSettings) -> Result<(), Rejection> {
 
 fn check_email(settings: &ReceiverSettings) -> Result<(), Rejection> {
     const FORMAT: &str = "it must be an address like ops@example.com, without a name";
-    let from = &settings.email_from;
-    let to = &settings.email_to;
+    let sender = &settings.email_from;
+    let recipients = &settings.email_to;
     if settings.kind() != ReceiverKind::Email {
-        if from.is_empty() && to.is_empty() {
+        if sender.is_empty() && recipients.is_empty() {
             return Ok(());
         }
         return Err(invalid("from, to", "only e-mail has them"));
     }
 
-    if from.is_empty() || to.is_empty() {
+    if sender.is_empty() || recipients.is_empty() {
         return Err(invalid("from, to", "e-mail needs a sender and at least one recipient"));
     }
-    if to.len() > limits::RECEIVER_RECIPIENTS_MAX {
+    if recipients.len() > limits::RECEIVER_RECIPIENTS_MAX {
         return Err(rejection::too_many("recipients", limits::RECEIVER_RECIPIENTS_MAX));
     }
-    if !is_email_address(from) {
+    if !is_email_address(sender) {
         return Err(invalid("from", FORMAT));
     }
-    if !to.iter().all(|address| is_email_address(address)) {
+    if !recipients.iter().all(|address| is_email_address(address)) {
         return Err(invalid("to", FORMAT));
     }
     Ok(())
@@ -207,20 +231,20 @@ fn check_email(settings: &ReceiverSettings) -> Result<(), Rejection> {
 
 /// Whether a text is an address as in RFC 5321 that needs no quotes.
 fn is_email_address(text: &str) -> bool {
-    let is_dotted = |text: &str, signs: &str| {
-        let is_allowed = |it: char| it.is_ascii_alphanumeric() || signs.contains(it);
+    let is_dot_separated = |text: &str, allowed_symbols: &str| {
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || allowed_symbols.contains(it);
         text.split('.').all(|part| !part.is_empty() && part.chars().all(is_allowed))
     };
     text.split_once('@').is_some_and(|(user, domain)| {
         text.len() <= EMAIL_ADDRESS_BYTES_MAX
-            && is_dotted(user, "!#$%&'*+-/=?^_`{|}~")
-            && is_dotted(domain, "-")
+            && is_dot_separated(user, "!#$%&'*+-/=?^_`{|}~")
+            && is_dot_separated(domain, "-")
     })
 }
 
-/// Whether only groups with [`Feature::Incidents`](crate::level::Feature::Incidents) can have
-/// these settings.
+/// Whether these settings need [`Feature::Incidents`].
 pub fn needs_incidents(settings: &ReceiverSettings) -> bool {
+    // Only Alertmanager and webhooks work without incidents, and they come first in the enum.
     settings.kind() > ReceiverKind::Webhook
         || !settings.selector.is_empty()
         || settings.repeat_ms > 0

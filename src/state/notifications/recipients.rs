@@ -1,4 +1,7 @@
 //! Each of several recipients of e-mail has its own deliveries, so that one mailbox delays no other.
+//!
+//! The rules of delivery work on a *view*, which is a copy of the receiver with only one recipient.
+//! A changed view is merged back, and the receiver then shows the worst state among its recipients.
 
 use muster_log::{ReceiverRecord, RecipientRecord};
 
@@ -12,13 +15,14 @@ pub fn addresses_of(receiver: &ReceiverRecord) -> &[String] {
     receiver.settings.as_ref().map_or(&[], |settings| &settings.email_to)
 }
 
-/// The positions of the recipients with deliveries of their own, or only `None` for the whole receiver.
+/// The positions in the receiver's addresses, if each address has its own deliveries. Otherwise the
+/// only item is `None`, which stands for the whole receiver.
 pub fn recipients_of(receiver: &ReceiverRecord, state: &State) -> Vec<Option<u32>> {
-    match addresses_of(receiver).len() {
-        count @ 2.. if state.has(Feature::SeparateDeliveries) => {
-            (0..).take(count).map(Some).collect()
-        }
-        _ => vec![None],
+    let count = addresses_of(receiver).len();
+    if count > 1 && state.has(Feature::SeparateDeliveries) {
+        (0..).take(count).map(Some).collect()
+    } else {
+        vec![None]
     }
 }
 
@@ -26,22 +30,25 @@ fn index(position: Option<u32>) -> Option<usize> {
     usize::try_from(position?).ok()
 }
 
+/// A recipient without a record of its own inherits the time of the receiver's last reminder.
+fn initial_record(receiver: &ReceiverRecord) -> RecipientRecord {
+    RecipientRecord { repeated_us: receiver.repeated_us, ..RecipientRecord::default() }
+}
+
 /// The receiver as if it had only this recipient.
 pub fn recipient_view(receiver: &ReceiverRecord, position: Option<u32>) -> ReceiverRecord {
     let mut view = receiver.clone();
     let Some(at) = index(position) else { return view };
 
-    let new =
-        || RecipientRecord { repeated_us: receiver.repeated_us, ..RecipientRecord::default() };
     let RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us } =
-        receiver.recipients.get(at).cloned().unwrap_or_else(new);
+        receiver.recipients.get(at).cloned().unwrap_or_else(|| initial_record(receiver));
 
     view.settings.get_or_insert_default().email_to =
         Vec::from_iter(addresses_of(receiver).get(at).cloned());
     ReceiverRecord { failed, results, failing_since_us, paused_until_us, repeated_us, ..view }
 }
 
-/// The `receiver` after a change of its `view`. It shows the worst state among its recipients.
+/// Merges the changed `view` of the recipient at `position` back into the `receiver`.
 pub(super) fn with_view(
     receiver: &ReceiverRecord,
     position: Option<u32>,
@@ -49,44 +56,50 @@ pub(super) fn with_view(
 ) -> ReceiverRecord {
     let Some(at) = index(position) else { return view };
 
-    let mut all = std::mem::take(&mut view.recipients);
-    let new = RecipientRecord { repeated_us: receiver.repeated_us, ..RecipientRecord::default() };
-    all.resize(addresses_of(receiver).len(), new);
+    let mut recipients = std::mem::take(&mut view.recipients);
+    recipients.resize(addresses_of(receiver).len(), initial_record(receiver));
 
-    if let Some(own) = all.get_mut(at) {
+    if let Some(recipient) = recipients.get_mut(at) {
         let ReceiverRecord {
             failed, results, failing_since_us, paused_until_us, repeated_us, ..
         } = view.clone();
-        *own = RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us };
+        *recipient =
+            RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us };
 
         // The recipients share the limit, because the receiver must fit into a record of a snapshot.
         let failed_max = limits::FAILED_DELIVERIES_MAX / addresses_of(receiver).len();
-        let excess = own.failed.len().saturating_sub(failed_max);
-        own.failed.drain(..excess);
+        let excess = recipient.failed.len().saturating_sub(failed_max);
+        recipient.failed.drain(..excess);
     }
 
     view.settings.clone_from(&receiver.settings);
-    with_recipients(view, all)
+    with_recipients(view, recipients)
 }
 
-/// The `receiver` with `all` its recipients, and with the worst state among them as its own.
-fn with_recipients(receiver: ReceiverRecord, all: Vec<RecipientRecord>) -> ReceiverRecord {
-    let mut failed: Vec<_> = all.iter().flat_map(|own| own.failed.clone()).collect();
+/// Stores the `recipients` in the `receiver`, whose own fields then show the worst state among them.
+fn with_recipients(receiver: ReceiverRecord, recipients: Vec<RecipientRecord>) -> ReceiverRecord {
+    let mut failed: Vec<_> =
+        recipients.iter().flat_map(|recipient| recipient.failed.clone()).collect();
     failed.sort_by_key(|failed| failed.event);
     failed.dedup_by_key(|failed| failed.event);
 
-    let results = all.iter().flat_map(|own| &own.results);
+    // The worst result is the newest error, or the newest success if there is no error.
+    let results = recipients.iter().flat_map(|recipient| &recipient.results);
     let worst_result =
         results.max_by_key(|result| (!result.error.is_empty(), result.time_us)).cloned();
-    let first_failure = all.iter().map(|own| own.failing_since_us).filter(|since| *since > 0).min();
-    let longest_pause = all.iter().map(|own| own.paused_until_us).max();
+    let first_failure = recipients
+        .iter()
+        .map(|recipient| recipient.failing_since_us)
+        .filter(|since| *since > 0)
+        .min();
+    let longest_pause = recipients.iter().map(|recipient| recipient.paused_until_us).max();
 
     ReceiverRecord {
         failed,
         results: Vec::from_iter(worst_result),
         failing_since_us: first_failure.unwrap_or(0),
         paused_until_us: longest_pause.unwrap_or(0),
-        recipients: all,
+        recipients,
         ..receiver
     }
 }

@@ -1,4 +1,7 @@
 //! Which receiver gets which incidents and events.
+//!
+//! An update of an incident stores the receivers to which it is *addressed* as a set of bits. A
+//! receiver's *slot* is the position of its bit, counted from 1. The slot 0 means that it has none.
 
 use std::sync::Arc;
 
@@ -16,7 +19,7 @@ use crate::monitoring::evaluation::loss_severity;
 use crate::monitoring::events::is_about_cluster;
 use crate::monitoring::selector::Selector;
 
-/// The conditions of a receiver.
+/// The filter of a receiver: its minimum severity, its regions and its selector of labels.
 #[derive(Debug)]
 pub struct Route<'a> {
     settings: &'a ReceiverSettings,
@@ -24,41 +27,46 @@ pub struct Route<'a> {
 }
 
 impl Route<'_> {
+    /// A watchdog has no route, because it gets only signs of life.
     pub fn of(receiver: &ReceiverRecord) -> Option<Route<'_>> {
-        let settings =
-            receiver.settings.as_ref().filter(|it| it.kind() != ReceiverKind::Watchdog)?;
+        let settings = receiver.settings.as_ref()?;
+        if settings.kind() == ReceiverKind::Watchdog {
+            return None;
+        }
         Some(Route { settings, selector: Selector::parse(&settings.selector).ok()? })
     }
 
-    /// Whether the receiver gets an incident. The current labels of its `cluster` count.
+    /// Whether the receiver gets an incident. If the incident's `cluster` is given, its current
+    /// labels and region are used instead of the copies in the incident.
     pub fn matches(&self, incident: &Incident, cluster: Option<&Cluster>) -> bool {
         let label = |key: &str| cluster.map_or_else(|| incident.label(key), |it| it.label(key));
+        // The kinds about a cluster or a region precede `FleetDisrupted` in the enum.
         let has_region = incident.kind() < IncidentKind::FleetDisrupted;
         let region = cluster.map_or(incident.region.as_str(), Cluster::region);
-        let is_own =
+        let is_about_this_receiver =
             incident.kind() == IncidentKind::Receiver && incident.subject == self.settings.name;
 
-        !is_own
-            && self.is_urgent(incident.severity())
+        !is_about_this_receiver
+            && self.is_severe_enough(incident.severity())
             && (!has_region || self.is_in_region(region))
             && self.selector.matches(label)
     }
 
     /// Whether the receiver gets the incidents of a cluster with this severity.
     pub fn selects(&self, cluster: &Cluster, severity: Severity) -> bool {
-        self.is_urgent(severity)
+        self.is_severe_enough(severity)
             && self.is_in_region(cluster.region())
             && cluster.matches(&self.selector)
     }
 
-    /// Whether the receiver learns that a cluster is lost or unprotected, which is its worst incident.
+    /// Whether the receiver gets the most severe incidents of a cluster: lost and unprotected.
     pub fn gets_loss_of(&self, cluster: &Cluster) -> bool {
         self.selects(cluster, loss_severity(cluster.tier()))
     }
 
     /// Whether the receiver gets the warnings about Muster itself, which have no labels.
     pub fn gets_own_warnings(&self) -> bool {
-        self.is_urgent(Severity::Warning) && self.selector.matches(|_| None)
+        self.is_severe_enough(Severity::Warning) && self.selector.matches(|_| None)
     }
 
     fn matches_event(&self, event: &FleetEvent, state: &State) -> bool {
@@ -69,12 +77,12 @@ impl Route<'_> {
             || [RegionDisrupted, RegionRecovered].contains(&event.kind());
         let cluster = || if is_cluster { state.fleet.get(&event.subject) } else { None };
 
-        self.is_urgent(event.severity())
+        self.is_severe_enough(event.severity())
             && (!has_region || self.is_in_region(&event.region))
             && self.selector.matches(|key| cluster()?.label(key))
     }
 
-    fn is_urgent(&self, severity: Severity) -> bool {
+    fn is_severe_enough(&self, severity: Severity) -> bool {
         severity != Severity::None && severity >= self.settings.min_severity()
     }
 
@@ -83,7 +91,7 @@ impl Route<'_> {
     }
 }
 
-/// The bit of a receiver in the updates of incidents; 0 until the first one is routed.
+/// The bit of a receiver in the updates of incidents; 0 until an incident is routed.
 pub fn bit_of(receiver: &ReceiverRecord) -> u64 {
     receiver.slot.checked_sub(1).and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
 }
@@ -104,16 +112,18 @@ pub fn plain_events<'a>(
 
 /// The number of notifications that a receiver has not got yet, without the failed deliveries.
 pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
-    let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+    let to_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let events = plain_events(receiver, state, receiver.position).count();
 
+    // The waiting updates and events include failed ones, which are subtracted. Only an event
+    // without an incident that the position has passed was not counted in the first place.
     let is_counted = |event: u64| {
         let stored = state.fleet.monitoring.events().get(event);
         event > receiver.position || stored.is_none_or(|it| it.incident != 0)
     };
     let failed = receiver.failed.iter().filter(|it| it.next_us > 0 && is_counted(it.event)).count();
 
-    (state.incidents().waiting(bit_of(receiver)) + count(events)).saturating_sub(count(failed))
+    (state.incidents().waiting(bit_of(receiver)) + to_u64(events)).saturating_sub(to_u64(failed))
 }
 
 impl Receivers {
@@ -122,6 +132,7 @@ impl Receivers {
         self.iter().fold(0, |bits, receiver| bits | bit_of(receiver))
     }
 
+    /// Gives each new receiver the lowest free bit.
     fn assign_slots(&mut self) {
         while let Some(receiver) = { self.iter().find(|it| it.slot == 0).cloned() } {
             let slot = self.slots().trailing_ones() + 1;
@@ -131,7 +142,7 @@ impl Receivers {
 }
 
 impl State {
-    /// Addresses the incidents that an entry has opened or changed to the receivers that match.
+    /// Addresses the incidents that a log entry has opened or changed to the receivers that match.
     pub(crate) fn route_incidents(&mut self) {
         let mut next = self.fleet.monitoring.incidents.take_unrouted();
         if next.is_none() {
@@ -143,13 +154,16 @@ impl State {
         let routes: Vec<_> = routes.collect();
         let pagers =
             routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
-        let pagers = pagers.fold(0, |bits, (bit, _)| bits | bit);
+        let pager_bits = pagers.fold(0, |bits, (bit, _)| bits | bit);
 
         while let Some(id) = next {
             let receivers = self.matching_receivers(id, &routes);
-            let new = self.fleet.monitoring.incidents.address(id, receivers);
-            if new & pagers != 0 && self.has(Feature::SeparateDeliveries) {
-                self.fleet.monitoring.incidents.separate_page(id, new & pagers, self.index);
+            let new_receivers = self.fleet.monitoring.incidents.address(id, receivers);
+            let new_pagers = new_receivers & pager_bits;
+            if new_pagers != 0 && self.has(Feature::SeparateDeliveries) {
+                // These pagers may already have the alert that the incident shares with others,
+                // and would then notify nobody.
+                self.fleet.monitoring.incidents.separate_page(id, new_pagers, self.index);
             }
             next = self.fleet.monitoring.incidents.take_unrouted();
         }

@@ -47,7 +47,7 @@ pub(super) fn received(replica: &mut ScriptReplica, name: &str) -> Vec<String> {
                 Message::Reminder { notices, .. } => format!("reminder {}", list(notices)),
                 Message::Alerts(_) | Message::SignOfLife | Message::Test(_) => unreachable!(),
             }));
-            let record = dispatcher.finish((&state, receiver), &delivery, &Ok(()), now);
+            let record = dispatcher.finish(&state, receiver, &delivery, &Ok(()), now);
             replica.apply(&Command {
                 caller: Some(Caller { who: Some(Who::Internal(Internal::LicenseServer.into())) }),
                 kind: Some(Kind::RecordDeliveries(record)),

@@ -73,7 +73,7 @@ fn deliver(replica: &mut ScriptReplica, name: &str, result: &Result<(), SendErro
     let mut dispatcher = Dispatcher::new(None);
     let mut sent = Vec::new();
     for delivery in dispatcher.plan(&state, receiver, state.time()).deliveries {
-        let mut record = dispatcher.finish((&state, receiver), &delivery, result, state.time());
+        let mut record = dispatcher.finish(&state, receiver, &delivery, result, state.time());
         let error = result.as_ref().err().map_or("", SendError::text).to_owned();
         record.result =
             Some(DeliveryResult { url: urls_of(receiver)[0].clone(), error, time_us: 0 });

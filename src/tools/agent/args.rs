@@ -190,10 +190,9 @@ impl AgentArgs {
     }
 
     fn credentials_file(&self) -> Option<PathBuf> {
-        match self.enrollment() {
-            Some(enrollment) => Some(enrollment.credentials_file()).filter(|file| file.exists()),
-            None => self.credentials.clone(),
-        }
+        let Some(enrollment) = self.enrollment() else { return self.credentials.clone() };
+        let file = enrollment.credentials_file();
+        if file.exists() { Some(file) } else { None }
     }
 
     /// The files that [`Self::options`] reads.
@@ -211,6 +210,7 @@ impl AgentArgs {
                 .exit(Exit::InvalidConfig)
                 .hint("set --tls-cert and --tls-key, or --insecure in a trusted network"));
         }
+
         let registration = self.registration(environment)?;
         let attributes = self.attributes()?;
         let (credentials, token) =
@@ -220,13 +220,12 @@ impl AgentArgs {
         let tls = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => {
                 let certificate = read_pem(certificate, pem::certificates_as_pem)?;
-                Some((
-                    certificate.into_bytes(),
-                    read_pem(key, pem::private_key_as_pem)?.into_bytes(),
-                ))
+                let key = read_pem(key, pem::private_key_as_pem)?;
+                Some((certificate.into_bytes(), key.into_bytes()))
             }
             _ => None,
         };
+
         Ok(muster_agent::AgentOptions {
             listen: self.listen,
             tls,
@@ -292,6 +291,7 @@ impl AgentArgs {
             return Ok(None);
         }
         let Some(server) = self.enterprise_server.clone() else { return Ok(None) };
+
         let variables = match &environment.enterprise_member_config {
             None => BTreeMap::new(),
             Some(text) => member_config(text)?,
@@ -308,6 +308,7 @@ impl AgentArgs {
                 .hint(format!("set --{key}"))
             })
         };
+
         Ok(Some(AgentRegistration {
             token: match &self.enterprise_server_token_file {
                 Some(path) => Some(LicenseServerToken::File(path.clone())),
@@ -340,7 +341,7 @@ fn read_credentials(path: &Path) -> Result<(AgentCredentials, MetadataValue<Asci
     })
 }
 
-/// The certificates in a PEM file, or those of the system.
+/// The certificates in a PEM file, or else the system's certificates.
 fn read_roots(path: Option<&Path>) -> Result<TrustedCertificates, Failure> {
     path.map_or(Ok(TrustedCertificates::System), |path| {
         read_pem(path, TrustedCertificates::from_pem)
@@ -367,19 +368,21 @@ fn member_config(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     {
         return Ok(map);
     }
-    let lines = text.lines().map(str::trim).zip(1..);
-    lines
-        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#') && *line != "---")
-        .map(|(line, number)| {
-            let (key, value) = line.split_once(": ").ok_or_else(|| {
-                // Without the line itself, which may contain a secret.
-                let what = format!("ENTERPRISE_MEMBER_CONFIG: line {number} is not `key: value`");
-                Failure::new(what).exit(Exit::InvalidConfig)
-            })?;
-            let value = value.trim().trim_matches(['"', '\'']);
-            Ok((key.trim().to_owned(), value.to_owned()))
-        })
-        .collect()
+
+    let mut config = BTreeMap::new();
+    for (line, number) in text.lines().map(str::trim).zip(1..) {
+        if line.is_empty() || line.starts_with('#') || line == "---" {
+            continue;
+        }
+        let (key, value) = line.split_once(": ").ok_or_else(|| {
+            // The error omits the line itself, which may contain a secret.
+            let what = format!("ENTERPRISE_MEMBER_CONFIG: line {number} is not `key: value`");
+            Failure::new(what).exit(Exit::InvalidConfig)
+        })?;
+        let value = value.trim().trim_matches(['"', '\'']);
+        config.insert(key.trim().to_owned(), value.to_owned());
+    }
+    Ok(config)
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

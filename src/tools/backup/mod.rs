@@ -12,7 +12,7 @@ use muster_backup::{
 };
 use muster_base::runtime::clock;
 use muster_base::secrets::data_key::DataKey;
-use muster_cli::client::connect::Invocation;
+use muster_cli::client::connect::{Invocation, Server};
 use muster_cli::client::remote::{Format, Remote, request_failure};
 use muster_cli::format::relative_time::whole_seconds;
 use muster_cli::format::table::table;
@@ -127,28 +127,22 @@ impl Run {
             |error| backup_failure(format!("cannot write a backup to {destination}"), &error);
         let keys = self.keys.read()?;
         let store = BackupStore::create(&destination).map_err(cannot_write)?.with_keys(keys);
+
         let server = self.remote.connect(invocation).await?;
-        let failed = |status: Status| request_failure(&server, "cannot back up", &status);
         let progress = Progress::start("taking a snapshot");
-        let show_received = progress.transfer("receiving the snapshot");
-        let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
-        let mut chunks = response.map_err(failed)?;
-        let mut content = Vec::new();
-        while let Some(chunk) = chunks.message().await.map_err(failed)? {
-            content.extend(chunk.content);
-            show_received(u64::try_from(content.len()).unwrap_or_default(), 0);
-        }
-        let content = Bytes::from(content);
+        let content = fetch_snapshot(&server, &progress).await?;
         let meta = snapshot::read_bytes("of the replica", &content).map(|it| it.meta().clone());
         let meta = meta.map_err(|error| {
             Failure::new(format!("{} sent an invalid snapshot", server.address)).caused_by(&error)
         })?;
-        // By the group's time, as the clock of this machine may be wrong.
+
+        // The name has the group's time, as the clock of this machine may be wrong.
         let name = BackupName::manual(meta.group, meta.time, meta.index);
         let upload = store.clone().with_progress(progress.transfer("writing the backup"));
         // An existing backup with this name has the same index, and so the same content.
         upload.write(name, content).await.map_err(cannot_write)?;
         drop(progress);
+
         let verified = load(&store, name, "verifying the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
         output::data(&match self.remote.output {
@@ -156,6 +150,20 @@ impl Run {
             Format::Json => format!("{:#}\n", verification_json(name, &Ok(summary(&verified)))),
         })
     }
+}
+
+async fn fetch_snapshot(server: &Server, progress: &Progress) -> Result<Bytes, Failure> {
+    let failed = |status: Status| request_failure(server, "cannot back up", &status);
+    let show_received = progress.transfer("receiving the snapshot");
+    let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
+    let mut chunks = response.map_err(failed)?;
+
+    let mut content = Vec::new();
+    while let Some(chunk) = chunks.message().await.map_err(failed)? {
+        content.extend(chunk.content);
+        show_received(u64::try_from(content.len()).unwrap_or_default(), 0);
+    }
+    Ok(Bytes::from(content))
 }
 
 fn parse_group(text: &str) -> Result<String, &'static str> {
@@ -179,7 +187,7 @@ impl Source {
         wanted: &str,
     ) -> Result<BackupName, Failure> {
         let names = self.select(store, backups, Some(wanted)).await?;
-        // After a loss of all data, the newest backup may be that of a new, empty group.
+        // After a loss of all data, the newest backup may belong to a new, empty group.
         let [name] = names[..] else {
             let what = format!("{} has backups of several groups", self.from);
             let failure = Failure::new(what).hint(
@@ -228,32 +236,39 @@ impl Source {
         let (found, what): (Vec<BackupName>, _) = match wanted {
             None => (names.collect(), String::new()),
             Some(wanted) if wanted.eq_ignore_ascii_case(LATEST) => {
-                let read_index = |name| async move {
-                    Some(load(store, name, "comparing the backups").await.ok()?.meta.index)
-                };
-                let mut latest = lineage::latest(&backups);
-                for name in &mut latest {
-                    *name = lineage::most_advanced(*name, &backups, read_index).await;
-                }
-                (latest, String::new())
+                (latest_backups(store, &backups).await, String::new())
             }
             Some(wanted) => {
                 (names.filter(|it| it.to_string() == wanted).collect(), format!(" {wanted:?}"))
             }
         };
+
         if found.is_empty() {
-            let of = self.group.as_ref().map(|it| format!(" of group {it}")).unwrap_or_default();
-            let what = format!("there is no backup{what}{of} in {}", self.from);
+            let group = self.group.as_ref().map(|it| format!(" of group {it}")).unwrap_or_default();
+            let what = format!("there is no backup{what}{group} in {}", self.from);
             return Err(Failure::new(what).hint("muster backup list"));
         }
         Ok(found)
     }
 }
 
+/// The latest backup of each group that no restore has replaced.
+async fn latest_backups(store: &BackupStore, backups: &[StoredBackup]) -> Vec<BackupName> {
+    let read_index = |name| async move {
+        Some(load(store, name, "comparing the backups").await.ok()?.meta.index)
+    };
+    let mut latest = lineage::latest(backups);
+    for name in &mut latest {
+        *name = lineage::most_advanced(*name, backups, read_index).await;
+    }
+    latest
+}
+
 impl List {
     async fn run(self) -> Result<(), Failure> {
         let (_, backups) = self.source.list().await?;
         let backups = self.source.filter(&backups);
+
         let kind = |name: BackupName| match name.kind {
             BackupKind::Scheduled => "scheduled",
             BackupKind::Manual(_) => "manual",
@@ -275,6 +290,7 @@ impl List {
                 "bytes": it.bytes,
             })
         };
+
         output::data(&match self.output {
             Format::Table => {
                 let rows: Vec<_> = backups.iter().map(row).collect();
@@ -316,14 +332,16 @@ impl Verify {
         let keys = self.keys.read()?;
         let (store, backups) = source.list().await?;
         let store = store.with_keys(keys);
-        let names =
-            source.select(&store, &backups, (!self.all).then_some(self.backup.as_str())).await?;
+        let wanted = if self.all { None } else { Some(self.backup.as_str()) };
+        let names = source.select(&store, &backups, wanted).await?;
+
         let mut results = Vec::new();
         for (number, name) in (1..).zip(&names) {
-            let doing = format!("verifying backup {number} of {}", names.len());
-            let loaded = load(&store, *name, &doing).await;
+            let activity = format!("verifying backup {number} of {}", names.len());
+            let loaded = load(&store, *name, &activity).await;
             results.push((*name, check(*name, loaded, data_key.as_ref())));
         }
+
         output::data(&format_verifications(&results, self.list.output))?;
         if !self.all && names.len() > 1 {
             output::write_stderr_line(&format!(
@@ -331,6 +349,7 @@ impl Verify {
                 source.from
             ));
         }
+
         let defects: Vec<&Defect> = results.iter().filter_map(|it| it.1.as_ref().err()).collect();
         if defects.is_empty() {
             return Ok(());
@@ -356,13 +375,15 @@ fn check(
     if verified.is_empty() {
         output::write_stderr_line(&format!("warning: {name} has neither a license nor clusters"));
     }
+
     let group = verified.meta.group;
-    let lost = data_key.map(|key| disaster_recovery::check_data_key(&verified.state, Some(key)));
-    let reason = match lost {
+    let undecryptable =
+        data_key.map(|key| disaster_recovery::check_data_key(&verified.state, Some(key)));
+    let reason = match undecryptable {
         _ if !name.belongs_to(group) => format!("it was renamed, and belongs to group {group}"),
         None | Some(Ok(0)) => return Ok(summary(&verified)),
-        Some(Ok(lost)) => {
-            format!("{lost} of its secrets have another data key: add --previous-data-key-file")
+        Some(Ok(count)) => {
+            format!("{count} of its secrets have another data key: add --previous-data-key-file")
         }
         Some(Err(error)) => error.to_string(),
     };
@@ -418,6 +439,7 @@ impl Restore {
         let name = self.source.select_one(&store, &backups, &self.backup).await?;
         let verified = load(&store, name, "reading the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
+
         output::write_stderr_line(&format!("restoring {name}"));
         if let Some(newer) = lineage::continuation(name, &backups) {
             output::write_stderr_line(&format!(
@@ -434,10 +456,10 @@ impl Restore {
 async fn load(
     store: &BackupStore,
     name: BackupName,
-    doing: &str,
+    activity: &str,
 ) -> Result<RestorableSnapshot, BackupError> {
-    let progress = Progress::start(doing);
-    store.clone().with_progress(progress.transfer(doing)).load(name).await
+    let progress = Progress::start(activity);
+    store.clone().with_progress(progress.transfer(activity)).load(name).await
 }
 
 fn cannot_verify(name: BackupName, error: &BackupError) -> Failure {

@@ -56,26 +56,26 @@ pub(super) struct Measurement {
 
 /// Tracks the longest time without a successful response, in microseconds.
 struct GapTracker {
-    from: Instant,
+    start: Instant,
     last: AtomicU64,
     longest: AtomicU64,
 }
 
 impl GapTracker {
-    fn new(from: Instant) -> GapTracker {
-        GapTracker { from, last: AtomicU64::new(0), longest: AtomicU64::new(0) }
+    fn new(start: Instant) -> GapTracker {
+        GapTracker { start, last: AtomicU64::new(0), longest: AtomicU64::new(0) }
     }
 
     fn record_response(&self, at: Instant) {
-        let now = at.saturating_duration_since(self.from).as_micros();
+        let now = at.saturating_duration_since(self.start).as_micros();
         let now = u64::try_from(now).unwrap_or(u64::MAX);
         let last = self.last.fetch_max(now, Ordering::Relaxed);
         self.longest.fetch_max(now.saturating_sub(last), Ordering::Relaxed);
     }
 
     /// Includes the time from the last response to the end of the measurement.
-    fn longest(&self, to: Instant) -> Duration {
-        self.record_response(to);
+    fn longest(&self, end: Instant) -> Duration {
+        self.record_response(end);
         Duration::from_micros(self.longest.load(Ordering::Relaxed))
     }
 }
@@ -138,17 +138,19 @@ impl Load {
         C: LoadClient + Send + 'static,
     {
         let window = Duration::from_secs(self.seconds.into());
-        let from = Instant::now() + Duration::from_secs(self.warm_up.into());
-        let to = from + window;
-        let gaps = Arc::new(GapTracker::new(from));
+        let window_start = Instant::now() + Duration::from_secs(self.warm_up.into());
+        let window_end = window_start + window;
+        let gaps = Arc::new(GapTracker::new(window_start));
+
         let mut running = JoinSet::new();
         for first in 0..self.clients {
             let numbers =
                 (first.into()..).step_by(usize::try_from(self.clients).unwrap_or(usize::MAX));
             let is_done = Arc::clone(&is_done);
             let gaps = Arc::clone(&gaps);
-            running.spawn(run_client(client(), numbers, from, to, is_done, gaps));
+            running.spawn(run_client(client(), numbers, window_start, window_end, is_done, gaps));
         }
+
         let mut measured = Measurement::empty();
         measured.window = window;
         while let Some(ended) = running.join_next().await {
@@ -158,7 +160,7 @@ impl Load {
                 *measured.errors.entry(format!("{code:?}")).or_default() += count;
             }
         }
-        measured.longest_outage = gaps.longest(Instant::now().min(to));
+        measured.longest_outage = gaps.longest(Instant::now().min(window_end));
         measured
     }
 }
@@ -203,22 +205,23 @@ where
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
     let mut running = JoinSet::new();
-    let mut failed = None;
+    let mut first_error = None;
     for (number, channel) in (0..count).zip(channels.iter().cycle()) {
         if running.len() >= concurrency
             && let Some(ended) = running.join_next().await
         {
-            failed = failed.or(ended.ok().and_then(Result::err));
+            first_error = first_error.or(ended.ok().and_then(Result::err));
         }
-        if failed.is_some() {
+        if first_error.is_some() {
             break;
         }
         running.spawn(request(channel.clone(), number));
     }
+
     while let Some(ended) = running.join_next().await {
-        failed = failed.or(ended.ok().and_then(Result::err));
+        first_error = first_error.or(ended.ok().and_then(Result::err));
     }
-    failed.map_or(Ok(()), Err)
+    first_error.map_or(Ok(()), Err)
 }
 
 /// A client that sends one request at a time.
@@ -236,8 +239,8 @@ fn histogram() -> Histogram<u64> {
 async fn run_client(
     mut client: impl LoadClient,
     numbers: impl Iterator<Item = u64>,
-    from: Instant,
-    to: Instant,
+    window_start: Instant,
+    window_end: Instant,
     is_done: Arc<AtomicBool>,
     gaps: Arc<GapTracker>,
 ) -> (Histogram<u64>, Vec<(Code, u64)>) {
@@ -245,12 +248,15 @@ async fn run_client(
     let mut errors: Vec<(Code, u64)> = Vec::new();
     for number in numbers {
         let start = Instant::now();
-        if start >= to || is_done.load(Ordering::Relaxed) {
+        if start >= window_end || is_done.load(Ordering::Relaxed) {
             break;
         }
+
         let sent = tokio::time::timeout(REQUEST_TIMEOUT, client.send(number)).await;
         let end = Instant::now();
-        let is_measured = start >= from && end <= to && !is_done.load(Ordering::Relaxed);
+        let is_measured =
+            start >= window_start && end <= window_end && !is_done.load(Ordering::Relaxed);
+
         match sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
             Ok(()) if is_measured => {
                 let latency = u64::try_from((end - start).as_micros()).unwrap_or(u64::MAX);

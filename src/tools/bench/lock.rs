@@ -71,6 +71,7 @@ impl Lock {
                 confirmations.clone(),
             ));
         }
+
         let channel = channels.first().ok_or_else(|| Failure::new("there is no connection"))?;
         let mut management = ManagementClient::new(channel.clone());
         let mut measured = Measurement::empty();
@@ -87,6 +88,7 @@ impl Lock {
             let unlocked =
                 management.unlock_user(signed(UnlockUserRequest { user: name }, &token)).await;
             unlocked.map_err(|status| request_failure("unlock a user", &status))?;
+
             if round > 0 {
                 measured
                     .latencies
@@ -141,6 +143,7 @@ async fn run_agent(
             sleep(ERROR_PAUSE).await;
             continue;
         };
+
         has_lock = response.locks.iter().any(|it| !it.unlocked && it.user == *user.borrow());
         let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
         let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });

@@ -46,6 +46,7 @@ impl Login {
     pub(super) async fn measure(&self) -> Result<Vec<Part>, Failure> {
         let token = read_token(&self.token_file)?;
         let channels = self.load.connect().await?;
+
         let mut providers = self.provider.clone();
         if providers.is_empty()
             && let Some(channel) = channels.first()
@@ -56,10 +57,12 @@ impl Login {
             let found = found.map_err(|status| request_failure("read the issuer URL", &status))?;
             providers.push(found.into_inner().config.unwrap_or_default().issuer);
         }
+
         let run = entropy::uuid();
         let secret = entropy::uuid();
         let browser = BenchClient::new(&secret, &self.load.targets.ca_pem()?)
             .map_err(|error| Failure::new("cannot use TLS").cause(&error))?;
+
         // The connector has one user, whose refresh tokens for each client are limited.
         let count = self.load.clients.into();
         let id = |number: u64| format!("bench-{run}-{number}");
@@ -75,9 +78,11 @@ impl Login {
             async move { IdentityClient::new(channel).create_oidc_client(request).await.map(drop) }
         });
         created.await.map_err(|status| request_failure("create a client", &status))?;
+
         let clients = (0..count).zip(providers.iter().cycle());
         let clients: Vec<_> = clients.map(|(number, base)| browser.at(base, &id(number))).collect();
         let parts = self.measure_parts(&clients).await;
+
         let deleted = in_parallel(&channels, count, REQUESTS_IN_FLIGHT, |channel, number| {
             let request = signed(DeleteOidcClientRequest { id: id(number) }, &token);
             async move { IdentityClient::new(channel).delete_oidc_client(request).await.map(drop) }
@@ -99,6 +104,7 @@ impl Login {
             })?;
             users.push(User { client: client.clone(), step: Step::Refresh(token) });
         }
+
         let signatures = sign_for(Duration::from_secs(self.load.seconds.into())).await?;
         let mut users = users.into_iter();
         let refreshes = self.load.run(|| users.next()).await;
@@ -128,6 +134,7 @@ async fn sign_for(window: Duration) -> Result<Measurement, Failure> {
             measured
         });
     }
+
     let mut all = Measurement { window, ..Measurement::empty() };
     threads.join_all().await.into_iter().for_each(|measured| all.add(measured));
     Ok(all)

@@ -54,29 +54,30 @@ pub(crate) fn run(command: &Bench) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal))?;
+
     match command {
         Bench::Heartbeat(bench) => {
             let measured = runtime.block_on(bench.measure())?;
-            report("heartbeat", &bench.load, ("clusters", bench.clusters), &measured)
+            report("heartbeat", &bench.load, "clusters", bench.clusters, &measured)
         }
         Bench::Etcd(bench) => {
             let measured = runtime.block_on(bench.measure())?;
-            report("etcd put", &bench.load, ("keys", bench.keys), &measured)
+            report("etcd put", &bench.load, "keys", bench.keys, &measured)
         }
         Bench::Lock(bench) => {
             let measured = runtime.block_on(bench.measure())?;
-            report("lock", &bench.load, ("clusters", bench.load.clients.into()), &measured)
+            report("lock", &bench.load, "clusters", bench.load.clients.into(), &measured)
         }
         Bench::Session(bench) => {
             let parts = runtime.block_on(bench.measure())?;
             let title =
                 format!("sessions: {} clients, {} tokens", bench.load.clients, bench.tokens);
-            report_ratios(&bench.load, (&title, Some(bench.tokens)), "heartbeats", &parts)
+            report_ratios(&bench.load, &title, Some(bench.tokens), "heartbeats", &parts)
         }
         Bench::Login(bench) => {
             let parts = runtime.block_on(bench.measure())?;
             let title = format!("logins: {} clients", bench.load.clients);
-            report_ratios(&bench.load, (&title, None), "signatures", &parts)
+            report_ratios(&bench.load, &title, None, "signatures", &parts)
         }
         Bench::Reconnect(bench) => runtime.block_on(bench.run(files)),
     }
@@ -85,15 +86,13 @@ pub(crate) fn run(command: &Bench) -> Result<(), Failure> {
 /// Prints each part of a run, with its ratio to the first part, which JSON calls `base`.
 fn report_ratios(
     load: &Load,
-    (title, tokens): (&str, Option<u64>),
+    title: &str,
+    tokens: Option<u64>,
     base: &str,
     parts: &[session::Part],
 ) -> Result<(), Failure> {
     let Some((_, first)) = parts.first() else { return Ok(()) };
-    let ratio = |part: &Measurement| {
-        let p99 = |part: &Measurement| part.quantile(0.99).as_secs_f64();
-        (part.rate() / first.rate(), p99(part) / p99(first))
-    };
+
     let mut lines = Vec::new();
     if !load.json {
         lines.push(title.to_owned());
@@ -103,8 +102,9 @@ fn report_ratios(
         ));
     }
     for (name, part) in parts {
-        let (rate, tail) = ratio(part);
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| part.quantile(share));
+        let rate = part.rate() / first.rate();
+        let tail = p99.as_secs_f64() / first.quantile(0.99).as_secs_f64();
         let errors: u64 = part.errors.values().sum();
         lines.push(if load.json {
             let line = json!({
@@ -126,6 +126,7 @@ fn report_ratios(
         });
     }
     lines.push(String::new());
+
     output::data(&lines.join("\n"))?;
     if parts.iter().any(|(_, part)| part.latencies.is_empty()) {
         return Err(Failure::new("no request succeeded"));
@@ -133,10 +134,12 @@ fn report_ratios(
     Ok(())
 }
 
+/// Prints a measurement. The load has used `count` of the `objects`, such as clusters or keys.
 fn report(
     what: &str,
     load: &Load,
-    (objects, count): (&str, u64),
+    objects: &str,
+    count: u64,
     measured: &Measurement,
 ) -> Result<(), Failure> {
     let latencies = &measured.latencies;
@@ -144,6 +147,7 @@ fn report(
     let rate = measured.rate();
     let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| measured.quantile(share));
     let longest = Duration::from_micros(latencies.max());
+
     let text = if load.json {
         let report = json!({
             "what": what,
@@ -177,6 +181,7 @@ fn report(
             seconds = load.seconds,
         )
     };
+
     output::data(&text)?;
     if latencies.is_empty() { Err(Failure::new("no request succeeded")) } else { Ok(()) }
 }

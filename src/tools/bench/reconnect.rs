@@ -67,6 +67,7 @@ impl Reconnect {
         if let Ok(range) = muster_text::read(Path::new(PORT_RANGE_FILE)) {
             check_ports(self.clusters, &self.targets.addresses, &range)?;
         }
+
         let count = self.targets.addresses.len();
         let fleet = BenchClusters::new(self.token_file.as_deref().map(read_token).transpose()?);
         fleet.register(&self.targets.channels(count).await?, self.clusters.into()).await?;
@@ -98,14 +99,15 @@ impl Reconnect {
         fleet: &BenchClusters,
         dialers: &[Dialer],
     ) -> Result<(Measurement, Vec<Connection>), Failure> {
-        let from = Instant::now();
+        let started = Instant::now();
         let window = Duration::from_secs(self.seconds.into());
         let mut running = JoinSet::new();
         for (number, dialer) in (0..self.clusters).zip(dialers.iter().cycle()) {
-            let planned = from + window * number / self.clusters;
+            let planned = started + window * number / self.clusters;
             sleep_until(planned).await;
             running.spawn(reconnect(dialer.clone(), fleet.clone(), number, planned));
         }
+
         let mut measured = Measurement::empty();
         let mut connections = Vec::new();
         while let Some(ended) = running.join_next().await {
@@ -118,7 +120,7 @@ impl Reconnect {
                 Err(cause) => *measured.errors.entry(cause).or_default() += 1,
             }
         }
-        measured.window = from.elapsed();
+        measured.window = started.elapsed();
         Ok((measured, connections))
     }
 
@@ -128,6 +130,7 @@ impl Reconnect {
         let done = measured.latencies.len();
         let errors = measured.errors.values().sum::<u64>();
         let latencies = [0.5, 0.99, 0.999, 1.0].map(|share| measured.quantile(share));
+
         let text = if self.json {
             let [p50, p99, p999, max] = latencies.map(millis);
             let report = json!({
@@ -147,6 +150,7 @@ impl Reconnect {
                 output::lines(causes)
             )
         };
+
         output::data(&text)?;
         if errors > 0 {
             return Err(Failure::new(format!("{errors} of {clusters} heartbeats failed")));
@@ -195,6 +199,7 @@ fn check_ports(clusters: u32, targets: &[Address], range: &str) -> Result<(), Fa
     if !targets.iter().any(|target| matches!(target, Address::Tcp { .. })) {
         return Ok(());
     }
+
     let distinct = targets.iter().collect::<BTreeSet<_>>().len();
     let needed = clusters.div_ceil(distinct.try_into().unwrap_or(u32::MAX));
     let ports = (last + 1).saturating_sub(first);

@@ -116,9 +116,9 @@ struct Samples {
 }
 
 async fn sample(server: &Server, interval: Duration) -> Result<Samples, Failure> {
-    let request = async |only_metrics| {
+    let send = async |request: DiagnosticsRequest| {
         let mut client = server.replica();
-        let request = client.diagnostics(DiagnosticsRequest { only_metrics });
+        let request = client.diagnostics(request);
         server.call(with_timeout(REQUEST_TIMEOUT, request)).await.map_err(|status| {
             if status.code() == Code::Unimplemented {
                 return Failure::new("its release has no diagnostics");
@@ -126,9 +126,11 @@ async fn sample(server: &Server, interval: Duration) -> Result<Samples, Failure>
             request_failure(server, "cannot get the diagnostics of", &status)
         })
     };
-    let first = request(false).await?;
+
+    let first = send(DiagnosticsRequest { only_metrics: false }).await?;
     tokio::time::sleep(interval).await;
-    Ok(Samples { first, later_metrics: request(true).await.map(|it| it.metrics) })
+    let later = send(DiagnosticsRequest { only_metrics: true }).await;
+    Ok(Samples { first, later_metrics: later.map(|it| it.metrics) })
 }
 
 fn add_replica(bundle: &mut Bundle, folder: &str, samples: Result<Samples, Failure>) {

@@ -156,6 +156,15 @@ impl Cluster {
             api.add_cluster(request.clone()).await.map(drop)
         })
         .await?;
+
+        let request = self.attributes_request();
+        retry_on_replicas(&what, None, replicas.fleets(), async |mut api| {
+            api.set_attributes(request.clone()).await.map(drop)
+        })
+        .await
+    }
+
+    fn attributes_request(&self) -> SetAttributesRequest {
         let mut request = SetAttributesRequest {
             filter: Some(ClusterFilter { ids: vec![self.id.clone()], ..ClusterFilter::default() }),
             region: Some(self.region.to_owned()),
@@ -169,10 +178,7 @@ impl Cluster {
             request.maintenance_until = Some(Timestamp { seconds, nanos: 0 });
             "Upgrade to 2.11".clone_into(&mut request.maintenance_reason);
         }
-        retry_on_replicas(&what, None, replicas.fleets(), async |mut api| {
-            api.set_attributes(request.clone()).await.map(drop)
-        })
-        .await
+        request
     }
 
     async fn send_heartbeats(&self, fleet: &ExampleFleet) {

@@ -32,7 +32,7 @@ const NOTE: &str = "restarting pachd";
 /// The events of a loss. The load of the failover test can cause others.
 const SHOWN_EVENTS: [&str; 3] = ["ClusterLate", "ClusterMissing", "ClusterLost"];
 
-/// Of all replicas, because the user may kill any of them.
+/// Clients for all replicas, because the user may kill any of them.
 pub(super) struct Clients {
     fleets: Vec<FleetClient<RootChannel>>,
     incidents: Vec<IncidentClient<RootChannel>>,
@@ -58,6 +58,7 @@ pub(super) async fn run(
     let failure = || Failure::new("cannot show an incident");
     let inbox = Inbox::start().await.map_err(|error| failure().caused_by(&error))?;
     receivers::add(&clients.notifications, &inbox.url, notify).await?;
+
     let mut demo = IncidentDemo {
         clients,
         inbox,
@@ -67,9 +68,10 @@ pub(super) async fn run(
         is_open: false,
     };
     let shown = timeout(TIMEOUT, demo.show(fleet)).await;
-    fleet.pause_first(false);
+    fleet.resume_first();
     receivers::remove(&clients.notifications).await?;
     shown.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))?;
+
     match &demo.delivery {
         None => {}
         Some(Ok(())) => demo.print("the receiver of --notify has accepted all notifications"),
@@ -129,7 +131,7 @@ impl IncidentDemo<'_> {
         self.show_notification(id, "[acknowledged]").await?;
 
         self.print(&format!("{cluster} sends heartbeats again"));
-        fleet.pause_first(false);
+        fleet.resume_first();
         self.show_notification(id, "[resolved]").await?;
         self.is_open = false;
         Ok(())
@@ -165,7 +167,7 @@ impl IncidentDemo<'_> {
         self.started = Instant::now();
         self.is_open = true;
         self.print(&format!("{cluster}, a cluster in the tier {TIER}, stops sending heartbeats"));
-        fleet.pause_first(true);
+        fleet.pause_first();
         loop {
             for event in self.next_events(&mut request).await? {
                 if SHOWN_EVENTS.contains(&event.r#type.as_str()) {

@@ -31,18 +31,24 @@ const USER: &str = "ada@example.com";
 /// Longer than a lock waits for its confirmations.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Its clusters and their agents run until it is dropped.
+/// The clusters and their agents run until this value is dropped.
 pub(super) struct ManagementDemo {
     agents: Vec<Child>,
     clusters: Vec<(String, StandIn)>,
     /// The working directory of the commands. New in each run, as the stand-ins are.
     folder: TempDir,
     root_token_file: PathBuf,
-    /// Of all replicas, separated by commas.
+    /// The addresses of all replicas, separated by commas.
     addresses: String,
     issuer: String,
     channels: Vec<RootChannel>,
     started: Instant,
+}
+
+#[derive(Clone, Copy)]
+enum TokenState {
+    Valid,
+    Revoked,
 }
 
 fn failure() -> Failure {
@@ -81,26 +87,31 @@ impl ManagementDemo {
             "\nOne command enrolls a cluster, and one removes a user from all managed clusters.\n\
              Commands and agents are real. Each cluster is a small stand-in for pachd 2.12:\n",
         ));
+
         self.started = Instant::now();
         for region in REGIONS {
             self.enroll(region).await?;
         }
+
         let mut configs = Vec::new();
         for (id, pachd) in &self.clusters {
             self.wait_for_agent(id).await?;
             let config = self.folder.path().join(format!("{id}.json"));
             let text = config_text(&pachd.address, &pachd.sign_in(&format!("user:{USER}")));
             write_secret(&config, &text).map_err(|error| io_failure(&error))?;
-            self.try_token(&format!("{USER} has a token of {id}"), &config, true).await?;
+            self.try_token(&format!("{USER} has a token of {id}"), &config, TokenState::Valid)
+                .await?;
             configs.push((id, config));
         }
+
         // The simulated clusters have no agent.
         let lock = format!("auth lock {USER} --ignore-unmanaged");
         let shown = self.succeed(&lock).await?;
         let summary = shown.lines().take_while(|line| !line.is_empty());
         self.print(&format!("an administrator runs: muster {lock}"), summary);
         for (id, config) in configs {
-            self.try_token(&format!("{id} refuses the token"), &config, false).await?;
+            self.try_token(&format!("{id} refuses the token"), &config, TokenState::Revoked)
+                .await?;
         }
         Ok(())
     }
@@ -149,7 +160,8 @@ impl ManagementDemo {
         Ok(())
     }
 
-    /// Until the agent has also applied the lock of an earlier run, which would revoke new tokens.
+    /// Waits until the agent has applied all locks. A lock of an earlier run would otherwise revoke
+    /// the new tokens.
     async fn wait_for_agent(&self, id: &str) -> Result<(), Failure> {
         loop {
             let channels = self.channels.clone();
@@ -166,12 +178,22 @@ impl ManagementDemo {
     }
 
     /// Asks the cluster of a config file who the user is, and fails unless it answers as expected.
-    async fn try_token(&self, what: &str, config: &Path, is_valid: bool) -> Result<(), Failure> {
+    async fn try_token(
+        &self,
+        what: &str,
+        config: &Path,
+        expected: TokenState,
+    ) -> Result<(), Failure> {
         let run = async { self.muster("auth whoami")?.env("PACH_CONFIG", config).output().await };
         let ran = run.await.map_err(|error: io::Error| io_failure(&error))?;
         let text =
             String::from_utf8_lossy(if ran.status.success() { &ran.stdout } else { &ran.stderr });
-        if ran.status.success() != is_valid || !(is_valid || text.contains("try logging in")) {
+
+        let is_as_expected = match expected {
+            TokenState::Valid => ran.status.success(),
+            TokenState::Revoked => !ran.status.success() && text.contains("try logging in"),
+        };
+        if !is_as_expected {
             return Err(failure().cause(format!("expected that {what}")).cause(text.trim()));
         }
         self.print(&format!("{what}: muster auth whoami"), text.lines().take(1));

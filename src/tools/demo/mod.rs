@@ -90,12 +90,14 @@ impl Demo {
             })?;
             temporary.path()
         };
+
         // After an interrupt, dropping `replicas` kills the processes, then the folder is deleted.
         let end = Instant::now() + ONCE_TIMEOUT;
         let (mut replicas, mut fleet, until) = tokio::select! {
             started = self.start(folder) => started?,
             interrupted = shutdown_signal() => return Err(interrupted),
         };
+
         if self.once {
             let steps = Box::pin(run_once(&mut replicas, &mut fleet, folder, &until, &self.notify));
             let result = tokio::select! {
@@ -108,39 +110,53 @@ impl Demo {
             replicas.kill_all().await;
             return result;
         }
+
         fleet.start_heartbeats(INTERVAL);
         let config =
             write_config(folder, &replicas).map_err(|error| storage_failure(folder, &error))?;
-        let demonstrate = Box::pin(async {
-            let examples = ExampleFleet::register(&replicas, fleet.secret()).await?;
-            let link = console_link(&replicas).await?;
-            self.print_instructions(folder, &config, &replicas, &until, &link)?;
-            let clients = Clients::of(&replicas);
-            let mut management = ManagementDemo::new(&replicas, folder)?;
-            let show = async {
-                let report = |failure: Failure| output::write_stderr_line(&failure.summary());
-                let steps = async {
-                    incident::run(&clients, &fleet, &self.notify).await.unwrap_or_else(report);
-                    management.run().await.unwrap_or_else(report);
-                };
-                tokio::join!(steps, examples.send_heartbeats());
-                std::future::pending().await
-            };
-            tokio::select! {
-                failure = restart_killed(&mut replicas) => Err(failure),
-                never = show => never,
-            }
-        });
+        let demonstrate =
+            Box::pin(self.demonstrate(&mut replicas, &fleet, folder, &config, &until));
         // Ctrl-C also stops the replicas, which is no failure.
         let result = tokio::select! {
             biased;
             _ = shutdown_signal() => Ok(()),
             failed = demonstrate => failed,
         };
+
         fleet.stop().await;
         output::write_stderr_line("stopping");
         replicas.stop().await;
         result
+    }
+
+    /// Prints the instructions, shows each step, and keeps the demo running. Returns only on failure.
+    async fn demonstrate(
+        &self,
+        replicas: &mut Replicas,
+        fleet: &SimulatedClusters,
+        folder: &Path,
+        config: &Path,
+        until: &str,
+    ) -> Result<(), Failure> {
+        let examples = ExampleFleet::register(replicas, fleet.secret()).await?;
+        let link = console_link(replicas).await?;
+        self.print_instructions(folder, config, replicas, until, &link)?;
+
+        let clients = Clients::of(replicas);
+        let mut management = ManagementDemo::new(replicas, folder)?;
+        let show = async {
+            let report = |failure: Failure| output::write_stderr_line(&failure.summary());
+            let steps = async {
+                incident::run(&clients, fleet, &self.notify).await.unwrap_or_else(report);
+                management.run().await.unwrap_or_else(report);
+            };
+            tokio::join!(steps, examples.send_heartbeats());
+            std::future::pending().await
+        };
+        tokio::select! {
+            failure = restart_killed(replicas) => Err(failure),
+            never = show => never,
+        }
     }
 
     /// Starts the replicas, activates a license and registers the clusters. Also returns the
@@ -263,7 +279,7 @@ struct DemoSecrets {
 }
 
 impl DemoSecrets {
-    /// Reads them, or generates and stores them.
+    /// Reads the secrets, or generates and stores them.
     fn load(folder: &Path) -> io::Result<DemoSecrets> {
         let key = folder.join("license.key");
         if !key.try_exists()? {
@@ -277,11 +293,13 @@ impl DemoSecrets {
             // Written last: it marks the folder as complete.
             write_secret(&key, &pair.private)?;
         }
-        // Separately, as the data of an earlier release has none.
+
+        // The data key is checked separately, as the data of an earlier release has none.
         let data_key = folder.join("data-key");
         if !data_key.try_exists()? {
             write_secret(&data_key, &format!("{}{}", entropy::uuid(), entropy::uuid()))?;
         }
+
         let read = |name| muster_text::read(&folder.join(name)).map_err(io::Error::other);
         Ok(DemoSecrets {
             private_key: read("license.key")?,
@@ -309,15 +327,16 @@ async fn restart_killed(replicas: &mut Replicas) -> Failure {
 
 /// Returns after SIGINT or SIGTERM.
 async fn shutdown_signal() -> Failure {
-    let (Ok(mut interrupt), Ok(mut terminate)) =
-        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
-    else {
-        return Failure::new("cannot install signal handlers").exit(Exit::Internal);
-    };
-    let by = |signal: u8| Failure::new("interrupted").exit_code(128 + signal);
+    let cannot_install = || Failure::new("cannot install signal handlers").exit(Exit::Internal);
+    let interrupt = signal(SignalKind::interrupt());
+    let terminate = signal(SignalKind::terminate());
+    let Ok(mut interrupt) = interrupt else { return cannot_install() };
+    let Ok(mut terminate) = terminate else { return cannot_install() };
+
+    let interrupted_by = |signal: u8| Failure::new("interrupted").exit_code(128 + signal);
     tokio::select! {
-        _ = interrupt.recv() => by(2),
-        _ = terminate.recv() => by(15),
+        _ = interrupt.recv() => interrupted_by(2),
+        _ = terminate.recv() => interrupted_by(15),
     }
 }
 

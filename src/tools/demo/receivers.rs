@@ -66,34 +66,41 @@ impl NotifyFlags {
     }
 }
 
-/// Adds the receivers for critical incidents in [`TIER`], in place of those of an interrupted run.
+/// Adds the receivers for critical incidents in [`TIER`], and first removes any receivers that an
+/// interrupted run has left.
 pub(super) async fn add(
     apis: &[NotificationClient<RootChannel>],
     inbox_url: &str,
     flags: &NotifyFlags,
 ) -> Result<(), Failure> {
     remove(apis).await?;
-    let given = flags.notify.as_deref().map(|url| (NOTIFY, flags.kinds().0, url));
-    for (name, kind, url) in
-        given.into_iter().chain([(INBOX, NotificationReceiverKind::Slack, inbox_url)])
-    {
-        let receiver = Some(NotificationReceiver {
-            name: name.to_owned(),
-            kind: kind.into(),
-            urls: vec![url.to_owned()],
-            min_severity: "critical".to_owned(),
-            // Not the example fleet, whose incidents never end.
-            selector: format!("tier={TIER},!{TEAM}"),
-            ..NotificationReceiver::default()
-        });
-        // An attempt whose response was lost may have added it.
-        let request = SetReceiverRequest { receiver, replace: true, ..Default::default() };
-        retry_on_replicas("add a receiver", None, apis.to_vec(), async |mut api| {
-            api.set(request.clone()).await.map(drop)
-        })
-        .await?;
+    if let Some(url) = &flags.notify {
+        add_one(apis, NOTIFY, flags.kinds().0, url).await?;
     }
-    Ok(())
+    add_one(apis, INBOX, NotificationReceiverKind::Slack, inbox_url).await
+}
+
+async fn add_one(
+    apis: &[NotificationClient<RootChannel>],
+    name: &str,
+    kind: NotificationReceiverKind,
+    url: &str,
+) -> Result<(), Failure> {
+    let receiver = Some(NotificationReceiver {
+        name: name.to_owned(),
+        kind: kind.into(),
+        urls: vec![url.to_owned()],
+        min_severity: "critical".to_owned(),
+        // The selector excludes the example fleet, whose incidents never end.
+        selector: format!("tier={TIER},!{TEAM}"),
+        ..NotificationReceiver::default()
+    });
+    // An attempt whose response was lost may have added the receiver.
+    let request = SetReceiverRequest { receiver, replace: true, ..Default::default() };
+    retry_on_replicas("add a receiver", None, apis.to_vec(), async |mut api| {
+        api.set(request.clone()).await.map(drop)
+    })
+    .await
 }
 
 /// Removes the receivers, so that a later run with the same data sends nothing to them.

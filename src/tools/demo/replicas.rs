@@ -86,6 +86,7 @@ impl Replicas {
                 .connect_lazy();
             replicas.push(Replica { name, region, grpc_port, channel, process: None });
         }
+
         let root = root_token.parse().map(RootToken);
         let root = root
             .map_err(|error| Failure::new("the stored root token is invalid").caused_by(&error))?;
@@ -159,13 +160,18 @@ impl Replicas {
         channels.map(|channel| InterceptedService::new(channel, self.root.clone()))
     }
 
-    fn launch(&mut self, at: usize) -> Result<(), Failure> {
-        let list = self.all.iter().map(|replica| {
+    /// The value of `--initial-cluster`.
+    fn initial_cluster(&self) -> String {
+        let peers = self.all.iter().map(|replica| {
             format!("{}=127.0.0.1:{}", replica.name, replica.grpc_port + PEER_PORT_OFFSET)
         });
-        let list = list.collect::<Vec<_>>().join(",");
+        peers.collect::<Vec<_>>().join(",")
+    }
+
+    fn launch(&mut self, at: usize) -> Result<(), Failure> {
+        let initial_cluster = self.initial_cluster();
         let Some(replica) = self.all.get_mut(at) else { return Ok(()) };
-        let cannot = |error: io::Error| {
+        let cannot_start = |error: io::Error| {
             Failure::new(format!("cannot start {}", replica.name)).caused_by(&error)
         };
         let port = replica.grpc_port;
@@ -173,8 +179,9 @@ impl Replicas {
             .append(true)
             .create(true)
             .open(self.folder.join(format!("{}.log", replica.name)))
-            .map_err(cannot)?;
-        let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
+            .map_err(cannot_start)?;
+
+        let mut command = Command::new(std::env::current_exe().map_err(cannot_start)?);
         command
             .env_clear()
             .arg("serve")
@@ -186,7 +193,7 @@ impl Replicas {
             .args(["--login-listen", &format!("127.0.0.1:{}", port + LOGIN_PORT_OFFSET)])
             .args(["--identity-listen", &format!("127.0.0.1:{}", port + IDENTITY_PORT_OFFSET)])
             .args(["--peer-listen", &format!("127.0.0.1:{}", port + PEER_PORT_OFFSET)])
-            .args(["--initial-cluster", &list, "--region", replica.region])
+            .args(["--initial-cluster", &initial_cluster, "--region", replica.region])
             .arg("--bootstrap-token-file")
             .arg(self.folder.join("bootstrap-token"))
             .arg("--data-key-file")
@@ -194,10 +201,10 @@ impl Replicas {
             .arg("--license-public-key")
             .arg(self.folder.join("license.pub"))
             .stdin(Stdio::null())
-            .stdout(log.try_clone().map_err(cannot)?)
+            .stdout(log.try_clone().map_err(cannot_start)?)
             .stderr(log)
             .kill_on_drop(true);
-        replica.process = Some(command.spawn().map_err(cannot)?);
+        replica.process = Some(command.spawn().map_err(cannot_start)?);
         Ok(())
     }
 
@@ -207,14 +214,7 @@ impl Replicas {
         loop {
             self.check_running()?;
             let statuses = self.statuses().await;
-            let leads = |status: &ReplicaStatus| status.role() == Role::Leader;
-            if let Some((at, Some(leader))) =
-                statuses.iter().enumerate().find(|(_, status)| status.as_ref().is_some_and(leads))
-                && statuses.iter().zip(&self.all).all(|(status, replica)| {
-                    replica.process.is_none()
-                        || status.as_ref().is_some_and(|status| status.leader == leader.id)
-                })
-            {
+            if let Some(at) = self.agreed_leader(&statuses) {
                 return Ok(at);
             }
             if Instant::now() >= end {
@@ -222,6 +222,21 @@ impl Replicas {
             }
             sleep(POLL).await;
         }
+    }
+
+    /// The position of the leader, if all running replicas follow it.
+    fn agreed_leader(&self, statuses: &[Option<ReplicaStatus>]) -> Option<usize> {
+        let leads = |status: &ReplicaStatus| status.role() == Role::Leader;
+        let at = statuses.iter().position(|status| status.as_ref().is_some_and(leads))?;
+        let leader = statuses.get(at)?.as_ref()?;
+
+        let follows = |status: &ReplicaStatus| status.leader == leader.id;
+        for (status, replica) in statuses.iter().zip(&self.all) {
+            if replica.process.is_some() && !status.as_ref().is_some_and(follows) {
+                return None;
+            }
+        }
+        Some(at)
     }
 
     /// Waits until all replicas have applied the same index, and returns it.

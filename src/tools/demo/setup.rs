@@ -27,6 +27,19 @@ pub(super) async fn set_up(
     secrets: &DemoSecrets,
     until: OffsetDateTime,
 ) -> Result<(), Failure> {
+    activate_license(replicas, secrets, until).await?;
+    activate_enterprise(replicas, secrets).await?;
+    retry_on_replicas("activate auth", Some(AUTH_ACTIVATED), replicas.auths(), async |mut api| {
+        api.activate(ActivateAuthRequest { root_token: secrets.root_token.clone() }).await.map(drop)
+    })
+    .await
+}
+
+async fn activate_license(
+    replicas: &Replicas,
+    secrets: &DemoSecrets,
+    until: OffsetDateTime,
+) -> Result<(), Failure> {
     let claims = Claims {
         expiry: prost_types::Timestamp { seconds: until.unix_timestamp(), nanos: 0 },
         customer: "muster demo".to_owned(),
@@ -35,11 +48,16 @@ pub(super) async fn set_up(
     };
     let code = license::issue(&secrets.private_key, &claims)
         .map_err(|error| Failure::new("cannot issue a license").caused_by(&error))?;
+
     retry_on_replicas("activate the license", None, replicas.licenses(), async |mut api| {
         let request = ActivateRequest { activation_code: code.clone(), expires: None };
         api.activate(request).await.map(drop)
     })
-    .await?;
+    .await
+}
+
+/// Registers the server with itself, and activates that registration.
+async fn activate_enterprise(replicas: &Replicas, secrets: &DemoSecrets) -> Result<(), Failure> {
     retry_on_replicas(
         "register the server itself",
         Some(ID_NOT_UNIQUE),
@@ -57,6 +75,7 @@ pub(super) async fn set_up(
         },
     )
     .await?;
+
     retry_on_replicas(
         "activate enterprise features",
         None,
@@ -70,10 +89,6 @@ pub(super) async fn set_up(
             api.activate(request).await.map(drop)
         },
     )
-    .await?;
-    retry_on_replicas("activate auth", Some(AUTH_ACTIVATED), replicas.auths(), async |mut api| {
-        api.activate(ActivateAuthRequest { root_token: secrets.root_token.clone() }).await.map(drop)
-    })
     .await
 }
 

@@ -61,29 +61,7 @@ impl SimulatedClusters {
     pub(super) async fn register(&mut self, count: usize) -> Result<(), Failure> {
         for number in self.clusters.len()..self.clusters.len() + count {
             let id = format!("demo-{number}");
-            let request = AddClusterRequest {
-                id: id.clone(),
-                address: format!("grpc://member-{number}.example:30650"),
-                secret: self.secret.clone(),
-                ..AddClusterRequest::default()
-            };
-            let mut turn = number;
-            let end = Instant::now() + REGISTRATION_TIMEOUT;
-            loop {
-                let Some(mut api) = self.api(turn) else { break };
-                match api.add_cluster(request.clone()).await {
-                    Ok(_) => break,
-                    // Registered by an earlier run, or by an attempt whose response was lost.
-                    Err(status) if status.message().contains(ID_NOT_UNIQUE) => break,
-                    Err(status) if Instant::now() >= end || !is_transient(&status) => {
-                        return Err(
-                            Failure::new(format!("cannot register {id}")).cause(status.message())
-                        );
-                    }
-                    Err(_) => sleep(RETRY_PAUSE).await,
-                }
-                turn += 1;
-            }
+            self.register_one(&id, number).await?;
             self.clusters.push(Arc::new(Mutex::new(SimulatedCluster {
                 id,
                 acknowledged: 0,
@@ -91,6 +69,34 @@ impl SimulatedClusters {
                 mark: None,
                 is_paused: false,
             })));
+        }
+        Ok(())
+    }
+
+    /// Retries at the next replica after a transient error.
+    async fn register_one(&self, id: &str, number: usize) -> Result<(), Failure> {
+        let request = AddClusterRequest {
+            id: id.to_owned(),
+            address: format!("grpc://member-{number}.example:30650"),
+            secret: self.secret.clone(),
+            ..AddClusterRequest::default()
+        };
+
+        let mut turn = number;
+        let end = Instant::now() + REGISTRATION_TIMEOUT;
+        while let Some(mut api) = self.api(turn) {
+            match api.add_cluster(request.clone()).await {
+                Ok(_) => break,
+                // Registered by an earlier run, or by an attempt whose response was lost.
+                Err(status) if status.message().contains(ID_NOT_UNIQUE) => break,
+                Err(status) if Instant::now() >= end || !is_transient(&status) => {
+                    return Err(
+                        Failure::new(format!("cannot register {id}")).cause(status.message())
+                    );
+                }
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+            turn += 1;
         }
         Ok(())
     }
@@ -124,10 +130,16 @@ impl SimulatedClusters {
         self.clusters.first().map(|cluster| lock(cluster).id.clone())
     }
 
-    /// Stops the heartbeats of the first cluster, or continues them.
-    pub(super) fn pause_first(&self, is_paused: bool) {
+    /// Stops the heartbeats of the first cluster.
+    pub(super) fn pause_first(&self) {
         if let Some(cluster) = self.clusters.first() {
-            lock(cluster).is_paused = is_paused;
+            lock(cluster).is_paused = true;
+        }
+    }
+
+    pub(super) fn resume_first(&self) {
+        if let Some(cluster) = self.clusters.first() {
+            lock(cluster).is_paused = false;
         }
     }
 
@@ -171,6 +183,7 @@ impl SimulatedClusters {
             .await
             .map_err(|status| Failure::new("cannot list the fleet").cause(status.message()))?;
         let listed = listed.into_inner().clusters;
+
         let mut lost = LostWrites::default();
         for member in &self.clusters {
             let member = lock(member).clone();
@@ -218,6 +231,7 @@ async fn send_heartbeat(
         auth_enabled: true,
         client_id: format!("{run}-{number}"),
     };
+
     while let Some(mut api) = apis.get(*turn % apis.len()).cloned() {
         if api.heartbeat(request.clone()).await.is_ok() {
             let mut member = lock(member);

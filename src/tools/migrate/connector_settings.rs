@@ -43,24 +43,28 @@ impl ConnectorFile {
 /// Leaves out connectors that name a file without a copy.
 pub(super) fn convert(source: &mut ServerData, files: &[ConnectorFile]) -> Result<(), Failure> {
     for mut connector in take(&mut source.connectors) {
-        // The plan reports invalid configurations.
-        if let Some(given) = parse(&connector) {
-            let mut config = given.clone();
-            let missing = insert_files(&mut config, files)?;
-            if !missing.is_empty() {
-                let reason = format!("it names files: copy them, and add {}", missing.join(" "));
-                source.omit(format!("connector {}", connector.id), reason);
-                continue;
-            }
-            match ConnectorType::parse(&connector.r#type) {
-                Some(ConnectorType::Authproxy) => read_only_user_header(&mut config),
-                Some(ConnectorType::Google) => rename_service_account(&mut config),
-                _ => (),
-            }
-            if config != given {
-                connector.json_config = Value::Object(config).to_string();
-                connector.config = None;
-            }
+        let Some(given) = parse(&connector) else {
+            // The plan reports invalid configurations.
+            source.connectors.push(connector);
+            continue;
+        };
+
+        let mut config = given.clone();
+        let missing = insert_files(&mut config, files)?;
+        if !missing.is_empty() {
+            let reason = format!("it names files: copy them, and add {}", missing.join(" "));
+            source.omit(format!("connector {}", connector.id), reason);
+            continue;
+        }
+
+        match ConnectorType::parse(&connector.r#type) {
+            Some(ConnectorType::Authproxy) => read_only_user_header(&mut config),
+            Some(ConnectorType::Google) => rename_service_account(&mut config),
+            _ => (),
+        }
+        if config != given {
+            connector.json_config = Value::Object(config).to_string();
+            connector.config = None;
         }
         source.connectors.push(connector);
     }
@@ -71,7 +75,7 @@ fn parse(connector: &IdpConnector) -> Option<Map<String, Value>> {
     serde_json::from_str(&config_text(connector)?).ok()
 }
 
-/// Replaces paths by the content of their copies. Returns the flags for those without a copy.
+/// Replaces paths by the content of their copies. Returns the flags for paths without a copy.
 fn insert_files(
     config: &mut Map<String, Value>,
     files: &[ConnectorFile],
@@ -86,6 +90,7 @@ fn insert_files(
         } else {
             std::slice::from_mut(setting)
         };
+
         for value in values {
             let Some(text) = value.as_str() else { continue };
             if let Some(file) = files.iter().find(|file| file.path == text) {

@@ -64,28 +64,41 @@ impl Destination {
             source.license = Some(LicenseRecord { activation_code, expires: None });
         }
         connector_settings::convert(&mut source, &self.connector_file)?;
+
         if self.import {
             return self.import_into_group(source, invocation).await;
         }
-        let Some((file, key)) = self.snapshot.as_deref().zip(self.data_key_file.as_deref()) else {
+        let Some((file, key_file)) = self.snapshot.as_deref().zip(self.data_key_file.as_deref())
+        else {
             self.print_plan(source, Target::Snapshot(None))?;
             output::write_stderr_line("nothing was written: add --snapshot FILE or --import");
             return Ok(());
         };
+        self.write_snapshot(source, file, key_file)
+    }
+
+    fn write_snapshot(
+        &self,
+        source: ServerData,
+        file: &Path,
+        key_file: &Path,
+    ) -> Result<(), Failure> {
         let cannot_write = || Failure::new(format!("cannot write {}", file.display()));
         if file.exists() {
             return Err(cannot_write().cause("the file exists already"));
         }
-        let key = read_data_key(key)?;
+        let key = read_data_key(key_file)?;
         self.verify_license(&source)?;
         let plan = self.print_plan(source, Target::Snapshot(Some(key)))?;
         if self.dry_run {
             return Ok(());
         }
+
         let progress = Progress::start("writing the snapshot");
         let written = super::snapshot::write_snapshot(plan.state, file);
         drop(progress);
         written.map_err(|error| cannot_write().caused_by(&error))?;
+
         print_root_token(plan.generated_root_token.as_deref());
         output::write_stderr_line(&format!(
             "wrote {0}\nnext: muster snapshot restore {0} --data DIR, and start the replica with \
@@ -105,6 +118,7 @@ impl Destination {
         let hint = "--token-file, or the enterprise context, needs the token of a clusterAdmin";
         let group = api_reader::read(&server, hint).await?;
         let is_auth_on = group.roles.is_some();
+
         let plan = self.print_plan(source, Target::Group(Box::new(group), settings))?;
         if self.dry_run {
             return Ok(());
@@ -114,8 +128,9 @@ impl Destination {
             let question = format!("This imports the plan into {}.", server.address);
             confirm::require_yes(&question, "add --yes to import, or --dry-run")?;
         }
+
         let generated = plan.generated_root_token.as_deref();
-        // Before anything can fail: the token cannot be requested again.
+        // The token is printed before anything can fail, because it cannot be requested again.
         print_root_token(generated);
         import::execute(&mut server, &plan.steps, is_auth_on, generated).await?;
         output::write_stderr_line(&format!("imported into {}", server.address));
@@ -126,15 +141,8 @@ impl Destination {
         let progress = Progress::start("making the plan");
         let plan = Plan::new(source, target);
         drop(progress);
-        let mut plan = plan.map_err(|error| {
-            let failure = Failure::new("cannot migrate").caused_by(&error);
-            match error {
-                PlanError::Essential { .. } => failure,
-                PlanError::NoLicense | PlanError::LicenseExpired | PlanError::LicenseInvalid(_) => {
-                    failure.hint("name a file with a valid activation code with --license-file")
-                }
-            }
-        })?;
+        let mut plan = plan.map_err(|error| plan_failure(&error))?;
+
         if plan.omitted_clusters > 0 {
             let when =
                 if self.import { "at their next heartbeat" } else { "after restore confirm" };
@@ -143,6 +151,7 @@ impl Destination {
                 plan.omitted_clusters
             ));
         }
+
         output::data(&match self.remote.output {
             Format::Table => plan_format::text(&plan),
             Format::Json => format!("{:#}\n", plan_format::json(&plan)),
@@ -150,7 +159,7 @@ impl Destination {
         Ok(plan)
     }
 
-    /// A running group verifies a license itself, but trusts that in a snapshot.
+    /// A running group verifies a license itself, but trusts the license in a snapshot.
     fn verify_license(&self, source: &ServerData) -> Result<(), Failure> {
         let Some(license) = &source.license else { return Ok(()) };
         let invalid = |name: &str, error| {
@@ -171,7 +180,17 @@ impl Destination {
     }
 }
 
-/// To standard error, so that standard output has only the plan.
+fn plan_failure(error: &PlanError) -> Failure {
+    let failure = Failure::new("cannot migrate").caused_by(error);
+    match error {
+        PlanError::Essential { .. } => failure,
+        PlanError::NoLicense | PlanError::LicenseExpired | PlanError::LicenseInvalid(_) => {
+            failure.hint("name a file with a valid activation code with --license-file")
+        }
+    }
+}
+
+/// Prints to standard error, so that standard output has only the plan.
 fn print_root_token(token: Option<&str>) {
     if let Some(token) = token {
         output::write_stderr_line(&format!("new root token, store it securely: {token}"));

@@ -11,7 +11,8 @@ use super::step::Step;
 const APPLIED_AT_START: [(&str, &str); 2] =
     [("AUTH_ROOT_TOKEN", "other root tokens"), ("AUTH_CLUSTER_RBAC", "other role bindings")];
 
-/// Those of the replica that gets the requests. The default is unknown, and accepts everything.
+/// The settings of the replica that gets the requests. The default value stands for unknown
+/// settings, and accepts everything.
 #[derive(Debug, Default)]
 pub(crate) struct GroupSettings {
     /// In the format of `muster serve --print-config`.
@@ -20,7 +21,7 @@ pub(crate) struct GroupSettings {
 }
 
 impl GroupSettings {
-    /// Fails unless the server is Muster: the enterprise context may still be that of the previous
+    /// Fails unless the server is Muster: the enterprise context may still point to the previous
     /// server, which must not be changed.
     pub(super) async fn read(server: &Server) -> Result<GroupSettings, Failure> {
         let mut api = server.replica();

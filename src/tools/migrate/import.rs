@@ -38,11 +38,16 @@ pub(super) async fn execute(
     let progress = Progress::start("importing");
     for (number, step) in (1_usize..).zip(steps) {
         progress.show(&format!("importing {number} of {}", steps.len()));
+        let is_auth_step = matches!(step, Step::Auth(_));
+        let activates_auth = is_auth_step && !is_auth_on;
+
         let mut result = Ok(());
-        if matches!(step, Step::Auth(_)) && !is_auth_on {
+        if activates_auth {
             // Only the hash of the previous root token is known, and the import needs a token.
-            let new = || temporary_token.insert(entropy::client_secret()).clone();
-            let token = generated_root_token.map_or_else(new, str::to_owned);
+            let token = match generated_root_token {
+                Some(token) => token.to_owned(),
+                None => temporary_token.insert(entropy::client_secret()).clone(),
+            };
             result = activate_auth(server, &token).await;
             server.set_token(&token)?;
         }
@@ -50,14 +55,14 @@ pub(super) async fn execute(
             result = retry(async |id| send(server, step, id).await).await;
         }
         let Err(status) = result else { continue };
-        let activates_auth = matches!(step, Step::Auth(_)) && !is_auth_on;
+
         if !activates_auth && let Some(reason) = why_token_has_ended(step, &status) {
             output::write_stderr_line(&format!("not migrated: {}: {reason}", step.describe()));
             continue;
         }
         causes.push(format!("{}: {}", step.describe(), status.message()));
-        // Without the previous root token, it is the only way to administer the group.
-        if let Some(token) = temporary_token.take_if(|_| matches!(step, Step::Auth(_))) {
+        // Without the previous root token, only the temporary token can administer the group.
+        if is_auth_step && let Some(token) = temporary_token.take() {
             causes.push(format!("if auth was activated, its root token is {token}"));
         }
         let is_essential =
@@ -66,14 +71,11 @@ pub(super) async fn execute(
             break;
         }
     }
-    if let Some(token) = temporary_token {
-        let message = auth_v2::RevokeAuthTokenRequest { token };
-        let revoke = async |id: &str| {
-            server.call(server.auth().revoke_auth_token(with_id(message.clone(), id))).await
-        };
-        if let Err(status) = retry(revoke).await {
-            causes.push(format!("revoking a temporary token: {}", go_format::rpc_error(&status)));
-        }
+
+    if let Some(token) = temporary_token
+        && let Err(status) = revoke_token(server, token).await
+    {
+        causes.push(format!("revoking a temporary token: {}", go_format::rpc_error(&status)));
     }
     if causes.is_empty() {
         return Ok(());
@@ -86,6 +88,14 @@ async fn activate_auth(server: &Server, token: &str) -> Result<(), Status> {
     let activate =
         async |id: &str| server.call(server.auth().activate(with_id(message.clone(), id))).await;
     retry(activate).await.map(drop)
+}
+
+async fn revoke_token(server: &Server, token: String) -> Result<(), Status> {
+    let message = auth_v2::RevokeAuthTokenRequest { token };
+    let revoke = async |id: &str| {
+        server.call(server.auth().revoke_auth_token(with_id(message.clone(), id))).await
+    };
+    retry(revoke).await.map(drop)
 }
 
 /// All attempts get the same request ID, so that the request is executed once.
@@ -138,12 +148,13 @@ async fn send(server: &Server, step: &Step, id: &str) -> Result<(), Status> {
             Box::pin(server.call(server.$service().$method(with_id($message, id)))).await.map(drop)
         };
     }
+
     match step {
         Step::License(license) => call!(license.activate(license_v2::ActivateRequest {
             activation_code: license.activation_code.clone(),
             expires: license.expires,
         })),
-        Step::OwnRegistration(own) => register_itself(server, own, id).await,
+        Step::OwnRegistration(registration) => register_itself(server, registration, id).await,
         Step::Auth(token) | Step::Token { token, .. } => restore_token(server, token, id).await,
         Step::Cluster(cluster) => call!(license.add_cluster(cluster.clone())),
         Step::Roles { principal, roles } => {
@@ -175,7 +186,8 @@ async fn send(server: &Server, step: &Step, id: &str) -> Result<(), Status> {
         }
         Step::Login(login) => {
             let message = auth_v2::SetConfigurationRequest { configuration: Some(login.clone()) };
-            // Without an ID: its encrypted secret differs in each attempt. Repeating it is harmless.
+            // This request has no ID, because its encrypted secret differs in each attempt.
+            // Repeating it is harmless.
             server.call(server.auth().set_configuration(message)).await.map(drop)
         }
     }
@@ -184,13 +196,13 @@ async fn send(server: &Server, step: &Step, id: &str) -> Result<(), Status> {
 /// The server generates the secret, so that this can be repeated after an interruption.
 async fn register_itself(
     server: &Server,
-    own: &license_v2::AddClusterRequest,
+    registration: &license_v2::AddClusterRequest,
     id: &str,
 ) -> Result<(), Status> {
-    let message = license_v2::AddClusterRequest { secret: String::new(), ..own.clone() };
+    let message = license_v2::AddClusterRequest { secret: String::new(), ..registration.clone() };
     let secret = server.call(server.license().add_cluster(with_id(message, id))).await?.secret;
-    let license_server = own.address.clone();
-    let id = own.id.clone();
+    let license_server = registration.address.clone();
+    let id = registration.id.clone();
     let message = enterprise_v2::ActivateRequest { license_server, id, secret };
     server.call(server.enterprise().activate(message)).await.map(drop)
 }

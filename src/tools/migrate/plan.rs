@@ -74,21 +74,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(mut source: ServerData, target: Target) -> Result<Plan, PlanError> {
-        let (key, mut group, settings) = match target {
-            Target::Snapshot(key) => (key, None, GroupSettings::default()),
-            Target::Group(group, settings) => (None, Some(*group), settings),
-        };
-        if let Some(group) = &mut group {
-            group.clusters.sort_by(|one, other| one.id.cmp(&other.id));
-            group.tokens.sort_by(|one, other| one.hashed_token.cmp(&other.hashed_token));
-        }
-        let key = key.or_else(|| DataKey::from_text(&entropy::client_secret()));
-        let builder = key.ok_or_else(|| "it is too short".to_owned()).and_then(StateBuilder::new);
-        let builder = builder.map_err(essential("data key"))?;
-        let omissions = take(&mut source.omissions);
-        let notes = settings.notes().collect();
-        let plan = Plan { omissions, notes, ..Plan::default() };
-        let mut planner = Planner { builder, group, settings, plan };
+        let mut planner = Planner::new(target, take(&mut source.omissions))?;
         planner.license(source.license.take())?;
         planner.own_registration(&mut source)?;
         planner.server_ids(&mut source)?;
@@ -116,6 +102,26 @@ struct Planner {
 }
 
 impl Planner {
+    fn new(target: Target, omissions: Vec<Omission>) -> Result<Planner, PlanError> {
+        let (key, mut group, settings) = match target {
+            Target::Snapshot(key) => (key, None, GroupSettings::default()),
+            Target::Group(group, settings) => (None, Some(*group), settings),
+        };
+        if let Some(group) = &mut group {
+            // `Step::existing_in` uses a binary search.
+            group.clusters.sort_by(|one, other| one.id.cmp(&other.id));
+            group.tokens.sort_by(|one, other| one.hashed_token.cmp(&other.hashed_token));
+        }
+
+        let key = key.or_else(|| DataKey::from_text(&entropy::client_secret()));
+        let builder = key.ok_or_else(|| "it is too short".to_owned()).and_then(StateBuilder::new);
+        let builder = builder.map_err(essential("data key"))?;
+
+        let notes = settings.notes().collect();
+        let plan = Plan { omissions, notes, ..Plan::default() };
+        Ok(Planner { builder, group, settings, plan })
+    }
+
     /// Adds a step, or an omission if it is invalid.
     fn add(&mut self, step: Step) {
         match self.builder.execute(&step) {
@@ -174,14 +180,18 @@ impl Planner {
     fn own_registration(&mut self, source: &mut ServerData) -> Result<(), PlanError> {
         let id = source.own_id.take().unwrap_or_else(|| OWN_ID.to_owned());
         let at = source.clusters.iter().position(|cluster| cluster.id == id);
-        let mut own = at.map(|at| source.clusters.remove(at)).unwrap_or_default();
+        let mut registration = at.map(|at| source.clusters.remove(at)).unwrap_or_default();
         // Only the server itself uses this address and this secret.
-        OWN_ADDRESS.clone_into(&mut own.address);
-        if own.secret.is_empty() {
-            own.secret = entropy::client_secret();
+        OWN_ADDRESS.clone_into(&mut registration.address);
+        if registration.secret.is_empty() {
+            registration.secret = entropy::client_secret();
         }
-        let mut step =
-            Step::OwnRegistration(AddClusterRequest { id, enterprise_server: true, ..own });
+
+        let mut step = Step::OwnRegistration(AddClusterRequest {
+            id,
+            enterprise_server: true,
+            ..registration
+        });
         if let Err(reason) = self.builder.execute(&step) {
             self.omit_step(&step, format!("{reason}; it is replaced by a new one"));
             step = Step::OwnRegistration(AddClusterRequest {
@@ -206,8 +216,11 @@ impl Planner {
                 "pachctl before 2.5 may reject another one: start the replicas with --deployment-id",
             );
         }
-        let cluster = Some(take(&mut source.cluster_id)).filter(|id| !id.is_empty());
-        let cluster = cluster.unwrap_or_else(entropy::uuid);
+
+        let mut cluster = take(&mut source.cluster_id);
+        if cluster.is_empty() {
+            cluster = entropy::uuid();
+        }
         let Err(reason) = self.builder.set_ids(cluster, deployment) else { return Ok(()) };
         self.omit("deployment ID", reason);
         self.builder.set_ids(entropy::uuid(), String::new()).map_err(essential("cluster ID"))
@@ -217,7 +230,7 @@ impl Planner {
         let has_root = self.group.as_ref().is_some_and(|group| group.roles.is_some());
         if let Some(at) = tokens.iter().position(|token| token.subject == ROOT) {
             let step = Step::Auth(tokens.remove(at));
-            // A damaged one is as good as unknown.
+            // A damaged root token is treated as unknown.
             if self.builder.execute(&step).is_ok() {
                 if has_root {
                     self.plan.notes.push("the group's own root token stays valid, too".to_owned());
@@ -226,6 +239,7 @@ impl Planner {
                 return Ok(());
             }
         }
+
         let token = entropy::client_secret();
         let root = Step::Auth(TokenInfo {
             subject: ROOT.to_owned(),
@@ -244,7 +258,7 @@ impl Planner {
     }
 
     fn roles(&mut self, binding: &RoleBinding) {
-        // Activating auth creates these bindings. Only that of all users can be changed.
+        // Activating auth creates these bindings. Only the binding of all users can be changed.
         let is_fixed = |name: &str| name.starts_with("pach:") || name.starts_with("internal:");
         let others = binding.entries.keys().map(String::as_str);
         let others = others.filter(|name| !is_fixed(name) && *name != ALL_CLUSTER_USERS);
@@ -262,31 +276,37 @@ impl Planner {
     }
 
     /// Each login replaces the groups of a user. The API can only set groups that logins never remove,
-    /// so an import leaves those of users out.
+    /// so an import leaves out the groups of users.
     fn tokens_and_groups(&mut self, tokens: Vec<TokenInfo>, groups: BTreeMap<String, Vec<String>>) {
-        let (mut of_users, of_others): (BTreeMap<_, _>, BTreeMap<_, _>) = groups
+        let (mut user_groups, other_groups): (BTreeMap<_, _>, BTreeMap<_, _>) = groups
             .into_iter()
             .filter(|(_, groups)| !groups.is_empty())
             .partition(|(principal, _)| principal.starts_with(USER_PREFIX));
-        let all = tokens.len();
+
+        for token in self.omit_expired(tokens) {
+            let is_login = self.group.is_none() && token.expiration.is_some();
+            let groups = if is_login { user_groups.remove(&token.subject) } else { None };
+            self.add(Step::Token { token, groups: groups.unwrap_or_default() });
+        }
+        if !user_groups.is_empty() {
+            let what = format!("groups of users ({})", user_groups.len());
+            self.omit(what, "users get them again at their next login");
+        }
+        for (principal, groups) in other_groups {
+            self.add(Step::Groups { principal, groups });
+        }
+    }
+
+    /// Returns the tokens that are still valid.
+    fn omit_expired(&mut self, tokens: Vec<TokenInfo>) -> Vec<TokenInfo> {
+        let total = tokens.len();
         let now = self.builder.now();
         let is_valid = |token: &TokenInfo| token.expiration.is_none_or(|end| !now.is_after(&end));
         let valid: Vec<TokenInfo> = tokens.into_iter().filter(is_valid).collect();
-        if valid.len() < all {
-            self.omit(format!("expired tokens ({})", all - valid.len()), "they cannot be used");
+        if valid.len() < total {
+            self.omit(format!("expired tokens ({})", total - valid.len()), "they cannot be used");
         }
-        for token in valid {
-            let is_login = self.group.is_none() && token.expiration.is_some();
-            let groups = is_login.then(|| of_users.remove(&token.subject)).flatten();
-            self.add(Step::Token { token, groups: groups.unwrap_or_default() });
-        }
-        if !of_users.is_empty() {
-            let what = format!("groups of users ({})", of_users.len());
-            self.omit(what, "users get them again at their next login");
-        }
-        for (principal, groups) in of_others {
-            self.add(Step::Groups { principal, groups });
-        }
+        valid
     }
 
     fn clusters(&mut self, clusters: Vec<AddClusterRequest>) {
@@ -309,7 +329,7 @@ impl Planner {
         }
     }
 
-    /// They use up the limit of the license, too.
+    /// The group's existing clusters use up the limit of the license, too.
     fn count_clusters_of_group(&mut self) {
         let Some(group) = &self.group else { return };
         for cluster in group.clusters.iter().filter(|it| Some(&it.id) != group.own_id.as_ref()) {
@@ -330,6 +350,7 @@ impl Planner {
                 provider.issuer
             ));
         }
+
         let steps = (source.provider.map(Step::Provider).into_iter())
             .chain(source.clients.into_iter().map(Step::Client))
             .chain(source.connectors.into_iter().map(Step::Connector))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster_cli::client::connect::Invocation;
+use muster_cli::client::connect::{Invocation, Server};
 use muster_cli::client::remote::{Connection, request_failure};
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
@@ -72,6 +72,7 @@ impl FromDatabase {
         for warning in &connector.warnings {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
+
         let progress = Progress::start("reading the databases");
         let data = postgres::read(&connector, &self.dex_database).await;
         drop(progress);
@@ -109,18 +110,9 @@ impl FromApi {
         let server = connection.connect(invocation).await?;
         let hint = "--from-token-file needs the root token, or that of a clusterAdmin";
         let mut data = api_reader::read(&server, hint).await?;
+
         if data.roles.is_some() {
-            let caller = server.call(server.auth().who_am_i(WhoAmIRequest {})).await;
-            let caller =
-                caller.map_err(|status| request_failure(&server, "cannot read", &status))?;
-            if caller.username == ROOT {
-                let hashed_token = hex::encode(token_digest(server.token()));
-                data.tokens.push(TokenInfo {
-                    subject: caller.username,
-                    expiration: None,
-                    hashed_token,
-                });
-            }
+            add_root_token(&mut data, &server).await?;
             data.omit(
                 "tokens of users",
                 "the API does not return them: users have to log in again",
@@ -131,6 +123,17 @@ impl FromApi {
         }
         self.destination.migrate(data, invocation).await
     }
+}
+
+/// Migrates the token of the connection, if it is the root token.
+async fn add_root_token(data: &mut ServerData, server: &Server) -> Result<(), Failure> {
+    let caller = server.call(server.auth().who_am_i(WhoAmIRequest {})).await;
+    let caller = caller.map_err(|status| request_failure(server, "cannot read", &status))?;
+    if caller.username == ROOT {
+        let hashed_token = hex::encode(token_digest(server.token()));
+        data.tokens.push(TokenInfo { subject: caller.username, expiration: None, hashed_token });
+    }
+    Ok(())
 }
 
 fn read_pem(path: &Path) -> Result<String, Failure> {

@@ -52,17 +52,24 @@ impl StateBuilder {
 
     /// The error is the reason that a group would give.
     pub(crate) fn execute(&mut self, step: &Step) -> Result<(), String> {
+        let command = self.command(step)?;
+        self.apply(command)
+    }
+
+    fn command(&self, step: &Step) -> Result<Kind, String> {
         let key = Some(&self.key);
-        let command = match step {
+        Ok(match step {
             Step::License(license) => Kind::ActivateLicense(log::ActivateLicense {
                 license: Some(self.license(license)?),
             }),
-            Step::OwnRegistration(own) => Kind::BootstrapEnterprise(log::BootstrapEnterprise {
-                license: self.state.licensing().record().map(|it| it.as_ref().clone()),
-                license_server: own.address.clone(),
-                cluster: Some(add_cluster(own)),
-                version: String::new(),
-            }),
+            Step::OwnRegistration(registration) => {
+                Kind::BootstrapEnterprise(log::BootstrapEnterprise {
+                    license: self.state.licensing().record().map(|it| it.as_ref().clone()),
+                    license_server: registration.address.clone(),
+                    cluster: Some(add_cluster(registration)),
+                    version: String::new(),
+                })
+            }
             Step::Auth(root) => Kind::ActivateAuth(log::ActivateAuth {
                 root_token_digest: digest(root)?,
                 root_token_generated: false,
@@ -96,8 +103,7 @@ impl StateBuilder {
             Step::Login(login) => Kind::ConfigureAuth(log::ConfigureAuth {
                 configuration: Some(encrypt_oidc_config(login.clone(), key).map_err(text)?),
             }),
-        };
-        self.apply(command)
+        })
     }
 
     /// What a group with this state would warn about; nothing for an invalid connector.
@@ -105,7 +111,8 @@ impl StateBuilder {
         let issuer = self.state.identity().config().map_or("", |config| config.issuer.as_str());
         let checked =
             validation::check_connector(connector.clone(), &self.connectors, Some(&self.key));
-        checked.map(|checked| checked.warnings(issuer, false)).unwrap_or_default()
+        let has_others = false;
+        checked.map(|checked| checked.warnings(issuer, has_others)).unwrap_or_default()
     }
 
     pub(crate) fn set_ids(&mut self, cluster: String, deployment: String) -> Result<(), String> {
@@ -141,7 +148,7 @@ impl StateBuilder {
         cipher.encrypt(license, &self.state).map_err(call_error_text)
     }
 
-    /// A token with groups is issued like that of a login, so that the next login replaces them.
+    /// A token with groups is issued as in a login, so that the next login replaces them.
     fn token(&self, token: &TokenInfo, groups: &[String]) -> Result<Kind, String> {
         let subject = token.subject.clone();
         let token_digest = digest(token)?;

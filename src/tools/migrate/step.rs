@@ -19,7 +19,7 @@ pub(crate) enum Step {
     /// Activates auth with this root token.
     Auth(TokenInfo),
     Cluster(AddClusterRequest),
-    /// `groups` are those of the user's last login.
+    /// `groups` come from the user's last login.
     Token {
         token: TokenInfo,
         groups: Vec<String>,
@@ -84,6 +84,7 @@ impl Step {
 
     /// Compares with `group`, whose clusters and tokens are sorted by ID and hash.
     pub(crate) fn existing_in(&self, group: &ServerData) -> Existing {
+        // The result is `None` if the group has no such object.
         let is_same = match self {
             Step::License(new) => group
                 .license
@@ -104,9 +105,11 @@ impl Step {
                 })
             }
             Step::Roles { principal, roles } => {
-                let bound = group.roles.as_ref().and_then(|it| roles_of(it, principal));
-                let is_unbound = group.roles.is_some() && roles.is_empty();
-                bound.map(|bound| bound == *roles).or(is_unbound.then_some(true))
+                match group.roles.as_ref().and_then(|it| roles_of(it, principal)) {
+                    Some(bound) => Some(bound == *roles),
+                    None if group.roles.is_some() && roles.is_empty() => Some(true),
+                    None => None,
+                }
             }
             Step::Groups { principal, groups } => group.groups.get(principal).map(|it| {
                 it.iter().collect::<BTreeSet<_>>() == groups.iter().collect::<BTreeSet<_>>()
@@ -121,6 +124,7 @@ impl Step {
             }
             Step::Login(new) => group.login.as_ref().map(|it| it == new),
         };
+
         match is_same {
             None => Existing::None,
             Some(true) => Existing::Same,

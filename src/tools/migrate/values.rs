@@ -1,4 +1,4 @@
-//! `muster migrate values`: converts the values of Pachyderm's Helm chart to those of Muster's.
+//! `muster migrate values`: converts the values of Pachyderm's Helm chart for Muster's chart.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -64,6 +64,7 @@ impl Values {
         let text = only_document(&text).ok_or_else(|| {
             failed().cause("it has several YAML documents").hint("merge them into one")
         })?;
+
         let table: Table = serde_saphyr::from_str(TABLE)
             .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
         // Like Helm, this reads `yes` and `no` without quotes as booleans.
@@ -74,6 +75,7 @@ impl Values {
                 .cause("an enterprise server has enterpriseServer.enabled: true, and no pachd")
                 .hint("the values of member clusters need no conversion"));
         }
+
         let Conversion { values, dropped } = table.convert(&given);
         let options = serde_saphyr::ser_options! { compact_list_indent: false };
         let yaml = serde_saphyr::to_string_with_options(&values, options)
@@ -123,6 +125,7 @@ impl Table {
         if (is_empty(value) && !is_switched_off) || is_in(&self.switches) {
             return;
         }
+
         let prefix = format!("{path}.");
         let is_off = |switch: &&String| get(given, switch) == Some(&Value::Bool(false));
         if let Some(switch) = self.only_with.get(path).filter(is_off) {
@@ -135,7 +138,7 @@ impl Table {
             for (key, child) in children {
                 self.convert_setting(given, &format!("{prefix}{key}"), child, conversion);
             }
-        } else if get(value, "enabled").is_none_or(|_| is_on(value, "enabled")) {
+        } else if get(value, "enabled").is_none() || is_on(value, "enabled") {
             conversion.dropped.push(format!("{path}: {}", self.reason(path)));
         }
     }
@@ -183,11 +186,13 @@ fn differences(given: &Value, values: &Value) -> Vec<String> {
     if !has("license.key") {
         return found;
     }
+
     if !has("identity.connectors") && get(given, "oidc.mockIDP").is_none() {
         let text = "oidc.mockIDP is not set: the test login admin/password is off; set \
                     identity.mockConnector to keep it";
         found.push(text.to_owned());
     }
+
     let has_host = has("identity.host") || has("ingress.enabled");
     for (source, target) in
         [("oidc.issuerURI", "identity.issuer"), ("pachd.oauthRedirectURI", "auth.redirectURI")]
@@ -197,6 +202,7 @@ fn differences(given: &Value, values: &Value) -> Vec<String> {
                 .push(format!("{source} is not set: {target} refers to the Service, not to pachd"));
         }
     }
+
     for (source, target) in [
         ("pachd.enterpriseSecret", "license.enterpriseSecret"),
         ("pachd.rootToken", "auth.rootToken"),

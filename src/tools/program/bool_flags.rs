@@ -10,9 +10,11 @@ pub(crate) fn normalize(program: impl FnOnce() -> Command, words: Vec<OsString>)
     if !words.iter().any(|word| word.to_string_lossy().contains('=')) {
         return words;
     }
+
     let mut program = program();
     program.build();
     let mut command = &program;
+
     let mut plain = Vec::new();
     let mut words = words.into_iter();
     plain.extend(words.next());
@@ -39,7 +41,9 @@ fn parse_flag(command: &Command, word: &str) -> Option<(String, bool)> {
     let (switch, value) = word.split_once('=')?;
     let name = switch.strip_prefix("--")?;
     let argument = command.get_arguments().find(|it| it.get_long() == Some(name))?;
-    matches!(argument.get_action(), ArgAction::SetTrue).then_some(())?;
+    if !matches!(argument.get_action(), ArgAction::SetTrue) {
+        return None;
+    }
     Some((switch.to_owned(), parse_bool(value)?))
 }
 

@@ -35,7 +35,7 @@ struct Cli {
     command: Command,
 }
 
-/// Keeps the global flags apart from those of a command, such as the settings of `serve`.
+/// Keeps the global flags apart from a command's flags, such as the settings of `serve`.
 const CLIENT_OPTIONS: &str = "Options of client commands";
 
 /// Flags that every command accepts. `--verbose`, `--no-color` and `--rpc-timeout` are pachctl's.

@@ -23,25 +23,30 @@ pub(crate) fn report(error: &clap::Error, mut program: Command, words: &[String]
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     );
     if is_help {
-        // On standard output even if a subcommand is missing, as in pachctl. A closed output is
-        // ignored.
+        // As in pachctl, the help goes to standard output even if a subcommand is missing. A closed
+        // output is ignored.
         drop(output::data(&error.render().to_string()));
         return ExitCode::SUCCESS;
     }
+
     program.build();
     let parsed = ParsedCommand::parse(&program, words);
-    match parsed.pachctl_message(error) {
+    if words.iter().any(|word| word.contains("-----BEGIN ")) {
         // A PEM document starts like a flag, and clap's message would print all of it.
-        _ if words.iter().any(|word| word.contains("-----BEGIN ")) => output::write_stderr_line(
+        output::write_stderr_line(
             "error: an argument contains a PEM document: give the name of the file instead",
-        ),
+        );
+    } else if is_split_connection_string(error, words) {
         // clap's message would print the argument, which may be a part of a password.
-        _ if is_split_connection_string(error, words) => output::write_stderr_line(
+        output::write_stderr_line(
             "error: an argument is unexpected: put the value of --postgres in quotes",
-        ),
-        Some(text) => output::write_stderr(&text),
-        None => drop(error.print()),
+        );
+    } else if let Some(text) = parsed.pachctl_message(error) {
+        output::write_stderr(&text);
+    } else {
+        drop(error.print());
     }
+
     let exit = if parsed.is_pachctl_command() { Exit::Failed } else { Exit::Usage };
     ExitCode::from(exit.code())
 }
@@ -102,12 +107,13 @@ impl<'a> ParsedCommand<'a> {
             let what = format!("unknown flag: {word}");
             return Some(format!("Error: {what}\n{usage}\n\n{what}\n"));
         }
-        let is_number =
+
+        let may_be_count_error =
             matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument);
         let least = self.command.get_positionals().filter(|it| it.is_required_set()).count();
         let most = self.command.get_positionals().count();
-        let is_right = (least..=most).contains(&self.positionals);
-        if !is_number || is_right || self.command.has_subcommands() {
+        let is_count_valid = (least..=most).contains(&self.positionals);
+        if !may_be_count_error || is_count_valid || self.command.has_subcommands() {
             return None;
         }
         let expected = if least == most { least.to_string() } else { format!("{least} to {most}") };
@@ -117,11 +123,11 @@ impl<'a> ParsedCommand<'a> {
 
 /// Whether the value of this flag is the next argument.
 fn takes_next_argument(command: &Command, flag: &str) -> bool {
-    let is_it = |arg: &&Arg| match flag.strip_prefix("--") {
+    let matches_flag = |arg: &&Arg| match flag.strip_prefix("--") {
         Some(long) => arg.get_long() == Some(long),
         None => flag.chars().nth(1) == arg.get_short() && flag.chars().count() == 2,
     };
-    command.get_arguments().find(is_it).is_some_and(|arg| arg.get_action().takes_values())
+    command.get_arguments().find(matches_flag).is_some_and(|arg| arg.get_action().takes_values())
 }
 
 #[cfg(test)]

@@ -33,17 +33,11 @@ const LICENSE: &str = "the license";
 /// The value of `group.health`. It depends only on the other fields, so a client can also evaluate
 /// the response of an older release.
 pub fn evaluate(group: &GroupStatus) -> GroupHealth {
-    let statuses = || voters(group).filter_map(|it| it.status.as_ref());
     let total = count(voters(group));
-    let responding = count(statuses());
+    let responding = count(voter_statuses(group));
     let quorum = total / 2 + 1;
-    let followers = |leader: &ReplicaStatus| {
-        count(statuses().filter(|status| status.leader == leader.id && status.term == leader.term))
-    };
-    let leader = statuses()
-        .filter(|status| status.role() == Role::Leader)
-        .max_by_key(|status| status.term)
-        .filter(|leader| followers(leader) >= quorum);
+    let leader = leader_with_quorum(group, quorum);
+
     let mut problems = Vec::new();
     if leader.is_none() {
         problems.push(if responding < quorum {
@@ -55,17 +49,19 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     for report in &group.replicas {
         problems.extend(replica_problem(report, leader));
     }
-    problems.extend(named(group, own_problems));
+    problems.extend(with_replica_names(group, own_problems));
     problems.extend(license_key_problems(group));
     problems.extend(leader.into_iter().flat_map(group_problems));
+
     let (expired, mut notices) = expiries(group);
-    notices.extend(named(group, |status| status.notices.iter().collect()));
+    notices.extend(with_replica_names(group, |status| status.notices.iter().collect()));
     notices.extend(layout::warnings(group));
     problems.extend(expired);
     if leader.is_some_and(|leader| leader.quarantined) {
         let text = "in quarantine after a restore: run muster restore status";
         problems.push(text.to_owned());
     }
+
     let level = match leader {
         None => HealthLevel::Down,
         Some(_) if problems.is_empty() => HealthLevel::Healthy,
@@ -90,6 +86,20 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
 
 fn voters(group: &GroupStatus) -> impl Iterator<Item = &Report> {
     group.replicas.iter().filter(|report| report.voter)
+}
+
+/// The statuses of the voters that respond.
+fn voter_statuses(group: &GroupStatus) -> impl Iterator<Item = &ReplicaStatus> {
+    voters(group).filter_map(|report| report.status.as_ref())
+}
+
+/// The leader with the highest term, if a quorum follows it in that term.
+fn leader_with_quorum(group: &GroupStatus, quorum: u32) -> Option<&ReplicaStatus> {
+    let leaders = voter_statuses(group).filter(|status| status.role() == Role::Leader);
+    let leader = leaders.max_by_key(|status| status.term)?;
+    let followers = voter_statuses(group)
+        .filter(|status| status.leader == leader.id && status.term == leader.term);
+    (count(followers) >= quorum).then_some(leader)
 }
 
 fn count(items: impl Iterator) -> u32 {
@@ -130,7 +140,10 @@ fn own_problems(status: &ReplicaStatus) -> Vec<&String> {
 }
 
 /// Each text of the replicas once, after the names of those that report it.
-fn named(group: &GroupStatus, texts: fn(&ReplicaStatus) -> Vec<&String>) -> Vec<String> {
+fn with_replica_names(
+    group: &GroupStatus,
+    texts: fn(&ReplicaStatus) -> Vec<&String>,
+) -> Vec<String> {
     let mut lines: Vec<(&String, Vec<&str>)> = Vec::new();
     for report in &group.replicas {
         for text in report.status.iter().flat_map(texts) {

@@ -39,6 +39,7 @@ struct CallbackState {
 pub fn start(context: &'static ServerContext, api: LocalApi) -> std::io::Result<Pages> {
     let permits = Semaphore::new(CONCURRENT_CALLBACKS_MAX);
     let state = web::Data::new(CallbackState { context, permits });
+
     let app = move |app: &mut ServiceConfig| {
         let ok = || ready("ok\n");
         let not_found = |request: HttpRequest| ready(Page::NotFound.response(&request));
@@ -57,6 +58,7 @@ pub fn start(context: &'static ServerContext, api: LocalApi) -> std::io::Result<
             // Link checkers send HEAD requests, which must not use the authorization code.
             .route(PATH, web::head().to(ok))
             .default_service(web::to(not_found));
+
         console::configure(app, context, &api);
         json_api::configure(app, context, api.clone());
         app.app_data(state.clone()).service(routes.wrap(security_headers()));
@@ -81,6 +83,7 @@ async fn handle_callback(
 ) -> HttpResponse {
     let (peer, forwarded) = client_addresses(&request);
     let allowed = callbacks.context.limits.check_page(Limit::Callback, peer, &forwarded);
+
     let mut to_console = None;
     let page = match allowed.map(|()| parse_query(request.query_string())) {
         Err(_) => Page::TooMany,
@@ -93,6 +96,7 @@ async fn handle_callback(
             page
         }
     };
+
     metrics::counter!("muster_login_callbacks_total", "outcome" => page.metric_label())
         .increment(1);
     let mut response = match to_console {

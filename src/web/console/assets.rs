@@ -12,7 +12,7 @@ use crate::theme::theme;
 /// htmx 4.0.1, `dist/htmx.min.js` of the npm package `htmx.org`. Its license is beside it.
 const HTMX: &str = include_str!("assets/htmx.min.js");
 
-/// Name, type and content. The style sheet continues that of the sign-in pages.
+/// The name, type and content of each asset. The style sheet extends the sign-in pages' style sheet.
 static ASSETS: LazyLock<[(&str, &str, String); 4]> = LazyLock::new(|| {
     let style = theme().style.clone() + include_str!("assets/console.css");
     [
@@ -36,7 +36,7 @@ pub(super) fn version() -> &'static str {
 
 pub(super) async fn serve(request: HttpRequest) -> HttpResponse {
     let name = request.match_info().query("name");
-    let Some((_, kind, content)) = ASSETS.iter().find(|(own, ..)| *own == name) else {
+    let Some((_, kind, content)) = ASSETS.iter().find(|(known, ..)| *known == name) else {
         return HttpResponse::NotFound().finish();
     };
     let mut response = HttpResponse::Ok();

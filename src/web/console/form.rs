@@ -83,13 +83,13 @@ impl Field {
         Field { options, control: Control::Selection, ..self }
     }
 
-    /// The value lists the checked ones, separated by commas.
+    /// The value of the field lists the checked options, separated by commas.
     pub(super) fn checkboxes(self, options: &[(&str, &str)]) -> Field {
         Field { control: Control::Checkboxes, ..self.options(options) }
     }
 
     fn is(&self, value: &str) -> bool {
-        self.value.split(',').any(|own| own == value)
+        self.value.split(',').any(|chosen| chosen == value)
     }
 }
 
@@ -186,6 +186,7 @@ impl<'a> Form<'a> {
             self.preview().await;
             return Ok(visit.show(&self));
         }
+
         let is_missing =
             |field: &&Field| field.is_required && visit.get(field.name).trim().is_empty();
         let (status, error) = if let Some(field) = self.fields.iter().find(is_missing) {
@@ -203,7 +204,17 @@ impl<'a> Form<'a> {
                 Err(status) => (http_status::of(&status), problem::explain(visit, &status)),
             }
         };
+
+        self.set_error(status, error);
+        self.keep_entered_values();
+        Ok(visit.respond(status, self.render()))
+    }
+
+    /// Adds hints about no-break spaces and about a changed plan to the error.
+    fn set_error(&mut self, status: StatusCode, error: String) {
+        let visit = self.frame.visit;
         self.error = error;
+
         let has_no_break_space = |field: &&Field| visit.get(field.name).contains(NO_BREAK_SPACES);
         if status == StatusCode::BAD_REQUEST
             && let Some(field) = self.fields.iter().find(has_no_break_space)
@@ -214,6 +225,10 @@ impl<'a> Form<'a> {
         if self.plan.has_changed(visit) {
             self.error.push_str(" The plan is no longer the one shown before. Check it again.");
         }
+    }
+
+    fn keep_entered_values(&mut self) {
+        let visit = self.frame.visit;
         for field in &mut self.fields {
             field.value = if matches!(field.control, Control::Checkboxes) {
                 visit.all(field.name).join(",")
@@ -221,6 +236,5 @@ impl<'a> Form<'a> {
                 visit.get(field.name).to_owned()
             };
         }
-        Ok(visit.respond(status, self.render()))
     }
 }

@@ -77,7 +77,7 @@ pub(super) struct Frame<'a> {
 }
 
 impl Visit {
-    /// Those of these pages that show the visitor something.
+    /// The entries whose pages show the visitor something.
     pub(super) fn useful(&self, entries: &'static [Entry]) -> Vec<&'static Entry> {
         let is_useful = |entry: &&Entry| {
             !self.state.auth().is_on() || entry.rpcs.iter().any(|rpc| self.may(rpc))

@@ -162,6 +162,7 @@ pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext,
         };
         scope = scope.route(route.path, web::route().guard(methods).to(handler));
     }
+
     let headers = DefaultHeaders::new()
         .add((header::CONTENT_SECURITY_POLICY, POLICY))
         .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
@@ -182,6 +183,7 @@ async fn handle(
     if let Err(text) = cross_site::check(server, &request) {
         return problem::bare(&Message::new(StatusCode::FORBIDDEN, "Not allowed", text, ""));
     }
+
     let body = tokio::time::timeout(FORM_TIMEOUT, body.to_bytes_limited(FORM_BYTES_MAX));
     let Ok(body) = body.await else {
         return HttpResponse::RequestTimeout().force_close().finish();
@@ -192,6 +194,7 @@ async fn handle(
         let advice = "Nothing was changed. Go back and shorten the text.";
         return problem::bare(&Message::new(StatusCode::PAYLOAD_TOO_LARGE, title, text, advice));
     };
+
     let visit = Visit::new(server, &api, request, &body).await;
     let outcome = if route.kind != Kind::Public && visit.needs_sign_in() {
         Ok(sign_in::demand(&visit))

@@ -14,11 +14,11 @@ use super::visit::Visit;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) lines: Vec<String>,
-    /// Of what must stay the same until the confirmation.
+    /// The digest of everything that must stay the same until the confirmation.
     digest: String,
-    /// What may vary a little.
+    /// The numbers that may vary a little until the confirmation.
     numbers: Vec<u64>,
-    /// Even without effects, it must not hit a replacement with the same name.
+    /// Even a removal without effects must not hit a replacement with the same name.
     is_removal: bool,
 }
 
@@ -27,6 +27,7 @@ impl Plan {
         if !visit.state.has(Feature::CentralManagement) {
             return Ok(Plan::default());
         }
+
         let is_window = matches!(step, Step::StartMaintenance(_));
         let is_removal = matches!(step, Step::EndMaintenance(_) | Step::RemoveReceiver(_));
         let own_maintenance = if let Step::SetAttributes(request) = &step {
@@ -34,14 +35,18 @@ impl Plan {
         } else {
             None
         };
+
         let request =
             PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
         let mut response = ManagementClient::new(visit.channel()).plan(request).await?.into_inner();
         if let Some(failure) = response.failures.pop() {
             return Err(Status::new(failure.code.into(), failure.message));
         }
-        // The title of the form says that already.
-        if let Some((all, name)) = response.effects.as_mut().zip(own_maintenance) {
+
+        // The title of the form already says that this maintenance starts.
+        if let Some(all) = &mut response.effects
+            && let Some(name) = own_maintenance
+        {
             all.effects.retain(|effect| {
                 effect.kind() != EffectKind::MaintenanceBegins || effect.name != name
             });
@@ -67,7 +72,7 @@ impl Plan {
         Plan { lines, digest: hex::encode(digest.finalize()), numbers, is_removal: false }
     }
 
-    /// The form sends it as `confirmed`, so that other effects need another confirmation.
+    /// The form sends the version as `confirmed`, so that other effects need another confirmation.
     pub(super) fn version(&self) -> String {
         self.numbers.iter().fold(self.digest.clone(), |text, number| format!("{text}.{number}"))
     }

@@ -42,7 +42,7 @@ pub(super) fn page(visit: &Visit, status: &Status) -> HttpResponse {
         StatusCode::BAD_REQUEST => "Invalid request",
         _ => "Not available",
     };
-    // It recovers by itself.
+    // After an error of the server, the page reloads itself until the server has recovered.
     let is_live = code.is_server_error() && !visit.is_post();
     let frame = Frame { is_live, ..visit.frame(title, Command::default()) };
     visit.respond(code, Problem { frame, text: explain(visit, status) }.render())
@@ -58,18 +58,10 @@ pub(super) fn explain(visit: &Visit, status: &Status) -> String {
             if visit.is_post() { change } else { "" }
         );
     }
+
     match rejection(status) {
         Some(denial) if denial.kind() == RejectionKind::NotAuthorized => {
-            let needed =
-                denial.permissions.iter().filter_map(|number| Permission::try_from(*number).ok());
-            let roles = ROLES
-                .into_iter()
-                .filter(|role| needed.clone().all(|permission| role.permits(permission)));
-            let role = roles
-                .min_by_key(|role| role.permissions().len())
-                .map_or("clusterAdmin", |role| role.name);
-            let is_view = |rpc: &Rpc| matches!(rpc.access, AccessRule::View(p) if denial.permissions == [i32::from(p)]);
-            let role = if RPCS.iter().any(is_view) { "fleetViewer" } else { role };
+            let role = needed_role(&denial.permissions);
             format!(
                 "You need the role {role}. An administrator can add it on the page Roles and \
                  tokens."
@@ -82,6 +74,23 @@ pub(super) fn explain(visit: &Visit, status: &Status) -> String {
         }
         _ => sentence(status.message()),
     }
+}
+
+/// The role to suggest to a visitor who lacks these permissions.
+fn needed_role(permissions: &[i32]) -> &'static str {
+    let is_view = |rpc: &Rpc| {
+        let AccessRule::View(permission) = rpc.access else { return false };
+        permissions == [i32::from(permission)]
+    };
+    if RPCS.iter().any(is_view) {
+        return "fleetViewer";
+    }
+
+    let needed = permissions.iter().filter_map(|number| Permission::try_from(*number).ok());
+    let sufficient =
+        ROLES.into_iter().filter(|role| needed.clone().all(|permission| role.permits(permission)));
+    let smallest = sufficient.min_by_key(|role| role.permissions().len());
+    smallest.map_or("clusterAdmin", |role| role.name)
 }
 
 /// A part of a response that the API always has.

@@ -47,7 +47,7 @@ pub(super) fn demand(visit: &Visit) -> HttpResponse {
     if visit.is_update() || visit.request.path() == "/console/live" {
         return HttpResponse::Unauthorized().finish();
     }
-    let next = Some(visit.url()).filter(|url| *url != "/console").unwrap_or_default();
+    let next = if visit.url() == "/console" { "" } else { visit.url() };
     let location = url("/console/sign-in", &[("next", next)]);
     if visit.is_post() {
         return visit.done(

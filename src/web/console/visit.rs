@@ -43,7 +43,7 @@ pub(super) struct Visit {
     api: LocalApi,
     /// The value of [`Cookie::Session`], or a new one.
     secret: String,
-    /// Those of the form, then those of the query.
+    /// The parameters of the form, followed by the parameters of the query.
     parameters: Vec<(String, String)>,
     is_notice_shown: Cell<bool>,
 }
@@ -58,19 +58,12 @@ impl Visit {
         let current = current_state(server).await;
         let has_quorum = current.is_some();
         let state = current.unwrap_or_else(|| server.reader.local());
+
         let secret = Cookies { server, request: &request }.get(Cookie::Session);
         let session =
             ConsoleSessions(server).find(&state, &secret).filter(|session| !session.record.is_link);
-        let principal = session.as_ref().and_then(|session| {
-            match state.authenticate(Some(&caller(&session.token)), server.now()) {
-                Ok(token) => Some(token.subject.to_string()),
-                // The pages say that the license has expired.
-                Err(rejection) if rejection.kind() == RejectionKind::GateClosed => {
-                    Some(rejection.subject)
-                }
-                Err(_) => None,
-            }
-        });
+        let principal = session.as_ref().and_then(|session| principal_of(server, &state, session));
+
         let pairs = form_urlencoded::parse(form)
             .chain(form_urlencoded::parse(request.query_string().as_bytes()));
         let parameters = pairs.map(|(name, value)| (name.into(), value.into())).collect();
@@ -174,15 +167,15 @@ impl Visit {
         Cookies { server: self.server, request: &self.request }
     }
 
-    /// Against CSRF: every form contains it, and other websites cannot know it.
+    /// The token against CSRF. Every form contains it, and other websites cannot know it.
     pub(super) fn form_token(&self) -> String {
         hex::encode(secret::token_digest(format!("form {}", self.secret)))
     }
 
     pub(super) fn has_form_token(&self) -> bool {
         let sent = self.get("form-token");
-        let own = self.form_token();
-        secret::is_same(&secret::token_digest(sent), &secret::token_digest(own))
+        let expected = self.form_token();
+        secret::is_same(&secret::token_digest(sent), &secret::token_digest(expected))
     }
 
     /// The result of the last form, which is shown once.
@@ -238,6 +231,15 @@ async fn current_state(server: &ServerContext) -> Option<State> {
     server.replica.retry(deadline, |attempt| server.reader.read_linearizable(attempt)).await.ok()
 }
 
+fn principal_of(server: &ServerContext, state: &State, session: &OpenSession) -> Option<String> {
+    match state.authenticate(Some(&caller(&session.token)), server.now()) {
+        Ok(token) => Some(token.subject.to_string()),
+        // The user stays signed in, so that the pages can say that the license has expired.
+        Err(rejection) if rejection.kind() == RejectionKind::GateClosed => Some(rejection.subject),
+        Err(_) => None,
+    }
+}
+
 pub(super) fn caller(token: &str) -> Caller {
     Caller { who: Some(Who::TokenDigest(secret::token_digest(token).to_vec().into())) }
 }
@@ -255,10 +257,9 @@ pub(super) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
 
 /// `text` if it is a page of the console, else the overview: a link must not lead elsewhere.
 pub(super) fn own_page(text: &str) -> &str {
-    let rest = text
-        .strip_prefix("/console")
-        .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
-    let is_own = rest.is_some() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    let Some(suffix) = text.strip_prefix("/console") else { return "/console" };
+    let is_below = suffix.is_empty() || suffix.starts_with(['/', '?']);
+    let is_own = is_below && text.bytes().all(|byte| byte.is_ascii_graphic());
     if is_own { text } else { "/console" }
 }
 

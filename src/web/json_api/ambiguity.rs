@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use prost_reflect::{DynamicMessage, ReflectMessage as _, Value};
+use prost_reflect::{DynamicMessage, FieldDescriptor, ReflectMessage as _, Value};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 /// JSON without its scalars. No object has a key twice.
@@ -16,13 +16,13 @@ pub(super) enum Shape {
 impl Shape {
     /// Makes the `message` that was parsed from this JSON mean what the JSON says.
     pub(super) fn resolve(&self, message: &mut DynamicMessage) -> Result<(), String> {
-        let (Shape::Object(entries), descriptor) = (self, message.descriptor()) else {
-            return Ok(());
-        };
-        // Their JSON does not consist of their fields.
+        let Shape::Object(entries) = self else { return Ok(()) };
+        let descriptor = message.descriptor();
+        // The JSON of the well-known types does not consist of their fields.
         if descriptor.package_name() == "google.protobuf" {
             return Ok(());
         }
+
         let mut seen = BTreeSet::new();
         for (key, shape) in entries {
             let field = descriptor
@@ -32,22 +32,11 @@ impl Shape {
             if !seen.insert(field.number()) {
                 return Err(format!("the field {} is given twice", field.json_name()));
             }
+
             if message.has_field(&field) {
                 shape.resolve_value(message.get_field_mut(&field))?;
             } else if matches!(shape, Shape::List(_)) {
-                match field.full_name() {
-                    // No cluster has this ID.
-                    "muster.v1.ClusterFilter.ids" => {
-                        message.set_field(&field, Value::List(vec![Value::String(String::new())]));
-                    }
-                    "muster.v1.MaintenanceWindow.clusters" if !has_selector(message) => {
-                        return Err(
-                            "the empty list selects no cluster, so no maintenance was started"
-                                .to_owned(),
-                        );
-                    }
-                    _ => (),
-                }
+                resolve_empty_list(message, &field)?;
             }
         }
         Ok(())
@@ -72,6 +61,21 @@ impl Shape {
                 1 + entries.iter().map(|(_, inner)| inner.depth()).max().unwrap_or(0)
             }
         }
+    }
+}
+
+/// A missing list selects all clusters, but an explicitly empty list must select none.
+fn resolve_empty_list(message: &mut DynamicMessage, field: &FieldDescriptor) -> Result<(), String> {
+    match field.full_name() {
+        "muster.v1.ClusterFilter.ids" => {
+            // No cluster has the empty ID.
+            message.set_field(field, Value::List(vec![Value::String(String::new())]));
+            Ok(())
+        }
+        "muster.v1.MaintenanceWindow.clusters" if !has_selector(message) => {
+            Err("the empty list selects no cluster, so no maintenance was started".to_owned())
+        }
+        _ => Ok(()),
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) fn all() -> &'static [Method] {
     &METHODS
 }
 
-/// `path` is that of gRPC.
+/// Finds a method by its gRPC path.
 pub(super) fn find(path: &str) -> Option<&'static Method> {
     all().iter().find(|method| method.rpc.path == path)
 }

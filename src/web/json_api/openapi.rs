@@ -29,6 +29,7 @@ pub(super) fn document() -> Value {
         });
     }
     schemas.0.insert("Error".to_owned(), error_schema());
+
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Muster", "version": env!("CARGO_PKG_VERSION"), "description": USAGE},
@@ -62,6 +63,7 @@ fn operation(method: &Method, schemas: &mut Schemas) -> Value {
     let is_open = method.rpc.access == AccessRule::Open;
     let security = if is_open { json!([]) } else { json!([{"token": []}]) };
     let parameters = ["muster-request-id", TIMEOUT, "staleness"];
+
     let operation = json!({
         "operationId": descriptor.full_name().replace('.', "_"),
         "summary": descriptor.name(),

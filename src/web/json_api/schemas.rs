@@ -77,8 +77,10 @@ impl Schemas {
             let mut lines = vec![comment(&file, descriptor.path())];
             for value in descriptor.values() {
                 names.push(value.name().to_owned());
-                let text = Some(comment(&file, value.path())).filter(|it| !it.is_empty());
-                lines.extend(text.map(|text| format!("- `{}`: {text}", value.name())));
+                let text = comment(&file, value.path());
+                if !text.is_empty() {
+                    lines.push(format!("- `{}`: {text}", value.name()));
+                }
             }
             described(json!({"type": "string", "enum": names}), lines.join("\n").trim())
         });

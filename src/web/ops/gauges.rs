@@ -10,12 +10,15 @@ use muster_state::license::effective_expiry;
 use muster_state::notifications::queue_len;
 use prost_types::Timestamp;
 
-/// Sets all gauges, except for those of [`muster_monitoring::gauges::scan`]: the cost does not depend on
-/// the number of clusters.
+/// Sets the gauges whose cost does not depend on the number of clusters.
+/// [`muster_monitoring::gauges::scan`] computes the remaining ones.
 pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
     let is_current = reader.has_caught_up();
     let state = reader.local();
-    fleet.update(&state, is_current);
+    fleet.update(&state);
+    if is_current {
+        fleet.count_transitions(state.fleet().transitions());
+    }
     update_license_gauges(&state);
     update_object_counts(&state);
     update_notification_queue(&state);
@@ -36,6 +39,7 @@ fn update_license_gauges(state: &State) {
     gauge!("muster_restore_quarantined").set(f64::from(u8::from(quarantine.is_active())));
     let unknown = u64::try_from(quarantine.len()).unwrap_or(u64::MAX);
     gauge!("muster_restore_unknown_clusters").set(to_f64(unknown));
+
     let license = state.licensing().record();
     let seconds = |time: Option<Timestamp>| {
         to_f64(time.map_or(0, |time| u64::try_from(time.seconds).unwrap_or(0)))
@@ -44,6 +48,7 @@ fn update_license_gauges(state: &State) {
     gauge!("muster_license_expiry_timestamp_seconds").set(seconds(expires));
     let end = license.and_then(|license| effective_expiry(license));
     gauge!("muster_license_end_timestamp_seconds").set(seconds(end));
+
     gauge!("muster_audit_records").set(to_f64(u64::try_from(state.audit().len()).unwrap_or(0)));
     gauge!("muster_audit_last_sequence").set(to_f64(state.audit().last().sequence));
 }

@@ -9,9 +9,9 @@ use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage as _, HttpResponse};
 use muster_login::provider::ProviderView;
 
-/// For any origin.
+/// Any origin may read these paths.
 const DOCUMENTS: [&str; 2] = ["/.well-known/openid-configuration", "/keys"];
-/// For the origins of public clients.
+/// Only the origins of public clients may call these paths.
 const ENDPOINTS: [&str; 4] = ["/token", "/token/revoke", "/userinfo", "/device/code"];
 
 /// Middleware below the issuer's path.
@@ -34,6 +34,7 @@ pub(super) async fn allow_origins(
         None
     };
     let Some(allowed) = allowed else { return next.call(request).await };
+
     let mut response = if request.method() == Method::OPTIONS {
         let preflight = HttpResponse::NoContent()
             .insert_header((header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"))
@@ -44,6 +45,7 @@ pub(super) async fn allow_origins(
     } else {
         next.call(request).await?
     };
+
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
     if is_endpoint {

@@ -20,6 +20,7 @@ impl ProviderRequest {
             let form = DeviceCodeForm { issuer_path, typed };
             render(HttpResponse::build(status).insert_header(form_policy()), &form)
         };
+
         if typed.is_empty() {
             return code_form(StatusCode::OK);
         }
@@ -28,6 +29,7 @@ impl ProviderRequest {
             Ok(None) => return mark_as_stale(code_form(StatusCode::BAD_REQUEST)),
             Err(seconds) => return too_many(pages::TOO_MANY, seconds),
         };
+
         let Some((token, cookie)) = self.new_form_token(&login.user_code) else {
             return pages::NO_DATA_KEY.response();
         };

@@ -68,7 +68,7 @@ impl ProviderRequest {
         self.http.match_info().load().unwrap_or_default()
     }
 
-    /// The request of an application, or that of a device which the user has confirmed.
+    /// The authorization request of an application, or of a device that the user has confirmed.
     fn authorization_request(
         &self,
         parameters: &Parameters,
@@ -99,20 +99,25 @@ impl ProviderRequest {
             Ok(request) => request,
             Err(error) => return self.start_error_response(&error),
         };
+
         let query = parameters.without("connector_id");
         let link = |id: &str| format!("{}?{query}", connector_path(self.view.issuer().path(), id));
-        let named = parameters.get("connector_id");
+        let requested = parameters.get("connector_id");
         let session = self.view.session(self.cookie(Cookie::Session));
         let session = if request.anew || request.select_account { None } else { session };
-        match (choices.as_slice(), session) {
-            _ if !named.is_empty() => return self.redirect_at_start(&link(named)),
-            (_, Some(session)) => return self.start_login_at(&session.connector_id).await,
-            _ if request.is_silent => {
-                return self.start_error_response(&self.view.login_required(&request));
-            }
-            ([only], None) => return self.redirect_at_start(&link(&only.id)),
-            _ => (),
+        if !requested.is_empty() {
+            return self.redirect_at_start(&link(requested));
         }
+        if let Some(session) = session {
+            return self.start_login_at(&session.connector_id).await;
+        }
+        if request.is_silent {
+            return self.start_error_response(&self.view.login_required(&request));
+        }
+        if let [only] = choices.as_slice() {
+            return self.redirect_at_start(&link(&only.id));
+        }
+
         let is_last = |id: &str| hex::encode(id) == self.cookie(Cookie::LastConnector);
         choices.sort_by_key(|it| !is_last(&it.id));
         let page = ConnectorSelection {
@@ -150,8 +155,10 @@ impl ProviderRequest {
         let provider = self.provider();
         let visitor = self.visitor();
         let request = self.authorization_request(parameters)?;
-        let hinted = (&request, parameters.get("id_token_hint"));
-        if let Some(url) = provider.resume_session(&self.view, connector, hinted, &visitor).await? {
+        let hint = parameters.get("id_token_hint");
+        if let Some(url) =
+            provider.resume_session(&self.view, connector, &request, hint, &visitor).await?
+        {
             count("signed_in");
             return Ok(self.redirect_at_start(&url));
         }
@@ -208,7 +215,7 @@ impl ProviderRequest {
 
     fn report_connector_error(&self, connector: &str, error: &LoginError) {
         if let LoginError::Connector(error) = error {
-            self.note_login(connector, false);
+            self.note_failed_login(connector);
             let reference = self.reference();
             self.audit_failed_login(format!("login at {connector}, error {reference}: {error}"));
         } else if let LoginError::EmailUnverified = error {
@@ -255,23 +262,30 @@ impl ProviderRequest {
         if self.http.method() != Method::POST {
             return self.password_form(&login, prompt, None);
         }
+
         // Old browsers ignore `SameSite` and send the cookie in cross-site requests.
         let site = self.http.headers().get(FETCH_SITE).and_then(|site| site.to_str().ok());
         if site == Some("cross-site") {
             return pages::CROSS_SITE.response();
         }
+        self.sign_in_with_password(&login, prompt).await
+    }
+
+    async fn sign_in_with_password(&self, login: &PendingLogin, prompt: &str) -> HttpResponse {
+        let connector = login.transaction.connector.as_str();
         let name = self.form.get("login");
         let password = self.form.get("password");
         let attempt = match self.check_password_limit(connector, name) {
             Ok(attempt) => attempt,
             Err(seconds) => return too_many(pages::TOO_MANY_PASSWORDS, seconds),
         };
+
         let provider = self.provider();
         let visitor = self.visitor();
-        match provider.check_password(&self.view, &login, (name, password), &visitor).await {
+        match provider.check_password(&self.view, login, name, password, &visitor).await {
             Ok(Some(signed_in)) => {
                 attempt.succeeded();
-                self.redirect_signed_in(&login, &signed_in)
+                self.redirect_signed_in(login, &signed_in)
             }
             Ok(None) => {
                 count("wrong_password");
@@ -279,10 +293,10 @@ impl ProviderRequest {
                 self.audit_refusal(format!("login at {connector}"), "PASSWORD_WRONG");
                 if let Some(interval) = attempt.failed() {
                     provider
-                        .count_wrong_password(&self.view, (connector, name), interval, &visitor)
+                        .count_wrong_password(&self.view, connector, name, interval, &visitor)
                         .await;
                 }
-                self.password_form(&login, prompt, Some(name))
+                self.password_form(login, prompt, Some(name))
             }
             Err(error) => {
                 attempt.not_checked();
@@ -320,11 +334,14 @@ impl ProviderRequest {
         let Some(login) = self.pending_login().filter(|login| login.prompt.is_none()) else {
             return self.invalid_login_response();
         };
+
         let connector = &login.transaction.connector;
         let proxy_headers =
             if self.connector() == *connector { self.proxy_headers() } else { None };
-        let response = (self.query(), proxy_headers);
-        match self.provider().handle_callback(&self.view, &login, response, &self.visitor()).await {
+        let query = self.query();
+        let provider = self.provider();
+        let visitor = self.visitor();
+        match provider.handle_callback(&self.view, &login, query, proxy_headers, &visitor).await {
             Ok(CallbackOutcome::SignedIn(signed_in)) => self.redirect_signed_in(&login, &signed_in),
             Ok(CallbackOutcome::Retry(started)) => {
                 tracing::info!(
@@ -346,21 +363,27 @@ impl ProviderRequest {
         if let Err(seconds) = self.check_page_limit(Limit::Callback) {
             return too_many(pages::TOO_MANY, seconds);
         }
+
         let provider = self.provider();
         let response = self.form.get("SAMLResponse");
-        let Some(login) = self.view.parse_relay_state(self.form.get("RelayState")) else {
+        let Some(relay_state) = self.view.parse_relay_state(self.form.get("RelayState")) else {
             return match provider.portal_application(&self.view, response).await {
                 Some(url) => redirect(StatusCode::SEE_OTHER, &url),
                 None => mark_as_stale(pages::NOT_STARTED_HERE.response()),
             };
         };
-        match provider.accept_assertion(&self.view, login, response, &self.visitor()).await {
+
+        match provider.accept_assertion(&self.view, relay_state, response, &self.visitor()).await {
             Ok(query) => redirect(StatusCode::SEE_OTHER, &format!("{}?{query}", self.http.path())),
             Err(error) => {
-                self.report_connector_error(login.0, &error);
+                self.report_connector_error(relay_state.connector_id, &error);
                 if matches!(&error, LoginError::Connector(error) if error.is_saml_refusal()) {
                     // Only the next request has the cookie of the session that must end.
-                    let url = format!("{}?state={}&error=access_denied", self.http.path(), login.1);
+                    let url = format!(
+                        "{}?state={}&error=access_denied",
+                        self.http.path(),
+                        relay_state.login_id
+                    );
                     return redirect(StatusCode::SEE_OTHER, &url);
                 }
                 self.error_response(&error, pages::callback_error_message(&error))
@@ -380,7 +403,7 @@ impl ProviderRequest {
 
     fn redirect_signed_in(&self, login: &PendingLogin, signed_in: &SignedIn) -> HttpResponse {
         count("signed_in");
-        self.note_login(&login.transaction.connector, true);
+        self.note_successful_login(&login.transaction.connector);
         let mut response =
             self.delete_login(redirect(StatusCode::SEE_OTHER, &signed_in.url), login);
         let issuer = self.view.issuer();

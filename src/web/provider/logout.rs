@@ -20,23 +20,26 @@ impl ProviderRequest {
         if self.http.method() == Method::POST && token.is_empty() {
             return self.logout_by_post().await;
         }
+
         let request = self.view.parse_logout(&self.query());
         let visitor = self.visitor();
         let hinted = self.view.session_by_id(&request.session_id);
-        let own =
+        let browser_session =
             self.view.session_to_end(&visitor.session).filter(|it| it.id != request.session_id);
-        let confirmed = own.filter(|it| self.is_form_token(token, &it.id));
+        let confirmed = browser_session.filter(|it| self.is_form_token(token, &it.id));
+
         for session in hinted.into_iter().chain(confirmed) {
             if let Err(error) = self.provider().end_session(&session.id, &visitor).await {
                 return self.error_response(&error, pages::LOGOUT_FAILED);
             }
         }
-        if let Some(session) = own
+        if let Some(session) = browser_session
             && confirmed.is_none()
         {
             let user = session.person.as_ref().map_or("", |it| it.email.as_str());
             return self.logout_form(&session.id, user);
         }
+
         let has_ended = hinted.or(confirmed).is_some();
         match request.error {
             None => (),
@@ -50,6 +53,7 @@ impl ProviderRequest {
                 return mark_as_stale(pages::LOGOUT_URI_UNREGISTERED.response());
             }
         }
+
         let mut response = match request.redirect {
             Some(url) => redirect(StatusCode::SEE_OTHER, &url),
             None => pages::SIGNED_OUT.response(),
@@ -58,8 +62,8 @@ impl ProviderRequest {
         if has_ended || request.session_id.is_empty() { response } else { mark_as_stale(response) }
     }
 
-    /// The form of an application comes from another site, and so without the cookie. The browser sends
-    /// that after a redirect, which omits the ID token: with many groups, it is too long for a URL.
+    /// The form of an application comes from another site, and so without the cookie. A redirect makes
+    /// the browser send the cookie. The redirect omits the ID token, which can be too long for a URL.
     async fn logout_by_post(&self) -> HttpResponse {
         let request = self.view.parse_logout(&self.form);
         let hinted = self.view.session_by_id(&request.session_id);
@@ -68,6 +72,7 @@ impl ProviderRequest {
         {
             return self.error_response(&error, pages::LOGOUT_FAILED);
         }
+
         let mut query = form_urlencoded::Serializer::new(String::new());
         match request.error {
             Some(LogoutError::InvalidHint) => {
@@ -82,6 +87,7 @@ impl ProviderRequest {
                 query.append_pair("client_id", &request.client_id).extend_pairs(given);
             }
         }
+
         let response =
             redirect(StatusCode::SEE_OTHER, &format!("{}?{}", self.http.path(), query.finish()));
         if hinted.is_some() { response } else { mark_as_stale(response) }

@@ -82,7 +82,7 @@ pub(super) async fn read_form(
     mut request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, Error> {
-    // Its bodies are far larger, so they are read only after the token is checked.
+    // SCIM bodies are far larger, so they are read only after the token is checked.
     if server.is_scim(request.path()) {
         return next.call(request).await;
     }
@@ -142,6 +142,7 @@ pub(super) async fn strip_issuer_path(
     if request.extensions().contains::<Encrypted>() {
         server.check_scheme(view.issuer());
     }
+
     let allows_hsts = view.issuer().allows_hsts();
     let mut response = match path_below(view.issuer(), request.path()) {
         None => request.into_response(pages::NOT_FOUND.response()),
@@ -216,7 +217,7 @@ impl ProviderRequest {
     ) -> Result<SecretAttempt, u64> {
         let (peer, forwarded) = client_addresses(&self.http);
         let group = self.provider().wrong_passwords(&self.view, connector, name);
-        self.server.context.limits.check_password(peer, &forwarded, (connector, name), group)
+        self.server.context.limits.check_password(peer, &forwarded, connector, name, group)
     }
 
     /// Checks the rate limit before the user code of a device or an unknown SCIM token is looked up.
@@ -290,9 +291,12 @@ impl ProviderRequest {
 
     /// Whether this browser has got `token` with a form about `subject`.
     pub(super) fn is_form_token(&self, token: &str, subject: &str) -> bool {
-        let secret = Some(self.cookie(Cookie::Form)).filter(|secret| !secret.is_empty());
-        let expected = secret.and_then(|secret| self.form_token(secret, subject));
-        expected.is_some_and(|expected| is_same(&token_digest(expected), &token_digest(token)))
+        let secret = self.cookie(Cookie::Form);
+        if secret.is_empty() {
+            return false;
+        }
+        let Some(expected) = self.form_token(secret, subject) else { return false };
+        is_same(&token_digest(expected), &token_digest(token))
     }
 
     fn form_token(&self, secret: &str, subject: &str) -> Option<String> {
@@ -323,8 +327,12 @@ impl ProviderRequest {
         });
     }
 
-    pub(super) fn note_login(&self, connector: &str, has_worked: bool) {
-        self.server.context.connector_states.note_login(connector, has_worked);
+    pub(super) fn note_successful_login(&self, connector: &str) {
+        self.server.context.connector_states.note_successful_login(connector);
+    }
+
+    pub(super) fn note_failed_login(&self, connector: &str) {
+        self.server.context.connector_states.note_failed_login(connector);
     }
 
     pub(super) fn audit_failed_login(&self, resource: String) {

@@ -13,8 +13,7 @@ use tokio::time::Instant;
 
 use super::request::ProviderRequest;
 
-/// For one request. Shorter than the timeout of applications, which is 3.5 s for some, so that they
-/// receive the error and can retry.
+/// Applications wait longer than this, though some only 3.5 s, so they receive the error and can retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Value of `Retry-After`, in seconds.
 const RETRY_AFTER_SECONDS: u64 = 1;
@@ -47,7 +46,7 @@ pub(super) async fn introspect(request: ProviderRequest) -> HttpResponse {
 
 /// `/device/code`.
 pub(super) async fn start_device_login(request: ProviderRequest) -> HttpResponse {
-    // A public client needs no secret for it.
+    // Every start is rate limited, because a public client needs no secret.
     if let Err(seconds) = request.check_page_limit(Limit::LoginStart) {
         return too_many(seconds);
     }
@@ -59,7 +58,7 @@ pub(super) async fn start_device_login(request: ProviderRequest) -> HttpResponse
 }
 
 fn too_many(seconds: u64) -> HttpResponse {
-    let mut response = error_response(TokenError::Unavailable, false);
+    let mut response = error_response(TokenError::Unavailable, None);
     *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
     response.headers_mut().insert(RETRY_AFTER, seconds.into());
     response
@@ -74,11 +73,13 @@ async fn authenticated(
     let origin = request.origin();
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     let parameters = TokenRequest { authorization, form: &request.form, origin: &origin, deadline };
+
     let client = parameters.client_id();
     let attempt = match request.check_secret_limit(&client) {
         Ok(attempt) => attempt,
         Err(seconds) => return too_many(seconds),
     };
+
     let result = operation(parameters).await;
     match &result {
         Err(TokenError::InvalidClient) => {
@@ -99,10 +100,13 @@ async fn authenticated(
             attempt.succeeded();
         }
     }
-    result.unwrap_or_else(|error| error_response(error, authorization.is_some()))
+
+    let challenge = authorization.is_some().then_some("Basic realm=\"muster\"");
+    result.unwrap_or_else(|error| error_response(error, challenge))
 }
 
-fn error_response(error: TokenError, by_header: bool) -> HttpResponse {
+/// The `challenge` becomes the header `WWW-Authenticate` if the status is 401.
+fn error_response(error: TokenError, challenge: Option<&'static str>) -> HttpResponse {
     let (status, name) = match error {
         TokenError::InvalidRequest(_) => (StatusCode::BAD_REQUEST, "invalid_request"),
         TokenError::InvalidClient => (StatusCode::UNAUTHORIZED, "invalid_client"),
@@ -115,9 +119,12 @@ fn error_response(error: TokenError, by_header: bool) -> HttpResponse {
         TokenError::ExpiredToken => (StatusCode::BAD_REQUEST, "expired_token"),
         TokenError::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable"),
     };
+
     let mut response = uncached_response(status);
-    if status == StatusCode::UNAUTHORIZED && by_header {
-        response.insert_header((WWW_AUTHENTICATE, "Basic realm=\"muster\""));
+    if status == StatusCode::UNAUTHORIZED
+        && let Some(challenge) = challenge
+    {
+        response.insert_header((WWW_AUTHENTICATE, challenge));
     }
     if error == TokenError::Unavailable {
         response.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
@@ -146,7 +153,7 @@ pub(super) async fn userinfo(request: ProviderRequest) -> HttpResponse {
             let body = json!({"error": "invalid_token"});
             uncached_response(StatusCode::UNAUTHORIZED).insert_header(challenge).json(body)
         }
-        Err(error) => error_response(error, false),
+        Err(error) => error_response(error, None),
     }
 }
 

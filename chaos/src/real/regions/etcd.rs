@@ -42,11 +42,14 @@ impl Etcd {
     pub(super) fn start(&mut self, at: usize) -> Result<(), String> {
         let stage = &self.stage;
         let Some(process @ None) = self.processes.get_mut(at) else { return Ok(()) };
+
         let heartbeat_ms = self.layout.round_trips.into_iter().fold(100, u64::max);
         let member = |at| format!("r{at}={}", url(stage, at, PEER_PORT));
         let members: Vec<String> = (0..self.layout.replicas).map(member).collect();
         let log = File::options().append(true).create(true).open(stage.folder.join("etcd.log"));
-        let (client, peer) = (url(stage, at, CLIENT_PORT), url(stage, at, PEER_PORT));
+        let client = url(stage, at, CLIENT_PORT);
+        let peer = url(stage, at, PEER_PORT);
+
         let mut words = stage.enter_replica_namespace(at).into_iter().chain(["etcd".to_owned()]);
         let started = Command::new(words.next().unwrap_or_default())
             .args(words)
@@ -104,7 +107,8 @@ impl EtcdClient {
     {
         let mut client = tonic::client::Grpc::new(self.0);
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (path, codec) = (PathAndQuery::from_static(method), tonic_prost::ProstCodec::default());
+        let path = PathAndQuery::from_static(method);
+        let codec = tonic_prost::ProstCodec::default();
         Ok(client.unary(Request::new(request), path, codec).await?.into_inner())
     }
 

@@ -73,6 +73,7 @@ impl Groups {
             print_line("etcd is not installed, so there is no comparison: chaos/real/install");
         }
         let etcd = has_etcd.then(|| Etcd::new(stage.clone(), network.layout)).transpose()?;
+
         let replicas = Replicas::prepare(stage, binary, &Capabilities::default())?;
         let is_previous_release = options.previous.is_some();
         let mut groups = Groups { network, replicas, etcd, is_previous_release };
@@ -83,6 +84,7 @@ impl Groups {
             }
             groups.start_host(at)?;
         }
+
         let activation_code = issue_activation_code(&groups.replicas)?;
         retry("the license", async || {
             let request =
@@ -90,9 +92,11 @@ impl Groups {
             ApiClient::new(groups.replicas.connection(0)?).activate(request).await.ok()
         })
         .await?;
+
         for (_, stores) in groups.systems() {
             retry("the first write", async || {
-                let (store, key) = (stores.first()?, HEARTBEAT_KEY.to_owned());
+                let store = stores.first()?;
+                let key = HEARTBEAT_KEY.to_owned();
                 // It may exist from an attempt without a response.
                 let _inserted = store.clone().insert(key.clone()).await;
                 store.clone().heartbeat(key).await.ok()
@@ -133,7 +137,8 @@ impl Groups {
         hosts.sort_by_key(|at| std::cmp::Reverse((Layout::region_of(*at), *at)));
         for at in hosts {
             self.use_current_release(at);
-            let (replicas, etcd) = (&mut self.replicas, &mut self.etcd);
+            let replicas = &mut self.replicas;
+            let etcd = &mut self.etcd;
             let muster = async { replicas.terminate(at).await.and_then(|_| replicas.start(at)) };
             let etcd = async {
                 let Some(etcd) = etcd else { return Ok(()) };
@@ -165,6 +170,7 @@ impl Groups {
         if self.is_previous_release {
             return Ok(());
         }
+
         retry("the preference for a region", async || {
             let regions = vec![(*REGIONS.get(HOME)?).to_owned()];
             let preference = LeaderPreference { regions, interval_seconds: MOVE_INTERVAL_SECONDS };
@@ -175,6 +181,7 @@ impl Groups {
             MembershipClient::new(self.replicas.connection(0)?).configure(request).await.ok()
         })
         .await?;
+
         let is_home = |leader: &(u64, usize)| Layout::region_of(leader.1) == HOME;
         let mut home_leader = None;
         for (name, stores) in self.systems() {

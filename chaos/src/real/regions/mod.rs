@@ -53,6 +53,7 @@ pub(super) async fn run(
     let layout = Layout::new(stage.initial_replicas, &options.round_trips)?;
     let network = Network::start(&stage, layout, args.seed)?;
     let mut groups = Groups::start(stage, binary, network, options).await?;
+
     let is_wanted = |it: &&Scenario| {
         options.scenarios.is_empty()
             || options.scenarios.contains(it)
@@ -67,6 +68,7 @@ pub(super) async fn run(
         let played = scenario.play(&mut groups).await;
         results.push(played.map_err(|why| format!("{}: {why}", scenario.description()))?);
     }
+
     if let Some(panic) = groups.replicas.panics().into_iter().next() {
         return Err(panic);
     }

@@ -86,6 +86,7 @@ impl Network {
                 stage.run_in_namespace(at, &["ip", "route", "add", &host, "via", &router])?;
             }
         }
+
         for (setting, value) in [
             ("conf/all/send_redirects", "0"),
             ("conf/br0/send_redirects", "0"),
@@ -94,9 +95,11 @@ impl Network {
             let path = Path::new("/proc/sys/net/ipv4").join(setting);
             write_kernel_file(&path, value).map_err(|error| error.to_string())?;
         }
+
         let queue = QUEUE.to_string();
         run_program(&["iptables", "-A", "FORWARD", "-j", "NFQUEUE", "--queue-num", &queue])
             .map_err(|error| error.to_string())?;
+
         let condition = Arc::new(Mutex::new(Condition::Normal));
         let mut links = Links {
             layout,
@@ -131,12 +134,12 @@ impl Links {
         let region = |at| {
             usize::from(*packet.get::<usize>(at)?).checked_sub(FIRST_HOST).map(Layout::region_of)
         };
-        let (now, Some((from, to))) = (Instant::now(), region(15).zip(region(19))) else {
-            return Some(Instant::now());
-        };
+        let now = Instant::now();
+        let Some((from, to)) = region(15).zip(region(19)) else { return Some(Instant::now()) };
         if from == to {
             return Some(now);
         }
+
         let mut delay = self.layout.round_trip_ms(from, to) * 500;
         let condition = *self.condition.lock().unwrap_or_else(PoisonError::into_inner);
         match condition {
@@ -147,6 +150,7 @@ impl Links {
         if self.rng.permille(LOST_PERMILLE) {
             return None;
         }
+
         let jitter = delay / JITTER_DIVISOR;
         let due = now + Duration::from_micros(self.rng.between(delay - jitter, delay + jitter));
         let last = self.last_arrivals.entry((from, to)).or_insert(due);

@@ -26,6 +26,7 @@ fn write_report(
          majority {majorities} ms. Cells have the regions {}.\n",
         REGIONS.join(" / ")
     )?;
+
     writeln!(
         page,
         "| fault | system | unavailable, s | median latency, ms | latency / majority | elections \
@@ -37,10 +38,12 @@ fn write_report(
             writeln!(page, "| {} | {} |", result.scenario.description(), row(layout, system))?;
         }
     }
+
     let muster = results.iter().filter_map(|result| result.systems.first());
     let regions: Vec<&RegionResult> = muster.flat_map(|system| &system.regions).collect();
     let sum = |count: fn(&RegionResult) -> usize| regions.iter().map(|it| count(it)).sum::<usize>();
-    let (writes, reads) = (sum(|it| it.writes), sum(|it| it.reads));
+    let writes = sum(|it| it.writes);
+    let reads = sum(|it| it.reads);
     writeln!(page, "\nChecked in Muster: {writes} acknowledged writes and {reads} reads.")?;
     results.iter().flat_map(|result| &result.traffic).try_for_each(|it| write_traffic(page, it))
 }

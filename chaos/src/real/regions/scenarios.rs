@@ -77,12 +77,14 @@ impl Scenario {
         groups.settle().await?;
         let traffic =
             if self == Scenario::None { Some(measure_traffic(groups).await) } else { None };
+
         let mut running = Vec::new();
         for (name, stores) in groups.systems() {
             let before = retry("a leader", async || leadership(&stores).await).await?;
             running.push((name, before, Workload::start(&groups.network.layout, &stores), stores));
         }
         sleep(MARGIN).await;
+
         self.inject(groups, running.first().map_or(0, |(_, (_, leader), ..)| *leader)).await?;
         let ended = Instant::now();
         retry("heartbeats in all regions", async || {
@@ -90,6 +92,7 @@ impl Scenario {
         })
         .await?;
         sleep(MARGIN).await;
+
         let mut systems = Vec::new();
         for (name, (term_before, _), mut workload, stores) in running {
             let stopped = workload.stop().await;

@@ -32,7 +32,8 @@ impl Store {
     pub(super) async fn insert(self, key: String) -> Result<(), Status> {
         match self {
             Store::Muster(connection) => {
-                let (secret, address) = (SECRET.to_owned(), format!("grpc://{key}:30650"));
+                let secret = SECRET.to_owned();
+                let address = format!("grpc://{key}:30650");
                 let request = AddClusterRequest { id: key, secret, address, ..Default::default() };
                 with_timeout(ApiClient::new(connection).add_cluster(request)).await.map(drop)
             }
@@ -44,7 +45,8 @@ impl Store {
     pub(super) async fn heartbeat(self, key: String) -> Result<(), Status> {
         match self {
             Store::Muster(connection) => {
-                let (secret, version) = (SECRET.to_owned(), "2.11.6".to_owned());
+                let secret = SECRET.to_owned();
+                let version = "2.11.6".to_owned();
                 let request = HeartbeatRequest { id: key, secret, version, ..Default::default() };
                 with_timeout(ApiClient::new(connection).heartbeat(request)).await.map(drop)
             }

@@ -124,7 +124,8 @@ impl Workload {
     pub(super) fn start(layout: &Layout, stores: &[Store]) -> Workload {
         let mut workload = Workload::start_heartbeats(layout, stores);
         for client in &workload.clients {
-            let (writer, reader) = (Arc::clone(client), Arc::clone(client));
+            let writer = Arc::clone(client);
+            let reader = Arc::clone(client);
             workload.tasks.spawn(async { writer.write_keys().await });
             workload.tasks.spawn(async { reader.read_keys().await });
         }
@@ -133,7 +134,8 @@ impl Workload {
 
     pub(super) fn start_heartbeats(layout: &Layout, stores: &[Store]) -> Workload {
         let newest_key = Arc::new(Mutex::new(HEARTBEAT_KEY.to_owned()));
-        let (mut clients, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut clients = Vec::new();
+        let mut tasks = JoinSet::new();
         for region in 0..REGIONS.len() {
             let client = Arc::new(RegionClient {
                 stores: layout

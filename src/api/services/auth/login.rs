@@ -45,6 +45,7 @@ impl AuthService {
             let off = rejection::new(RejectionKind::AuthNotActivated);
             return Err(CallError::Rejected(off).into());
         }
+
         let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
         let request = request.into_inner();
         let token = if !request.oidc_state.is_empty() {

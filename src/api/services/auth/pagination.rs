@@ -32,6 +32,7 @@ pub(super) fn extract(
         after.as_ref().map(|(subject, issued, digest)| (subject.as_str(), *issued, *digest));
     let robots = tokens.by_subject_prefix_after(principal::ROBOT_PREFIX, after);
     let (page, next) = page(search.scan(robots), size)?;
+
     let mut response = Response::new(ExtractAuthTokensResponse { tokens: page });
     if let Some(next) = next.and_then(|next| next.parse().ok()) {
         response.metadata_mut().insert(NEXT_PAGE_TOKEN, next);
@@ -57,6 +58,7 @@ fn page<'a>(
                  and pass {NEXT_PAGE_TOKEN} of each response as {PAGE_TOKEN} of the next request"
             )));
         }
+
         page.push(info);
         if size.is_some_and(|size| page.len() >= size) {
             let next = all.peek().map(|_| page_token(digest, token));

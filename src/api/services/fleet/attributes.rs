@@ -26,12 +26,11 @@ fn command(
     state: &State,
     now: LogTime,
 ) -> Result<SetClusterAttributes, Status> {
-    let labels = request.set_labels.iter();
     let until = log_time("maintenance_until", request.maintenance_until.as_ref())?;
-    let filter = if state.has(Feature::AttributedAudit) { request.filter.as_ref() } else { None };
     let name = &request.maintenance_name;
     let reason = &request.maintenance_reason;
-    if !(name.is_empty() && reason.is_empty()) && until.is_none_or(|until| until <= now) {
+    let describes_maintenance = !name.is_empty() || !reason.is_empty();
+    if describes_maintenance && until.is_none_or(|until| until <= now) {
         return Err(Status::invalid_argument(
             "the end of the maintenance is missing or in the past",
         ));
@@ -39,24 +38,26 @@ fn command(
     if !reason.is_empty() {
         require_incidents(state, "a reason for the maintenance of single clusters")?;
     }
+    let interval_ms =
+        request.interval.as_ref().map(|it| milliseconds("interval", it)).transpose()?;
+    let muted_until = check_muting(request, state, now)?;
+
+    let labels = request.set_labels.iter();
+    let filter = if state.has(Feature::AttributedAudit) { request.filter.as_ref() } else { None };
     Ok(SetClusterAttributes {
         clusters: Vec::new(),
         region: request.region.clone(),
         tier: request.tier.clone(),
         set_labels: labels.map(|(key, value)| label(key, value)).collect(),
         remove_labels: request.remove_labels.clone(),
-        interval_ms: request
-            .interval
-            .as_ref()
-            .map(|it| milliseconds("interval", it))
-            .transpose()?,
+        interval_ms,
         maintenance_until_us: until.map(|it| it.0),
-        // Clients always send it, so a group that cannot store it does not refuse it.
+        // Clients always send a name, so a group that cannot store the name ignores it.
         maintenance_name: if state.has(Feature::Incidents) { name.clone() } else { String::new() },
         maintenance_reason: reason.clone(),
         muted: request.muted,
         filter: filter.map(describe_filter).unwrap_or_default(),
-        muted_until_us: check_muting(request, state, now)?.0,
+        muted_until_us: muted_until.0,
         mute_reason: request.mute_reason.clone(),
     })
 }
@@ -104,7 +105,7 @@ fn label(key: &str, value: &str) -> Label {
 
 /// A change of attributes, which takes several log entries for many clusters.
 pub(crate) struct Change {
-    /// Without IDs.
+    /// The command without the IDs of the clusters.
     pub(super) command: SetClusterAttributes,
     pub(super) ids: Vec<String>,
 }
@@ -120,9 +121,11 @@ pub(crate) fn rehearse(
     if query.is_unrestricted() {
         return Err(required("SetAttributesRequest", "filter"));
     }
+
     let ends_maintenance = command.maintenance_until_us.is_some_and(|until| until <= now.0);
-    let has_only_windows =
-        |own: &Attributes| own.maintenance_until <= now && !own.maintenance_windows.is_empty();
+    let has_only_windows = |attributes: &Attributes| {
+        attributes.maintenance_until <= now && !attributes.maintenance_windows.is_empty()
+    };
     let mut ids = Vec::new();
     for (id, cluster) in run.search.scan(query.candidates(state)) {
         if !query.matches(id, cluster, now) {
@@ -137,6 +140,7 @@ pub(crate) fn rehearse(
         }
         ids.push(id.to_owned());
     }
+
     let change = Change { command, ids };
     change.rehearse(run)?;
     Ok(change)
@@ -160,7 +164,7 @@ impl Change {
             let Err(status) = run.execute(self.for_clusters(ids)) else { continue };
             for id in ids {
                 run.execute(self.for_clusters(std::slice::from_ref(id)))
-                    .map_err(|status| naming(&status, id))?;
+                    .map_err(|status| with_cluster_id(&status, id))?;
             }
             return Err(status);
         }
@@ -184,7 +188,7 @@ impl Change {
     }
 }
 
-fn naming(status: &Status, id: &str) -> Status {
+fn with_cluster_id(status: &Status, id: &str) -> Status {
     // Clients match the whole text of a denial.
     if status.code() == Code::PermissionDenied {
         return status.clone();

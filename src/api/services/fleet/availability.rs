@@ -19,6 +19,7 @@ pub(super) fn availability(
     if since >= until {
         return None;
     }
+
     let mut down_us = 0;
     let mut planned_us = 0;
     let mut count = 0;
@@ -28,6 +29,7 @@ pub(super) fn availability(
         // A maintenance divides one silence into adjacent periods.
         is_counted &= downtime.start_us == previous_end_us;
         previous_end_us = downtime.end_us;
+
         let end = if downtime.end_us == 0 { until.0 } else { downtime.end_us.min(until.0) };
         let length = end.saturating_sub(downtime.start_us.max(since.0));
         if downtime.is_planned {
@@ -38,6 +40,7 @@ pub(super) fn availability(
             is_counted = true;
         }
     }
+
     let expected = u128::from((until.0 - since.0).saturating_sub(planned_us));
     let up_ppm = (expected.saturating_sub(down_us.into()) * 1_000_000).checked_div(expected);
     Some(Availability {

@@ -28,22 +28,20 @@ pub(super) fn fleet_cluster(
     let monitoring = state.fleet().monitoring();
     let silence = monitoring.silence(cluster);
     let was_seen = cluster.last_heartbeat != LogTime::NEVER && monitoring.is_enabled();
-    let missed = if was_seen { silence.missed(now) } else { 0 };
+    let counted = if was_seen { silence.missed(now) } else { 0 };
     // After a long outage, the missing heartbeats are counted again, but the state stays.
-    let missed = missed.max(match cluster.health.status {
-        Health::Pending | Health::Healthy | Health::Recovering => 0,
-        Health::Late => 1,
-        Health::Missing => 2,
-        Health::Lost => 3,
-    });
+    let missed = counted.max(missed_at_least(cluster.health.status));
     let next = if was_seen { silence.next_status(cluster.health.status, now) } else { None };
     let (interval_ms, source) = monitoring.interval_ms(cluster);
+
+    // Of the maintenances that name the cluster, the one that ends last gives the name and reason.
     let attributes = cluster.attributes.as_deref();
-    let own =
+    let by_attributes =
         attributes.map(|it| (it.maintenance_until, &it.maintenance_name, &it.maintenance_reason));
-    let by_id = monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting);
-    let by_id = by_id.map(|it| (LogTime(it.end_us), &it.name, &it.reason));
-    let maintained = by_id.chain(own).max().filter(|(end, ..)| *end > now);
+    let windows = monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting);
+    let by_windows = windows.map(|it| (LogTime(it.end_us), &it.name, &it.reason));
+    let maintained = by_windows.chain(by_attributes).max().filter(|(end, ..)| *end > now);
+
     FleetCluster {
         id: id.to_owned(),
         address: cluster.address().to_owned(),
@@ -86,6 +84,16 @@ pub(super) fn fleet_cluster(
     }
 }
 
+/// The number of missed heartbeats that a state implies.
+fn missed_at_least(status: Health) -> u64 {
+    match status {
+        Health::Pending | Health::Healthy | Health::Recovering => 0,
+        Health::Late => 1,
+        Health::Missing => 2,
+        Health::Lost => 3,
+    }
+}
+
 pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> ClusterUrgency {
     let health = &cluster.health;
     let is_serious =
@@ -96,6 +104,7 @@ pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> Cluster
         || health.restarting
         || health.rejected;
     let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
+
     if cluster.is_muted() {
         ClusterUrgency::Muted
     } else if !has_problem || is_planned() {
@@ -115,20 +124,18 @@ pub(super) fn describe(
 ) -> Result<DescribeResponse, Status> {
     let cluster = state.fleet().get(id);
     let cluster = cluster.ok_or_else(|| Status::not_found("no cluster has this ID"))?;
+
     let monitoring = state.fleet().monitoring();
-    let heartbeats = monitoring.heartbeats(cluster, now).into_iter();
+    let heartbeats = monitoring.heartbeats(cluster, now).into_iter().map(|(time, result)| {
+        HeartbeatRecord { time: time.to_proto(), result: result_message(result).into() }
+    });
     let events = search.scan(monitoring.events().of_cluster(id).rev());
-    let windows = state.fleet().monitoring().maintenance().iter();
+    let windows = monitoring.maintenance().iter();
     let running = windows.filter(|parsed| !parsed.window.is_waiting && parsed.selects(id, cluster));
     Ok(DescribeResponse {
         maintenance: running.map(|parsed| window_message(&parsed.window, now)).collect(),
         cluster: Some(fleet_cluster(state, id, cluster, now)),
-        heartbeats: heartbeats
-            .map(|(time, result)| HeartbeatRecord {
-                time: time.to_proto(),
-                result: result_message(result).into(),
-            })
-            .collect(),
+        heartbeats: heartbeats.collect(),
         events: events.take(EVENTS_MAX).map(|event| event_message(event)).collect(),
         time: now.to_proto(),
     })

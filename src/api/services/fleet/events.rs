@@ -60,15 +60,12 @@ impl EventFilter {
     pub(super) fn new(request: EventsRequest) -> Result<EventFilter, Status> {
         let names: BTreeSet<String> = request.types.iter().map(|it| it.to_lowercase()).collect();
         let kinds = all_kinds().filter(|kind| names.contains(&kind_name(*kind).to_lowercase()));
-        let event = |name: &str, id: &str| {
-            let invalid = || Status::invalid_argument(format!("{name} is not the ID of an event"));
-            (!id.is_empty()).then(|| parse_event_id(id).ok_or_else(invalid)).transpose()
-        };
         Ok(EventFilter {
             kinds: (!names.is_empty()).then(|| kinds.map(i32::from).collect()),
             since: log_time("since", request.since.as_ref())?.unwrap_or(LogTime::NEVER),
-            after: event("after_id", &request.after_id)?,
-            before: event("before_id", &request.before_id)?.map_or(u64::MAX, |(_, number)| number),
+            after: optional_event_id("after_id", &request.after_id)?,
+            before: optional_event_id("before_id", &request.before_id)?
+                .map_or(u64::MAX, |(_, number)| number),
             cluster: request.cluster,
             last: usize::try_from(request.last).unwrap_or(usize::MAX),
             follow: request.follow,
@@ -80,6 +77,15 @@ impl EventFilter {
             && event.sequence < self.before
             && (self.cluster.is_empty() || event.subject == self.cluster)
     }
+}
+
+/// The time in milliseconds and the number of an event. None if the field is empty.
+fn optional_event_id(field: &str, id: &str) -> Result<Option<(u64, u64)>, Status> {
+    if id.is_empty() {
+        return Ok(None);
+    }
+    let invalid = || Status::invalid_argument(format!("{field} is not the ID of an event"));
+    parse_event_id(id).map(Some).ok_or_else(invalid)
 }
 
 /// Sends the requested events, and with `follow` also new ones until the stream ends.
@@ -104,6 +110,7 @@ pub(super) async fn send(
             position = Some(end);
             sender.send(message).await?;
         }
+
         if !filter.follow {
             return Ok(());
         }

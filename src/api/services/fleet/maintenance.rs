@@ -44,6 +44,7 @@ pub(super) async fn start(
         Ok(start)
     };
     let start = service.admission.dry_run(call, &state, rehearse).await?;
+
     if is_dry_run {
         call.origin.set_plain_read();
     } else {
@@ -75,6 +76,7 @@ pub(crate) fn rehearse_start(
             "a maintenance with a schedule has it; use another name, or delete that first";
         return Err(CallError::Rejected(invalid("name", problem)).into());
     }
+
     let replaced = end_of_single_clusters(run, &window.name);
     let command = log::StartMaintenance { window: Some(window.clone()) };
     run.execute(command.clone())?;
@@ -110,6 +112,7 @@ fn requested_window(
         .time_zone
         .parse()
         .map_err(|problem| CallError::Rejected(invalid("time zone", problem)))?;
+
     let mut window = log::MaintenanceWindow {
         name: given.name,
         selector: given.selector,
@@ -120,6 +123,7 @@ fn requested_window(
         clusters: given.clusters.into_iter().collect::<BTreeSet<_>>().into_iter().collect(),
         ..log::MaintenanceWindow::default()
     };
+
     let (start, end) = if window.schedule.is_empty() {
         (start, end.ok_or_else(|| required("MaintenanceWindow", "end"))?)
     } else if start.is_some() || end.is_some() {
@@ -165,6 +169,7 @@ impl End {
         let deletes_schedule = request.delete_schedule && run.after.has(Feature::Incidents);
         let recurs = window.is_some_and(|window| !window.schedule.is_empty()) && !deletes_schedule;
         let can_end = window.is_some_and(|window| !(recurs && window.is_waiting));
+
         let single_clusters = end_of_single_clusters(run, &name);
         let command = (can_end || single_clusters.ids.is_empty())
             .then_some(log::EndMaintenance { name, deletes_schedule });
@@ -172,17 +177,20 @@ impl End {
     }
 
     pub(crate) fn rehearse(self, run: &mut DryRun<'_>) -> Result<(), Status> {
-        self.command.map_or(Ok(()), |command| run.execute(command))?;
+        if let Some(command) = self.command {
+            run.execute(command)?;
+        }
         self.single_clusters.rehearse(run)
     }
 }
 
 fn end_of_single_clusters(run: &DryRun<'_>, name: &str) -> Change {
     let all = single_clusters(run.search, &run.after, run.now);
-    let named = all.filter(|(_, own)| !name.is_empty() && own.maintenance_name == name);
+    let matching =
+        all.filter(|(_, attributes)| !name.is_empty() && attributes.maintenance_name == name);
     Change {
         command: log::SetClusterAttributes { maintenance_until_us: Some(0), ..<_>::default() },
-        ids: named.map(|(id, _)| id.to_owned()).collect(),
+        ids: matching.map(|(id, _)| id.to_owned()).collect(),
     }
 }
 
@@ -202,12 +210,12 @@ pub(super) fn single_cluster_messages(
     state: &State,
     now: LogTime,
 ) -> Vec<MaintenanceWindow> {
-    let messages = single_clusters(search, state, now).map(|(id, own)| MaintenanceWindow {
-        name: own.maintenance_name.clone(),
+    let messages = single_clusters(search, state, now).map(|(id, attributes)| MaintenanceWindow {
+        name: attributes.maintenance_name.clone(),
         clusters: vec![id.to_owned()],
-        start: own.maintenance_since.to_proto(),
-        end: own.maintenance_until.to_proto(),
-        reason: own.maintenance_reason.clone(),
+        start: attributes.maintenance_since.to_proto(),
+        end: attributes.maintenance_until.to_proto(),
+        reason: attributes.maintenance_reason.clone(),
         ..MaintenanceWindow::default()
     });
     messages.take(SINGLE_CLUSTERS_MAX).collect()
@@ -230,6 +238,7 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         start = next;
         end = LogTime(next.0.saturating_add(window.duration_us));
     }
+
     let zone: Zone = window.time_zone.parse().unwrap_or_default();
     MaintenanceWindow {
         name: window.name.clone(),

@@ -122,6 +122,7 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         let state = self.monitored_state(&call).await?;
         let request = request.into_inner();
+
         let is_dry_run = request.dry_run;
         let rehearse = move |run: &mut DryRun<'_>| {
             let change = attributes::rehearse(run, &request)?;
@@ -134,6 +135,7 @@ impl fleet_server::Fleet for FleetService {
             Ok((change, response))
         };
         let (change, response) = self.admission.dry_run(&call, &state, rehearse).await?;
+
         if is_dry_run {
             call.origin.set_plain_read();
         } else {

@@ -70,7 +70,7 @@ impl Query {
         })
     }
 
-    /// Whether it matches all clusters.
+    /// Whether the query matches all clusters.
     pub(crate) fn is_unrestricted(&self) -> bool {
         let lists = [&self.regions, &self.tiers];
         let texts = [&self.id_prefix, &self.version, &self.text];
@@ -87,8 +87,9 @@ impl Query {
         &'a self,
         state: &'a State,
     ) -> impl Iterator<Item = (&'a str, &'a Cluster)> {
-        let named = self.ids.iter().filter_map(|id| Some((id.as_str(), state.fleet().get(id)?)));
-        named.chain(self.ids.is_empty().then(|| state.fleet().iter()).into_iter().flatten())
+        let by_id = self.ids.iter().filter_map(|id| Some((id.as_str(), state.fleet().get(id)?)));
+        let whole_fleet = if self.ids.is_empty() { Some(state.fleet().iter()) } else { None };
+        by_id.chain(whole_fleet.into_iter().flatten())
     }
 
     pub(crate) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
@@ -147,16 +148,9 @@ pub(super) fn page(
     let (clusters, next_page_token) = if request.order() == ListOrder::Severity {
         page_by_severity(search, state, now, query, request, size)?
     } else {
-        let after = state.fleet().iter_after(&request.page_token, &request.id_prefix);
-        let mut matching =
-            search.scan(after).filter(|(id, cluster)| query.matches(id, cluster, now));
-        let (clusters, _) = take_page(state, now, &mut matching, size);
-        let token = match (matching.next(), clusters.last()) {
-            (Some(_), Some(last)) => last.id.clone(),
-            _ => String::new(),
-        };
-        (clusters, token)
+        page_by_id(search, state, now, query, request, size)
     };
+
     Ok(ListResponse {
         clusters,
         next_page_token,
@@ -165,6 +159,26 @@ pub(super) fn page(
         time: now.to_proto(),
         counts: counts(state),
     })
+}
+
+/// The page token is the last ID.
+fn page_by_id(
+    search: &Search,
+    state: &State,
+    now: LogTime,
+    query: &Query,
+    request: &ListRequest,
+    size: usize,
+) -> (Vec<FleetCluster>, String) {
+    let after = state.fleet().iter_after(&request.page_token, &request.id_prefix);
+    let mut matching = search.scan(after).filter(|(id, cluster)| query.matches(id, cluster, now));
+    let (clusters, _) = take_page(state, now, &mut matching, size);
+
+    let token = match (matching.next(), clusters.last()) {
+        (Some(_), Some(last)) => last.id.clone(),
+        _ => String::new(),
+    };
+    (clusters, token)
 }
 
 /// The parts of a list with the critical clusters first.
@@ -180,6 +194,32 @@ fn part_of(state: &State, cluster: &Cluster, now: LogTime) -> &'static str {
     }
 }
 
+/// Where a page in the order of severity starts.
+struct PageStart<'a> {
+    /// The parts that remain. A list that is not divided has one part with an empty name.
+    parts: Vec<&'static str>,
+    /// The state and the ID of the last cluster on the previous page.
+    position: Option<(Health, &'a str)>,
+}
+
+/// None if the page token is not from [`page_by_severity`] with the same `critical_first`.
+fn page_start(request: &ListRequest) -> Option<PageStart<'_>> {
+    let mut parts = if request.critical_first { PARTS.to_vec() } else { vec![""] };
+    let mut token = request.page_token.as_str();
+    if token.is_empty() {
+        return Some(PageStart { parts, position: None });
+    }
+
+    if request.critical_first {
+        let (part, state_and_id) = token.split_once('/')?;
+        parts = parts.split_off(PARTS.iter().position(|it| *it == part)?);
+        token = state_and_id;
+    }
+    let (name, id) = token.split_once('/')?;
+    let status = Health::ALL.into_iter().find(|status| status.name() == name)?;
+    Some(PageStart { parts, position: Some((status, id)) })
+}
+
 /// The page token is the name of the last state, `/`, and the last ID. With the critical clusters
 /// first, the name of the last part and `/` precede it.
 fn page_by_severity(
@@ -190,23 +230,13 @@ fn page_by_severity(
     request: &ListRequest,
     size: usize,
 ) -> Result<(Vec<FleetCluster>, String), Status> {
+    let Some(PageStart { parts, mut position }) = page_start(request) else {
+        return Err(Status::invalid_argument("the page token is of another order"));
+    };
+
     let part_name = move |cluster: &Cluster| {
         if request.critical_first { part_of(state, cluster, now) } else { "" }
     };
-    let mut parts = if request.critical_first { PARTS.to_vec() } else { vec![""] };
-    let mut position = None;
-    if !request.page_token.is_empty() {
-        let invalid = || Status::invalid_argument("the page token is of another order");
-        let mut token = request.page_token.as_str();
-        if request.critical_first {
-            let (part, rest) = token.split_once('/').ok_or_else(invalid)?;
-            parts = parts.split_off(PARTS.iter().position(|it| *it == part).ok_or_else(invalid)?);
-            token = rest;
-        }
-        let (name, id) = token.split_once('/').unwrap_or_default();
-        let status = Health::ALL.into_iter().find(|status| status.name() == name);
-        position = Some((status.ok_or_else(invalid)?, id));
-    }
     let mut matching = parts
         .into_iter()
         .flat_map(|part| {
@@ -215,6 +245,7 @@ fn page_by_severity(
         })
         .filter(|(id, cluster)| query.matches(id, cluster, now));
     let (clusters, last) = take_page(state, now, &mut matching, size);
+
     let token = match (matching.next(), last) {
         (Some(_), Some((id, cluster))) => {
             let separator = if request.critical_first { "/" } else { "" };
@@ -239,7 +270,8 @@ fn by_severity<'a>(
         Some((last, _)) if last.rank() > status.rank() => None,
         _ => Some(""),
     };
-    // Of the other states, there is no list.
+
+    // Only unhealthy clusters have an index, so pending and healthy ones take a scan of the fleet.
     let all_of = |status: Health| {
         let exists = fleet.counts().groups().any(|(.., group)| group.of(status) > 0);
         let is_wanted = query.states.is_empty() || query.states.contains(&status);
@@ -247,6 +279,7 @@ fn by_severity<'a>(
         let clusters = after.into_iter().flat_map(move |id| fleet.iter_after(id, &query.id_prefix));
         search.scan(clusters).filter(move |(_, cluster)| cluster.health.status == status)
     };
+
     let is_listed = position.is_none_or(|(status, _)| status > Health::Healthy);
     let listed_position = if is_listed { position } else { None };
     let unhealthy = fleet.counts().unhealthy_after(listed_position);
@@ -316,41 +349,28 @@ fn silenced(search: &Search, state: &State, now: LogTime) -> Vec<ClusterCount> {
 pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryResponse {
     let fleet = state.fleet();
     let monitoring = fleet.monitoring();
-    let in_maintenance = search.scan(fleet.iter()).map(|(_, cluster)| cluster);
-    let in_maintenance =
-        in_maintenance.map(|it| u64::from(monitoring.maintenance_end(it, now).is_some())).sum();
-    let silent = search.scan(fleet.counts().unhealthy_after(None));
-    let silent = silent.take_while(|(status, _)| *status >= Health::Missing);
+    let windows = monitoring.maintenance().iter();
+    let in_maintenance: u64 = search
+        .scan(fleet.iter())
+        .map(|(_, cluster)| u64::from(monitoring.maintenance_end(cluster, now).is_some()))
+        .sum();
+
     let problems = fleet.counts().unhealthy_after(None);
     let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
     let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
     let disruptions = search.scan(state.open_incidents()).filter(|it| kinds.contains(&it.kind()));
-    let mut outages: Vec<_> = monitoring.outages().iter().collect();
-    outages.sort_by_key(|(_, outage)| std::cmp::Reverse(outage.end));
-    let is_known =
-        |outage: &muster_state::monitoring::outages::Outage| outage.start != LogTime::NEVER;
-    let windows = monitoring.maintenance().iter();
+
     SummaryResponse {
         total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
         counts: counts(state),
         problems: problems
             .filter_map(|(_, id)| Some(fleet_cluster(state, id, fleet.get(id)?, now)))
             .collect(),
-        managed: search
-            .scan(state.management().clusters().iter())
-            .map(|it| u64::from(it.report.is_some()))
-            .sum(),
+        managed: count_managed(search, state),
         in_maintenance,
         silenced: silenced(search, state, now),
-        receivers: state
-            .receivers()
-            .iter()
-            .map(|receiver| u64::from(!receiver.disabled && Route::of(receiver).is_some()))
-            .sum(),
-        suppressed: silent
-            .filter_map(|(_, id)| fleet.get(id))
-            .map(|it| u64::from(!it.health.alerted))
-            .sum(),
+        receivers: count_routed_receivers(state),
+        suppressed: count_suppressed(search, state),
         disruptions: disruptions
             .map(|it| Disruption { region: it.subject.clone(), since: it.opened().to_proto() })
             .collect(),
@@ -359,18 +379,40 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
             0 => Vec::new(),
             _ => single_cluster_messages(search, state, now),
         },
-        outages: outages
-            .into_iter()
-            .filter(|(_, outage)| is_known(outage))
-            .take(SUMMARY_MAX)
-            .map(|(region, outage)| Outage {
-                start: outage.start.to_proto(),
-                end: outage.end.to_proto(),
-                region: region.to_owned(),
-            })
-            .collect(),
+        outages: latest_outages(state),
         time: now.to_proto(),
     }
+}
+
+fn count_managed(search: &Search, state: &State) -> u64 {
+    let rows = search.scan(state.management().clusters().iter());
+    rows.map(|row| u64::from(row.report.is_some())).sum()
+}
+
+fn count_routed_receivers(state: &State) -> u64 {
+    let receivers = state.receivers().iter();
+    receivers.map(|receiver| u64::from(!receiver.disabled && Route::of(receiver).is_some())).sum()
+}
+
+/// Counts the missing and lost clusters that have raised no alert.
+fn count_suppressed(search: &Search, state: &State) -> u64 {
+    let fleet = state.fleet();
+    let unhealthy = search.scan(fleet.counts().unhealthy_after(None));
+    let silent = unhealthy.take_while(|(status, _)| *status >= Health::Missing);
+    silent.filter_map(|(_, id)| fleet.get(id)).map(|it| u64::from(!it.health.alerted)).sum()
+}
+
+fn latest_outages(state: &State) -> Vec<Outage> {
+    let mut outages: Vec<_> = state.fleet().monitoring().outages().iter().collect();
+    outages.sort_by_key(|(_, outage)| std::cmp::Reverse(outage.end));
+
+    let known = outages.into_iter().filter(|(_, outage)| outage.start != LogTime::NEVER);
+    let messages = known.take(SUMMARY_MAX).map(|(region, outage)| Outage {
+        start: outage.start.to_proto(),
+        end: outage.end.to_proto(),
+        region: region.to_owned(),
+    });
+    messages.collect()
 }
 
 #[cfg(test)]

@@ -26,9 +26,8 @@ pub(super) fn page(
 ) -> Result<ReportResponse, Status> {
     let query = Query::new(request.filter.as_ref(), &request.id_prefix)?;
     let period = period(request, now)?;
-    let invalid = || Status::invalid_argument("older_than must be a version such as 2.11");
-    let older_than = Some(&request.older_than).filter(|text| !text.is_empty());
-    let older_than = older_than.map(|text| Version::parse(text).ok_or_else(invalid)).transpose()?;
+    let older_than = version_limit(request)?;
+
     let is_older = |cluster: &Cluster| {
         let is_before =
             |limit: &Version| Version::parse(cluster.version()).is_some_and(|it| it < *limit);
@@ -37,6 +36,7 @@ pub(super) fn page(
     let after = search.scan(state.fleet().iter_after(&request.page_token, &request.id_prefix));
     let mut matching =
         after.filter(|(id, cluster)| query.matches(id, cluster, now) && is_older(cluster));
+
     let mut clusters = Vec::new();
     let mut bytes = 0;
     while clusters.len() < page_size(request.page_size)
@@ -47,6 +47,7 @@ pub(super) fn page(
         bytes += message.encoded_len();
         clusters.push(message);
     }
+
     let last = matching.next().and(clusters.last());
     let total = u64::try_from(state.fleet().len()).unwrap_or(u64::MAX);
     Ok(ReportResponse {
@@ -57,6 +58,14 @@ pub(super) fn page(
         total,
         license: Some(license_use(state, now)),
     })
+}
+
+fn version_limit(request: &ReportRequest) -> Result<Option<Version>, Status> {
+    if request.older_than.is_empty() {
+        return Ok(None);
+    }
+    let invalid = || Status::invalid_argument("older_than must be a version such as 2.11");
+    Version::parse(&request.older_than).map(Some).ok_or_else(invalid)
 }
 
 fn period(request: &ReportRequest, now: LogTime) -> Result<Range<LogTime>, Status> {

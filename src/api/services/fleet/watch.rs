@@ -32,15 +32,15 @@ pub(super) async fn send(
         if is_first || index != Some(state.index()) {
             let current = state.clone();
             let wanted = Arc::clone(&query);
-            match sender
-                .search(move |search| changes(search, &current, &wanted, index?, now))
-                .await?
-            {
+            let found =
+                sender.search(move |search| changes(search, &current, &wanted, index?, now));
+            match found.await? {
                 None => send_all(&state, &query, now, &sender).await?,
                 Some(changes) if is_first || has_changes(&changes) => sender.send(changes).await?,
                 Some(_) => {}
             }
         }
+
         is_first = false;
         index = Some(state.index());
         state = sender.next_state().await?;

@@ -38,6 +38,7 @@ impl IdentityService {
             let reason = "connectors are set via environment: only stored ones can be checked";
             return Err(Status::failed_precondition(reason));
         }
+
         let complete = match state.identity().connectors().get(&given.id) {
             Some(current) => self.merge(given, current)?,
             None if given.r#type.is_empty() && !has_config => {
@@ -47,12 +48,13 @@ impl IdentityService {
         };
         let checked = self.validate(complete)?;
         stored::check(&checked.record).map_err(CallError::Rejected)?;
-        let user = Some(request.user.as_str()).filter(|user| !user.is_empty());
+        let user = (!request.user.is_empty()).then_some(request.user.as_str());
         if user.is_some() && !checked.connector.can_search_users() {
             return Err(Status::invalid_argument(
                 "only ldap and atlassian-crowd connectors can search a user",
             ));
         }
+
         let source = if has_config { " (not stored)" } else { "" };
         let searched = user.map(|user| format!(" user:{user}")).unwrap_or_default();
         call.origin.set_action(format!("connector:{}{source}{searched}", checked.record.id));
@@ -93,7 +95,9 @@ impl IdentityService {
         let preview = survey.preview(now + time.min(PREVIEW_TIME_MAX)).await;
         if let Some(error) = preview.error {
             warnings.insert(0, format!("connector {id}: not all accounts were checked: {error}"));
-            preview.findings.first()?;
+            if preview.findings.is_empty() {
+                return None;
+            }
         }
 
         let found = self.server.now();

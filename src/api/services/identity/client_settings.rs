@@ -49,12 +49,11 @@ impl IdentityService {
     ) -> RpcResult<GetClientSettingsResponse> {
         let (state, _) = self.admission.current_state(&call).await?;
         let client = find(&state, &request.id)?;
-        let until = Some(LogTime(client.previous_secret_until_us));
+        let until = LogTime(client.previous_secret_until_us);
+        let is_previous_valid = self.server.now() <= until;
         Ok(Response::new(GetClientSettingsResponse {
             settings: Some(client_settings::of_client(client)),
-            previous_secret_expires_at: until
-                .filter(|it| self.server.now() <= *it)
-                .and_then(LogTime::to_proto),
+            previous_secret_expires_at: if is_previous_valid { until.to_proto() } else { None },
         }))
     }
 
@@ -65,6 +64,7 @@ impl IdentityService {
     ) -> RpcResult<ConfigureClientResponse> {
         let (state, _) = self.admission.current_state(&call).await?;
         let stored = client_settings::of_client(find(&state, &request.id)?);
+
         let mut next = stored.clone();
         let given = request.settings.unwrap_or_default();
         for field in &request.fields {
@@ -81,6 +81,7 @@ impl IdentityService {
                 _ => return Err(Status::invalid_argument("fields has a name that is no setting")),
             }
         }
+
         if next != stored {
             self.upgraded_state(&call).await?;
             let settings = Some(client_settings::check(next).map_err(Status::invalid_argument)?);
@@ -106,6 +107,7 @@ impl IdentityService {
         if is_public(client) {
             return Err(Status::failed_precondition("a public client has no secret"));
         }
+
         let mut change =
             log::UpdateClient { previous_secret_seconds: Some(keep_seconds), ..Default::default() };
         if !secret.is_empty() {
@@ -120,11 +122,11 @@ impl IdentityService {
                 ));
             }
         }
+
         self.server.identity.send(call, log::UpdateClient { id: id.clone(), ..change }).await?;
         self.warn_if_own_client(&id, "changed");
-        let own =
-            state.auth().configuration().filter(|it| it.client_id == id && !secret.is_empty());
-        let warning = own.map(|_| {
+        let is_own_client = state.auth().configuration().is_some_and(|it| it.client_id == id);
+        let warning = (is_own_client && !secret.is_empty()).then(|| {
             "logins to this server use this client: give them the new secret with muster auth set-config".to_owned()
         });
         Ok(with_warnings(RotateClientSecretResponse {}, warning))

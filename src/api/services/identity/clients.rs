@@ -21,7 +21,7 @@ use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error};
 use crate::services::id_conflicts;
 
 /// The metadata key with the names of the fields to update, separated by commas. Without it, empty
-/// fields are not updated (D-62).
+/// fields are not updated.
 const FIELD_MASK: &str = "muster-fields";
 const UPDATABLE_FIELDS: [&str; 4] = ["name", "redirect_uris", "trusted_peers", "secret"];
 
@@ -56,6 +56,7 @@ impl IdentityService {
         let mut stored = stored.map_err(|error| setup_error(&error))?;
         stored.owner = owner;
         stored.settings = settings;
+
         let command =
             log::CreateClient { client: Some(stored.clone()), secret_generated: is_generated };
         // A repeated request gets the secret that was generated for the first one.
@@ -66,6 +67,7 @@ impl IdentityService {
             id_conflicts::client_error(error, &asked, known)
         };
         let created = proposed.map_err(explain)?;
+
         if stored.secret_sealed != created.secret_sealed {
             tracing::warn!(
                 id = stored.id,
@@ -89,8 +91,9 @@ impl IdentityService {
         if given.id.is_empty() {
             return Err(Status::invalid_argument("update client: no client ID supplied"));
         }
+
         // pachctl always sends a secret, so it is updated only if the metadata names it.
-        let secret_sealed = if fields.includes("secret", true) {
+        let secret_sealed = if fields.names("secret") {
             if given.secret.is_empty() {
                 return Err(Status::invalid_argument("update client: no client secret supplied"));
             }
@@ -101,15 +104,14 @@ impl IdentityService {
             Bytes::new()
         };
         let change = log::UpdateClient {
-            name: Some(given.name)
-                .filter(|it| fields.includes("name", it.is_empty()))
-                .unwrap_or_default(),
+            name: fields.text("name", given.name),
             redirect_uris: fields.list("redirect_uris", given.redirect_uris),
             trusted_peers: fields.list("trusted_peers", given.trusted_peers),
             id: given.id,
             secret_sealed,
             ..log::UpdateClient::default()
         };
+
         let id = change.id.clone();
         self.server.identity.send(call, change).await?;
         self.warn_if_own_client(&id, "changed");
@@ -189,33 +191,35 @@ fn owner(metadata: &MetadataMap) -> Option<log::ClientOwner> {
     Some(log::ClientOwner { deployment_id, ..log::ClientOwner::default() })
 }
 
-/// The fields to update, if the client named them.
+/// The fields to update, if the client named them. Otherwise all that are not empty are updated.
 struct FieldMask(Option<Vec<String>>);
 
 impl FieldMask {
     fn from_metadata(metadata: &MetadataMap) -> Result<FieldMask, Status> {
         let Some(given) = metadata.get(FIELD_MASK) else { return Ok(FieldMask(None)) };
-        let named = given.to_str().unwrap_or("?").split(',').map(|name| name.trim().to_owned());
-        let named: Vec<String> = named.collect();
-        if named.iter().any(|name| !UPDATABLE_FIELDS.contains(&name.as_str())) {
+        let names = given.to_str().unwrap_or("?").split(',').map(|name| name.trim().to_owned());
+        let names: Vec<String> = names.collect();
+        if names.iter().any(|name| !UPDATABLE_FIELDS.contains(&name.as_str())) {
             let known = UPDATABLE_FIELDS.join(", ");
             return Err(Status::invalid_argument(format!(
                 "{FIELD_MASK} may only have the fields {known}"
             )));
         }
-        Ok(FieldMask(Some(named)))
+        Ok(FieldMask(Some(names)))
     }
 
-    /// Without a mask, all fields that are not empty are updated.
-    fn includes(&self, field: &str, is_empty: bool) -> bool {
-        match &self.0 {
-            Some(named) => named.iter().any(|name| name == field),
-            None => !is_empty,
-        }
+    fn names(&self, field: &str) -> bool {
+        self.0.iter().flatten().any(|name| name == field)
+    }
+
+    /// The new text of a field. The result is empty if the field is not updated.
+    fn text(&self, field: &str, text: String) -> String {
+        if self.0.is_none() || self.names(field) { text } else { String::new() }
     }
 
     fn list(&self, field: &str, texts: Vec<String>) -> Option<log::Texts> {
-        self.includes(field, texts.is_empty()).then_some(log::Texts { texts })
+        let is_updated = if self.0.is_some() { self.names(field) } else { !texts.is_empty() };
+        is_updated.then_some(log::Texts { texts })
     }
 }
 

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error, with_warnings};
 
 /// pachctl reads the configuration as an object since version 2.3, which uses this or a later minor
-/// version of grpc-go. Older versions use grpc-go 1.40 or earlier and read only the text (D-66).
+/// version of grpc-go. Older versions use grpc-go 1.40 or earlier and read only the text.
 const GRPC_GO_MINOR_WITH_OBJECTS: u32 = 48;
 
 impl IdentityService {
@@ -48,6 +48,7 @@ impl IdentityService {
         let given = request.into_inner().connector;
         let given = given.ok_or_else(|| required("UpdateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Update")?;
+
         let id = given.id.clone();
         let version = given.config_version;
         let stored = state.identity().connectors();
@@ -60,6 +61,7 @@ impl IdentityService {
                 return Err(wrong);
             }
         };
+
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, UpdateConnector { connector }).await?;
         Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings(&state, &checked)))

@@ -29,11 +29,13 @@ impl IdentityService {
                  environment.",
             ));
         }
+
         let mut config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
         let changes = check_change(&state, &mut config)?;
         let is_plain = config.issuer.starts_with("http://");
         let command = ConfigureIdentity { config: Some(config) };
         self.server.identity.send(call, command).await?;
+
         let uses_tls = self.server.config.api_tls.is_some() && !self.server.config.plaintext_login;
         let warning = (is_plain && uses_tls).then(|| {
             "the issuer URL starts with http://, but the identity port uses TLS: logins fail \
@@ -67,14 +69,17 @@ impl IdentityService {
 /// is not enough, as pachctl prints none.
 fn check_change(state: &State, new: &mut IdentityConfig) -> Result<Vec<String>, Status> {
     let clients = state.identity().clients().len();
-    let old = state.identity().config().filter(|old| clients > 0 && !old.issuer.is_empty());
-    let Some(old) = old else { return Ok(Vec::new()) };
+    let Some(old) = state.identity().config() else { return Ok(Vec::new()) };
+    if clients == 0 || old.issuer.is_empty() {
+        return Ok(Vec::new());
+    }
+
     let mut warnings = Vec::new();
-    let only = |issuer: &str| IdentityConfig { issuer: issuer.to_owned(), ..Default::default() };
-    if *new == only(&old.issuer) && new != old {
+    if *new == with_only_issuer(&old.issuer) && new != old {
         new.clone_from(old);
         warnings.push("the lifetimes of tokens were kept: name one to change them".to_owned());
     }
+
     if new.issuer.is_empty() {
         return Err(Status::failed_precondition(format!(
             "the settings replace all previous ones, and have no issuer: add `issuer: {}`, which is \
@@ -83,7 +88,7 @@ fn check_change(state: &State, new: &mut IdentityConfig) -> Result<Vec<String>, 
         )));
     }
     if old.issuer != new.issuer {
-        if *new == only(DEFAULT_ISSUER) {
+        if *new == with_only_issuer(DEFAULT_ISSUER) {
             return Err(Status::failed_precondition(format!(
                 "the issuer {} is in use, and is not reset to the default {DEFAULT_ISSUER}: to \
                  change it anyway, run `idp set-config` with this issuer and `id_token_expiry: 24h`",
@@ -96,6 +101,17 @@ fn check_change(state: &State, new: &mut IdentityConfig) -> Result<Vec<String>, 
             old.issuer, new.issuer
         ));
     }
+
+    warnings.extend(reset_lifetime_warnings(old, new));
+    Ok(warnings)
+}
+
+fn with_only_issuer(issuer: &str) -> IdentityConfig {
+    IdentityConfig { issuer: issuer.to_owned(), ..IdentityConfig::default() }
+}
+
+fn reset_lifetime_warnings(old: &IdentityConfig, new: &IdentityConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
     for (name, old, new) in [
         ("id_token_expiry", &old.id_token_expiry, &new.id_token_expiry),
         ("rotation_token_expiry", &old.rotation_token_expiry, &new.rotation_token_expiry),
@@ -104,5 +120,5 @@ fn check_change(state: &State, new: &mut IdentityConfig) -> Result<Vec<String>, 
             warnings.push(format!("{name} was reset from {old} to its default"));
         }
     }
-    Ok(warnings)
+    warnings
 }

@@ -39,26 +39,29 @@ pub(crate) struct AgentService {
 
 impl agent_server::Agent for AgentService {
     async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncResponse>, Status> {
-        // Before the read, so that no change is missed.
+        // The subscription starts before the read, so that no change is missed.
         let mut changes = self.server.management_revision.subscribe();
         let (_permit, call) = self.admission.admit(&request)?;
         let SyncRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&request, &call, (id, secret)).await?;
+        let state = self.authenticate(&request, &call, id, secret).await?;
         let request = request.into_inner();
         let _share = self.clusters.acquire(request.id.clone())?;
+
         let wait = Duration::try_from(request.wait.unwrap_or_default())
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
         let wait = wait.min(WAIT_MAX).min(Duration::from_micros(state.sync_wait_us(&request.id)));
         let end = call.deadline.min(Instant::now() + wait);
+
         let client_secret = client_secrets::check_reported(self.server, &state, &request);
         let record = state.sync_record(&request, client_secret, self.server.now());
-        // It would keep old versions of all that changes during the wait.
+        // The state would keep old versions of everything that changes during the wait.
         drop(state);
         if let Some(record) = record {
             let turn = timeout_at(call.deadline, self.reports.acquire()).await;
             let _turn = turn.map_err(|_| CallError::from(NotDone::Overloaded))?;
             self.server.management.send(call, record).await?;
         }
+
         let received = request.received.unwrap_or_default();
         loop {
             let response = self.response(&request)?;
@@ -66,6 +69,7 @@ impl agent_server::Agent for AgentService {
                 return Ok(Response::new(response));
             }
             drop(response);
+
             let stop = tokio::select! {
                 () = sleep_until(end) => None,
                 () = self.server.stopping.cancelled() => Some(NotDone::Stopping),
@@ -83,10 +87,11 @@ impl agent_server::Agent for AgentService {
     ) -> Result<Response<SubmitSecretsResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitSecretsRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&request, &call, (id, secret)).await?;
+        let state = self.authenticate(&request, &call, id, secret).await?;
         let SubmitSecretsRequest { id, secret, rotation, cluster_secret, client_id, client_secret } =
             request.into_inner();
         let _share = self.clusters.acquire(id.clone())?;
+
         let mut command = SubmitSecrets {
             agent_secret_digest: secret_digest("secret", &id, &secret)?,
             secret_digest: secret_digest("cluster_secret", &id, &cluster_secret)?,
@@ -102,6 +107,7 @@ impl agent_server::Agent for AgentService {
                 client_secret_sealed(self.server, &state, &client_id, &client_secret)?;
             command.client_id = client_id;
         }
+
         self.server.management.send(call.without_request_id(), command).await?;
         Ok(Response::new(SubmitSecretsResponse {}))
     }
@@ -118,15 +124,18 @@ impl AgentService {
         }
     }
 
-    /// The current state, if ID and secret are valid. Wrong ones count as those of heartbeats do.
+    /// The current state, if ID and secret are valid. Failures count towards the same rate limit as
+    /// heartbeats with a wrong secret.
     async fn authenticate<T: Sync>(
         &self,
         request: &Request<T>,
         call: &Call,
-        (id, secret): (&str, &str),
+        id: &str,
+        secret: &str,
     ) -> Result<State, Status> {
         let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
         let attempt = self.server.limits.check_heartbeat(client, id)?;
+
         let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
         let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);
         let state = match read.and_then(|state| require_management(&state).map(|()| state)) {
@@ -136,6 +145,7 @@ impl AgentService {
                 return Err(status);
             }
         };
+
         let digest = cluster_secret_digest(id, secret);
         let checked = state.authenticate_agent(id, &digest).map(drop);
         let is_valid = checked.is_ok();
@@ -144,7 +154,7 @@ impl AgentService {
         Ok(state)
     }
 
-    /// From the local state, which is not older than the one that authenticated the call.
+    /// Reads the local state, which is not older than the state that authenticated the call.
     fn response(&self, request: &SyncRequest) -> Result<SyncResponse, Status> {
         let state = self.server.reader.local();
         let now = self.server.now();

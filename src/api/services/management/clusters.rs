@@ -65,6 +65,7 @@ pub(crate) fn management_message(
     let clients =
         row.clients.iter().filter(|client| state.identity().clients().get(client).is_some());
     let rotation = row.rotation.as_ref();
+
     Some(ClusterManagement {
         managed: report.is_some(),
         enrolled_at: LogTime(row.enrolled_us).to_proto(),
@@ -136,6 +137,7 @@ pub(super) async fn rotate_secrets(
     if query.is_unrestricted() && !request.all {
         return Err(required("RotateSecretsRequest", "filter"));
     }
+
     let select = move |view: &View<'_>| {
         let mut ids = Vec::new();
         let mut requested = ClusterSample::default();
@@ -148,16 +150,29 @@ pub(super) async fn rotate_secrets(
                 view.add_to(&mut skipped, id);
             }
         }
-        let requested = Some(requested);
-        let skipped = Some(skipped);
-        let time = view.now.to_proto();
-        Ok((ids, RotateSecretsResponse { requested, skipped, time }))
+        let response = RotateSecretsResponse {
+            requested: Some(requested),
+            skipped: Some(skipped),
+            time: view.now.to_proto(),
+        };
+        Ok((ids, response))
     };
     let (ids, response) = service.search(&call, state, select).await?;
+
     if request.dry_run {
         call.origin.set_plain_read();
-        return Ok(response);
+    } else {
+        request_rotations(service, &call, &ids).await?;
     }
+    Ok(response)
+}
+
+/// Sends as many commands as the IDs need.
+async fn request_rotations(
+    service: &ManagementService,
+    call: &Call,
+    ids: &[String],
+) -> Result<(), Status> {
     let longest = ids.iter().map(String::len).max().unwrap_or(0).max(1);
     let size = (COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX);
     for (number, clusters) in ids.chunks(size).enumerate() {
@@ -166,7 +181,7 @@ pub(super) async fn rotate_secrets(
         let sent = service.server.management.send(call, command).await;
         sent.map_err(|error| partial_failure(error.into(), number * size))?;
     }
-    Ok(response)
+    Ok(())
 }
 
 fn partial_failure(status: Status, requested: usize) -> Status {

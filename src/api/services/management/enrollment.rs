@@ -41,32 +41,56 @@ pub(super) async fn enroll(
 ) -> Result<EnrollResponse, Status> {
     let server = service.server;
     let is_dry_run = request.dry_run;
-    // The RPC is open, because an enrollment token is part of its request.
+    let command = enroll_command(server, &call, &state, request)?;
+
+    let planned = command.clone();
+    let rehearse = move |run: &mut DryRun<'_>| {
+        run.execute(planned.clone())?;
+        // Effects name principals, which a dry run must not tell the holder of an enrollment token.
+        let shows_effects = is_dry_run && run.may_call("/muster.v1.Management/Plan");
+        let effects = shows_effects.then(|| run.effects_on([planned.id.as_str()].into_iter()));
+        Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
+    };
+    let response = service.admission.dry_run(&call, &state, rehearse).await?;
+
+    if is_dry_run {
+        call.origin.set_plain_read();
+    } else {
+        server.management.send(call.without_request_id(), command).await?;
+    }
+    Ok(response)
+}
+
+/// Authorizes and checks the request. The RPC itself is open, because an enrollment token is part of
+/// its request.
+fn enroll_command(
+    server: &ServerContext,
+    call: &Call,
+    state: &State,
+    request: EnrollRequest,
+) -> Result<EnrollCluster, Status> {
     let token = (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
-    let mut knows_client_secret = false;
-    let mut waiting_seconds = 0;
-    if let Some(digest) = &token {
-        let token = state.management().enrollment_tokens().find(digest, server.now());
-        let is_reusable = token.map_err(CallError::Rejected)?.is_reusable;
-        if is_reusable {
-            waiting_seconds = request.waiting_seconds;
-        }
-        knows_client_secret = is_reusable
-            && client_secrets::is_of_cluster(
-                server,
-                &state,
-                &request.id,
-                &request.current_client_secret,
-            );
+    let has_reusable_token = if let Some(digest) = &token {
+        let stored = state.management().enrollment_tokens().find(digest, server.now());
+        stored.map_err(CallError::Rejected)?.is_reusable
     } else {
         let rule = access_rule(&Kind::AddCluster(AddCluster::default()));
         state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
-    }
+        false
+    };
+    let knows_client_secret = has_reusable_token
+        && client_secrets::is_of_cluster(
+            server,
+            state,
+            &request.id,
+            &request.current_client_secret,
+        );
     if request.agent_secret.is_empty() {
         return Err(required("EnrollRequest", "agent_secret"));
     }
-    let clients = request.clients.into_iter().map(|it| client_record(server, &state, it));
-    let command = EnrollCluster {
+
+    let clients = request.clients.into_iter().map(|it| client_record(server, state, it));
+    Ok(EnrollCluster {
         agent_secret_digest: secret_digest("agent_secret", &request.id, &request.agent_secret)?,
         secret_digest: secret_digest("cluster_secret", &request.id, &request.cluster_secret)?,
         id: request.id,
@@ -77,52 +101,36 @@ pub(super) async fn enroll(
         clients: clients.collect::<Result<_, _>>()?,
         enrollment_token_digest: token.unwrap_or_default(),
         knows_client_secret,
-        waiting_seconds,
+        waiting_seconds: if has_reusable_token { request.waiting_seconds } else { 0 },
+    })
+}
+
+/// What an enrollment does to a cluster or client. Its first link to an enrollment counts as an update.
+fn action<T: PartialEq>(before: Option<T>, after: Option<T>, is_linked: bool) -> i32 {
+    let action = match (before, after) {
+        (None, _) => EnrollAction::Create,
+        (before, after) if before == after && is_linked => EnrollAction::Unchanged,
+        (Some(_), _) => EnrollAction::Update,
     };
-    let planned = command.clone();
-    let plan = move |run: &mut DryRun<'_>| {
-        run.execute(planned.clone())?;
-        // They name principals, which a dry run must not tell the holder of an enrollment token.
-        let shows_effects = is_dry_run && run.may_call("/muster.v1.Management/Plan");
-        let effects = shows_effects.then(|| run.effects_on([planned.id.as_str()].into_iter()));
-        Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
-    };
-    let response = service.admission.dry_run(&call, &state, plan).await?;
-    if is_dry_run {
-        call.origin.set_plain_read();
-    } else {
-        server.management.send(call.without_request_id(), command).await?;
-    }
-    Ok(response)
+    action.into()
 }
 
 fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollResponse {
-    fn action<T: PartialEq>(before: Option<T>, after: Option<T>, is_linked: bool) -> i32 {
-        let action = match (before, after) {
-            (None, _) => EnrollAction::Create,
-            (before, after) if before == after && is_linked => EnrollAction::Unchanged,
-            (Some(_), _) => EnrollAction::Update,
-        };
-        action.into()
-    }
     let id = command.id.as_str();
     let managed = before.management().clusters();
     let is_enrolled = managed.get(id).is_some_and(|it| it.enrolled_us > 0);
+
     let old = before.identity().clients();
     let new = after.identity().clients();
     let clients = command.clients.iter().map(|it| it.id.as_str());
     let clients =
         clients.map(|id| action(old.get(id), new.get(id), managed.of_client(id).is_some()));
+
     let cluster = after.fleet().get(id);
     let attributes = cluster.and_then(|it| it.attributes.as_deref()).cloned().unwrap_or_default();
     let policies = cluster.into_iter().flat_map(|it| after.management().policies().of(it));
-    let of_pachd = if before.has(Feature::Conditions) {
-        managed.get(id).map(|row| row.pachd_seen_us)
-    } else {
-        None
-    };
     EnrollResponse {
-        heartbeat_revision: of_pachd.or_else(|| Some(before.fleet().get(id)?.last_heartbeat.0)),
+        heartbeat_revision: heartbeat_revision(before, id),
         cluster: action(before.fleet().get(id), cluster, is_enrolled),
         clients: clients.collect(),
         issuer: after.identity().config().map(|it| it.issuer.clone()).unwrap_or_default(),
@@ -132,6 +140,16 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
         policies: policies.map(|it| it.definition.name.clone()).collect(),
         effects: None,
     }
+}
+
+/// When pachd was last seen. Without that record, the last heartbeat of the cluster counts.
+fn heartbeat_revision(state: &State, id: &str) -> Option<u64> {
+    if state.has(Feature::Conditions)
+        && let Some(row) = state.management().clusters().get(id)
+    {
+        return Some(row.pachd_seen_us);
+    }
+    Some(state.fleet().get(id)?.last_heartbeat.0)
 }
 
 fn attributes(
@@ -163,7 +181,8 @@ fn client_record(
     })
 }
 
-/// The stored form if the client has this secret, as that may be from a previous data key.
+/// Encrypts a secret. A client that already has this secret keeps its stored form, which may be from a
+/// previous data key.
 pub(super) fn client_secret_sealed(
     server: &ServerContext,
     state: &State,
@@ -186,8 +205,10 @@ pub(super) fn client_secret_sealed(
 pub(super) fn secret_digest(field: &'static str, id: &str, secret: &str) -> Result<Bytes, Status> {
     limits::check_size(field, secret.len(), limits::SECRET_BYTES_MAX)
         .map_err(CallError::Rejected)?;
-    let digest = (!secret.is_empty()).then(|| cluster_secret_digest(id, secret).to_vec());
-    Ok(digest.unwrap_or_default().into())
+    if secret.is_empty() {
+        return Ok(Bytes::new());
+    }
+    Ok(cluster_secret_digest(id, secret).to_vec().into())
 }
 
 fn digest(token: &str) -> Bytes {
@@ -207,7 +228,7 @@ pub(super) async fn create_token(
         ));
     }
     let lifetime = match request.ttl {
-        // A negative one becomes 0, which the state rejects.
+        // A negative lifetime becomes 0, which the state rejects.
         Some(ttl) => ttl.try_into().unwrap_or_default(),
         None if asked.reusable => Duration::from_secs(limits::REUSABLE_TOKEN_SECONDS_MAX),
         None => TOKEN_LIFETIME,
@@ -228,6 +249,7 @@ pub(super) async fn create_token(
     let call =
         if state.has(Feature::RepeatedTokenRequests) { call } else { call.without_request_id() };
     service.server.management.send(call, command).await?;
+
     let state = service.server.reader.local();
     let stored = state.management().enrollment_tokens().find(&token.digest, LogTime::NEVER);
     Ok(CreateEnrollmentTokenResponse {
@@ -248,7 +270,7 @@ pub(super) async fn revoke_token(
     state: State,
     request: RevokeEnrollmentTokenRequest,
 ) -> Result<RevokeEnrollmentTokenResponse, Status> {
-    // What is no ID may be the token itself, which must not get into the log.
+    // A text that is no known ID may be the token itself, which must not get into the log.
     let mut ids = state.management().enrollment_tokens().iter().map(|it| id_of(&it.digest));
     let id = ids.find(|id| *id == request.id).unwrap_or_default();
     service.server.management.send(call.without_request_id(), RevokeEnrollmentToken { id }).await?;

@@ -1,6 +1,6 @@
 //! Locks of users, and their confirmations by clusters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log as log;
 use muster_log::{LockUser, ReleaseFromLock, UnlockUser};
@@ -27,7 +27,7 @@ const PAGE_MAX: usize = 500;
 /// Clusters of each state in a description.
 const LISTED_MAX: usize = 1000;
 
-/// A name without a prefix is that of a user.
+/// A name without a prefix means a user.
 pub(super) fn with_prefix(name: &str) -> String {
     if name.contains(':') { name.to_owned() } else { format!("{USER_PREFIX}{name}") }
 }
@@ -68,8 +68,8 @@ pub(super) async fn unlock(
 ) -> Result<UnlockUserResponse, Status> {
     let user = with_prefix(&request.user);
     let lock = state.locks_to_end(&user).first().map(|lock| lock.user.clone());
-    let was_locked =
-        lock.is_some() || (state.has(Feature::Accounts) && state.management().has_lost_lock(&user));
+    let was_locked = lock.is_some()
+        || (state.has(Feature::Accounts) && state.management().has_orphaned_lock(&user));
     if !was_locked && let Some(lock) = state.applying_lock(&user) {
         return Err(refused_by_other_lock(&state, &user, lock));
     }
@@ -128,11 +128,11 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
 /// Where a managed cluster stands with all locks.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Standing {
-    /// The revision up to which its agent has applied them.
+    /// The revision up to which the agent has applied the locks.
     applied: u64,
-    /// They are in force now.
+    /// Whether the applied locks are in force now.
     is_enforcing: bool,
-    /// Why it is not expected to confirm a lock soon.
+    /// Why the cluster is not expected to confirm a lock soon.
     obstacle: Option<String>,
 }
 
@@ -163,12 +163,12 @@ fn lock_state(standing: Option<&Standing>, lock: &log::UserLock) -> LockState {
 }
 
 fn count(status: &mut LockStatus, state: LockState, clusters: u64) {
-    *match state {
-        LockState::Confirmed => &mut status.confirmed,
-        LockState::Pending => &mut status.pending,
-        LockState::Unreachable => &mut status.unreachable,
-        LockState::Unmanaged | LockState::Unspecified => &mut status.unmanaged,
-    } += clusters;
+    match state {
+        LockState::Confirmed => status.confirmed += clusters,
+        LockState::Pending => status.pending += clusters,
+        LockState::Unreachable => status.unreachable += clusters,
+        LockState::Unmanaged | LockState::Unspecified => status.unmanaged += clusters,
+    }
 }
 
 pub(super) fn describe(
@@ -178,12 +178,11 @@ pub(super) fn describe(
     let user = with_prefix(&request.user);
     check_user(&user).map_err(CallError::Rejected)?;
     let locks = view.state.management().locks();
-    let lock = view
-        .state
-        .applying_lock(&user)
-        .or_else(|| locks.get(&user))
-        .filter(|lock| was_locked(lock));
-    let lock = lock.ok_or_else(|| Status::not_found("this user has no lock"))?;
+    let lock = view.state.applying_lock(&user).or_else(|| locks.get(&user));
+    let Some(lock) = lock.filter(|lock| was_locked(lock)) else {
+        return Err(Status::not_found("this user has no lock"));
+    };
+
     let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
     let mut by_state: BTreeMap<LockState, Vec<ClusterLock>> = BTreeMap::new();
     for (id, cluster) in view.members() {
@@ -201,11 +200,21 @@ pub(super) fn describe(
             listed.push(ClusterLock { id: id.to_owned(), state: state.into(), reason });
         }
     }
+
     Ok(DescribeLockResponse {
         status: Some(status),
         clusters: by_state.into_values().flatten().collect(),
         time: view.now.to_proto(),
     })
+}
+
+/// Most clusters have the same standing, so each lock is compared with only a few entries.
+fn count_standings(view: &View<'_>) -> BTreeMap<Option<Standing>, u64> {
+    let mut standings: BTreeMap<Option<Standing>, u64> = BTreeMap::new();
+    for (id, cluster) in view.members() {
+        *standings.entry(Standing::of(view, id, cluster)).or_default() += 1;
+    }
+    standings
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
@@ -218,11 +227,8 @@ pub(super) fn list(
         locks.filter(|it| (request.include_unlocked && was_locked(it)) || !it.is_unlocked);
     let page: Vec<&log::UserLock> = locks.by_ref().take(PAGE_MAX).collect();
     let next_page_token = locks.next().and(page.last()).map(|it| it.user.clone());
-    // Most clusters stand alike.
-    let mut standings: BTreeMap<Option<Standing>, u64> = BTreeMap::new();
-    for (id, cluster) in view.members().take_while(|_| !page.is_empty()) {
-        *standings.entry(Standing::of(view, id, cluster)).or_default() += 1;
-    }
+
+    let standings = if page.is_empty() { BTreeMap::new() } else { count_standings(view) };
     let status = |lock| {
         let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
         for (standing, clusters) in &standings {
@@ -230,9 +236,12 @@ pub(super) fn list(
         }
         status
     };
-    let lost = request.page_token.is_empty().then(|| view.state.management().lost_locks());
+
+    let is_first_page = request.page_token.is_empty();
+    let orphaned =
+        if is_first_page { view.state.management().orphaned_locks() } else { BTreeSet::new() };
     Ok(ListLocksResponse {
-        lost: lost.into_iter().flatten().take(PAGE_MAX).map(str::to_owned).collect(),
+        lost: orphaned.into_iter().take(PAGE_MAX).map(str::to_owned).collect(),
         locks: page.into_iter().map(status).collect(),
         next_page_token: next_page_token.unwrap_or_default(),
         time: view.now.to_proto(),

@@ -36,6 +36,7 @@ pub(super) async fn plan(
                 message: status.message().to_owned(),
             });
         }
+
         let ids = run.before.fleet().iter_after(&after_id, "").map(|(id, _)| id);
         let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
         Ok(PlanResponse { effects: Some(run.effects_on(ids)), failures })

@@ -116,7 +116,10 @@ async fn plan(
         let old = view.state.management().policies().get(&name);
         let new = run.after.management().policies().get(&name);
         let grants_differ = old.map(Policy::for_agents) != new.map(Policy::for_agents);
-        let [mut added, mut removed, mut updated]: [ClusterSample; 3] = Default::default();
+
+        let mut added = ClusterSample::default();
+        let mut removed = ClusterSample::default();
+        let mut updated = ClusterSample::default();
         for (id, cluster) in view.members() {
             match [old, new].map(|policy| policy.is_some_and(|it| it.selects(cluster))) {
                 [false, true] => view.add_to(&mut added, id),
@@ -125,6 +128,7 @@ async fn plan(
                 _ => (),
             }
         }
+
         let previous = old.map(Policy::message);
         let current = new.map(Policy::message);
         Ok(PolicyPlan {
@@ -148,6 +152,7 @@ pub(super) fn list(
     if !request.name.is_empty() && all.get(&request.name).is_none() {
         return Err(CallError::Rejected(policy_unknown(&request.name)).into());
     }
+
     let sample = || (!request.definitions_only).then(ClusterSample::default);
     let status = |policy: &Policy| PolicyStatus {
         policy: Some(policy.message()),
@@ -161,18 +166,34 @@ pub(super) fn list(
         all.iter().filter(|it| request.name.is_empty() || it.definition.name == request.name);
     let mut statuses: BTreeMap<&str, PolicyStatus> =
         wanted.map(|it| (it.definition.name.as_str(), status(it))).collect();
-    let mut newer_state = sample();
-    for (id, cluster) in view.members().take_while(|_| !request.definitions_only) {
+    let newer_state =
+        if request.definitions_only { None } else { Some(add_clusters(view, &mut statuses)) };
+
+    let policies = statuses.into_values().collect();
+    let restore = view.state.management().unconfirmed_restore();
+    Ok(ListPoliciesResponse {
+        policies,
+        newer_state,
+        time: view.now.to_proto(),
+        unconfirmed: restore.is_some(),
+        has_deferred_changes: restore.is_some_and(|restore| restore.has_deferred_changes),
+    })
+}
+
+/// Adds each cluster to the statuses of the policies that select it. Returns the clusters whose agents
+/// report a newer state than the server has.
+fn add_clusters(view: &View<'_>, statuses: &mut BTreeMap<&str, PolicyStatus>) -> ClusterSample {
+    let mut newer_state = ClusterSample::default();
+    for (id, cluster) in view.members() {
         let report = view.report(id);
-        let selecting = all.of(cluster);
-        let is_pending = view
-            .state
-            .conditions(id, view.now)
-            .is_some_and(|conditions| !conditions.are_policies_applied());
         if report.is_some_and(|it| it.has_newer_state) {
-            view.add_to(newer_state.get_or_insert_default(), id);
+            view.add_to(&mut newer_state, id);
         }
-        for name in selecting.iter().map(|it| it.definition.name.as_str()) {
+
+        let conditions = view.state.conditions(id, view.now);
+        let is_pending = conditions.is_some_and(|conditions| !conditions.are_policies_applied());
+        for policy in view.state.management().policies().of(cluster) {
+            let name = policy.definition.name.as_str();
             let Some(status) = statuses.get_mut(name) else { continue };
             view.add_to(status.clusters.get_or_insert_default(), id);
             if is_pending {
@@ -183,13 +204,5 @@ pub(super) fn list(
             }
         }
     }
-    let policies = statuses.into_values().collect();
-    let restore = view.state.management().unconfirmed_restore();
-    Ok(ListPoliciesResponse {
-        policies,
-        newer_state,
-        time: view.now.to_proto(),
-        unconfirmed: restore.is_some(),
-        has_deferred_changes: restore.is_some_and(|restore| restore.has_deferred_changes),
-    })
+    newer_state
 }

@@ -24,6 +24,7 @@ use muster_state::notifications::{
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
+use self::settings::StoredCredentials;
 use super::fleet::{event_message, require_monitoring};
 use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
@@ -77,10 +78,12 @@ impl notification_server::Notification for NotificationService {
         let name = command.settings.as_ref().map_or("", |it| it.name.as_str());
         // The response confirms a guessed secret, so the audit log has every call.
         call.origin.set_action(audited_resource(name, &state));
+
         let planned = command.clone();
         let rehearse =
             |run: &mut DryRun<'_>| run.execute(planned).map(|()| run.after.receivers().clone());
         let receivers = self.admission.dry_run(&call, &state, rehearse).await?;
+
         let new = receivers.require(name).map_err(CallError::Rejected)?;
         let old = state.receivers().get(name).cloned().unwrap_or_default();
         let secrets = [
@@ -166,13 +169,15 @@ pub(super) fn command(
                  Alertmanager are available when all voters run this release: retry later",
         ));
     }
+
     settings.urls = settings::stored_urls(&settings, state, key)?;
-    let credentials_sealed = settings::stored_credentials(
-        &settings,
-        (given, replace && !reset_credentials),
-        state,
-        key,
-    )?;
+    let stored = if replace && !reset_credentials {
+        StoredCredentials::Keep
+    } else {
+        StoredCredentials::Remove
+    };
+    let credentials_sealed = settings::sealed_credentials(&settings, &given, stored, state, key)?;
+
     let is_webhook = settings.kind() == ReceiverKind::Webhook;
     if !is_webhook && (new_secret || !secret.is_empty()) {
         return Err(Status::invalid_argument("only webhooks have a secret"));
@@ -182,6 +187,7 @@ pub(super) fn command(
             "invalid secret: it must be whsec_ and the base64 of 24 to 64 bytes",
         ));
     }
+
     let is_new = state.receivers().get(&settings.name).is_none();
     let mut generated = String::new();
     if is_webhook && secret.is_empty() && (is_new || new_secret) {
@@ -194,6 +200,7 @@ pub(super) fn command(
         encrypt_webhook_secret(&settings.name, &secret, key)
             .map_err(|error| Status::failed_precondition(error.to_string()))?
     };
+
     let command =
         log::SetReceiver { settings: Some(settings), secret_sealed, replace, credentials_sealed };
     Ok((command, generated))
@@ -210,8 +217,9 @@ fn status_message(
     let events = state.fleet().monitoring().events();
     let credentials =
         credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names());
-    let paused_until = Some(LogTime(receiver.paused_until_us));
-    let paused_until = paused_until.filter(|until| *until > now && !receiver.disabled);
+    let paused_until = LogTime(receiver.paused_until_us);
+    let is_paused = paused_until > now && !receiver.disabled;
+
     let failed = receiver.failed.iter().map(|failed| FailedNotification {
         event: events.get(failed.event).map(|event| event_message(event)),
         attempts: failed.attempts,
@@ -223,6 +231,7 @@ fn status_message(
         let time = LogTime(result.time_us).to_proto();
         Some(DeliveryAttempt { url: url.clone(), time, error: result.error.clone() })
     });
+
     Some(ReceiverStatus {
         receiver: Some(settings::to_message(settings, urls.clone())),
         disabled: receiver.disabled,
@@ -230,6 +239,6 @@ fn status_message(
         failed: failed.collect(),
         attempts: attempts.collect(),
         credentials: credentials.into_iter().map(str::to_owned).collect(),
-        next_attempt: paused_until.and_then(LogTime::to_proto),
+        next_attempt: if is_paused { paused_until.to_proto() } else { None },
     })
 }

@@ -47,6 +47,7 @@ pub(super) fn from_message(mut receiver: NotificationReceiver) -> Result<Receive
             "a watchdog gets no incidents, so it has no severity, regions or selector",
         ));
     }
+
     if kind == ReceiverKind::Pagerduty && receiver.urls.is_empty() {
         receiver.urls.push(PAGERDUTY_URL.to_owned());
     }
@@ -88,6 +89,7 @@ fn repeat(
         | ReceiverKind::Pagerduty
         | ReceiverKind::Unspecified => given.unwrap_or_default(),
     };
+
     let is_off = interval.is_zero() && kind != ReceiverKind::Watchdog;
     if is_off || INTERVALS.contains(&interval) { Ok(interval) } else { Err(OUT_OF_RANGE) }
 }
@@ -119,6 +121,7 @@ pub(super) fn stored_urls(
     let current = state.receivers().get(name);
     let masked = current.map(|it| receiver_url::masked(it, key)).unwrap_or_default();
     let stored = current.map(|it| urls_of(it)).unwrap_or_default();
+
     let stored_url = |url: &String| -> Result<String, Status> {
         let url = if let Some((_, stored)) = masked.iter().zip(stored).find(|it| it.0 == url) {
             let Ok(url) = receiver_url::decrypt(name, stored, key) else {
@@ -131,6 +134,7 @@ pub(super) fn stored_urls(
             limits::check_text("url", url, limits::URL_BYTES_MAX).map_err(CallError::Rejected)?;
             url.clone()
         };
+
         match key {
             Some(key) if state.has(Feature::EncryptedReceiverUrls) => {
                 receiver_url::encrypt(name, &url, key)
@@ -154,22 +158,30 @@ pub(super) fn given_credentials(given: ReceiverCredentials) -> Result<Credential
     Ok(Credentials { username, password, token, routing_key, headers })
 }
 
-/// Checks and encrypts the credentials that a receiver will have. With `keeps_stored`, they include
-/// the stored ones that are not given, which is an error if the receiver gets a new origin.
-/// None = they are unchanged.
-pub(super) fn stored_credentials(
+/// What happens to the stored credentials that a request does not give again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StoredCredentials {
+    Keep,
+    Remove,
+}
+
+/// Checks and encrypts the credentials that a receiver will have. Returns none if they are unchanged.
+/// Keeping stored credentials is an error if the receiver gets a new origin.
+pub(super) fn sealed_credentials(
     settings: &ReceiverSettings,
-    (given, keeps_stored): (Credentials, bool),
+    given: &Credentials,
+    stored: StoredCredentials,
     state: &State,
     key: Option<&DataKey>,
 ) -> Result<Option<Bytes>, Status> {
     let current = state.receivers().get(&settings.name);
     let current = current.filter(|it| !it.credentials_sealed.is_empty());
-    let kept = if keeps_stored { current } else { None };
+    let kept = if stored == StoredCredentials::Keep { current } else { None };
     let is_moved = kept.is_some_and(|it| has_new_origin(settings, it, key));
     if kept.is_some() && given.is_empty() && !is_moved {
         return Ok(None);
     }
+
     let kept = kept.map(|it| credentials::decrypt(it, key)).transpose().map_err(|error| {
         Status::failed_precondition(format!(
             "cannot keep the stored credentials: {error}; give all of them again with \
@@ -177,7 +189,7 @@ pub(super) fn stored_credentials(
         ))
     })?;
     let all = given.clone().or(kept.unwrap_or_default());
-    if is_moved && all != given {
+    if is_moved && all != *given {
         let given = given.names();
         let missing: Vec<_> = all.names().into_iter().filter(|it| !given.contains(it)).collect();
         return Err(Status::failed_precondition(format!(
@@ -186,11 +198,13 @@ pub(super) fn stored_credentials(
             missing.join(", ")
         )));
     }
+
     all.check(settings.kind())
         .map_err(|reason| Status::invalid_argument(format!("invalid credentials: {reason}")))?;
     let sealed = credentials::encrypt(&settings.name, &all, key)
         .map_err(|error| Status::failed_precondition(error.to_string()))?;
-    Ok(Some(sealed).filter(|sealed| current.is_some() || !sealed.is_empty()))
+    let stays_empty = current.is_none() && sealed.is_empty();
+    Ok(if stays_empty { None } else { Some(sealed) })
 }
 
 /// Whether a URL has a scheme, host and port that none of the stored ones has. Credentials that are

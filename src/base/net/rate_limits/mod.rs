@@ -38,7 +38,7 @@ pub struct RateLimits(Arc<Inner>);
 struct Inner {
     started: Instant,
     /// Makes the slots unpredictable for callers.
-    seed: (u64, u64),
+    seed: HashSeed,
     address_rules: ArcSwap<AddressRules>,
     /// In the order of [`LIMITS`]; `None` if the limit is disabled.
     buckets: [Mutex<Option<Buckets>>; LIMITS.len()],
@@ -74,6 +74,10 @@ struct AttemptKeys {
     was_trusted: bool,
 }
 
+/// The 128 bits that seed the hashes which map callers to buckets.
+#[derive(Clone, Copy, Debug, Hash)]
+pub struct HashSeed(pub u64, pub u64);
+
 /// A secret that is being checked. It counts as failed if it is dropped without a result.
 #[derive(Debug)]
 pub struct SecretAttempt {
@@ -104,8 +108,8 @@ impl SecretAttempt {
 
     /// The secret was valid: refunds the attempt and trusts the caller from now on.
     pub fn succeeded(self) {
-        if let Some(pair) = self.caller_and_address {
-            self.limits.trusted().insert(pair);
+        if let Some(caller_and_address) = self.caller_and_address {
+            self.limits.trusted().insert(caller_and_address);
         }
         self.not_checked();
     }
@@ -115,23 +119,23 @@ impl SecretAttempt {
         if let Some(bucket) = self.bucket {
             self.limits.refund(Limit::FailedLogin, bucket);
         }
-        if let Some(person) = self.user {
-            self.limits.refund(Limit::Password, person);
+        if let Some(user) = self.user {
+            self.limits.refund(Limit::Password, user);
         }
     }
 }
 
 impl RateLimits {
     /// `seed` must be random for each start.
-    pub fn new(rules: &RateRules, origins: AddressRules, seed: (u64, u64)) -> RateLimits {
+    pub fn new(rules: &RateRules, address_rules: AddressRules, seed: HashSeed) -> RateLimits {
         let buckets = LIMITS.map(|row| Mutex::new(rules.rate(row.limit).map(Buckets::new)));
-        let known = Mutex::new(TrustedCallers::new());
+        let trusted = Mutex::new(TrustedCallers::new());
         RateLimits(Arc::new(Inner {
             started: Instant::now(),
             seed,
-            address_rules: ArcSwap::from_pointee(origins),
+            address_rules: ArcSwap::from_pointee(address_rules),
             buckets,
-            trusted: known,
+            trusted,
         }))
     }
 
@@ -165,26 +169,28 @@ impl RateLimits {
         from: Option<IpAddr>,
         id: &str,
     ) -> Result<HeartbeatAttempt, Status> {
-        let Some(site) = from.and_then(|from| self.address_key(from)) else {
+        let Some(address) = from.and_then(|from| self.address_key(from)) else {
             return Ok(HeartbeatAttempt { limits: self.clone(), keys: None });
         };
-        let pair = self.key((Limit::HeartbeatSecret.name(), site, id));
-        let was_known = self.trusted().contains(pair);
+
+        let cluster_and_address = self.key((Limit::HeartbeatSecret.name(), address, id));
+        let was_trusted = self.trusted().contains(cluster_and_address);
         let keys = AttemptKeys {
-            cluster_and_address: pair,
+            cluster_and_address,
             cluster: self.key(id),
-            address: self.key(site),
-            was_trusted: was_known,
+            address: self.key(address),
+            was_trusted,
         };
-        if was_known {
-            self.check(Limit::HeartbeatSecret, pair)?;
+
+        if was_trusted {
+            self.check(Limit::HeartbeatSecret, cluster_and_address)?;
         } else {
             self.check(Limit::HeartbeatAddress, keys.address)?;
             // Charged before the check: otherwise, concurrent attempts would all pass.
             self.take(Limit::HeartbeatId, keys.cluster)?;
-            if let Err(refused) = self.take(Limit::HeartbeatSecret, pair) {
+            if let Err(rejection) = self.take(Limit::HeartbeatSecret, cluster_and_address) {
                 self.refund(Limit::HeartbeatId, keys.cluster);
-                return Err(refused);
+                return Err(rejection);
             }
         }
         Ok(HeartbeatAttempt { limits: self.clone(), keys: Some(keys) })
@@ -200,8 +206,8 @@ impl RateLimits {
         peer: Option<IpAddr>,
         forwarded: &[&str],
     ) -> Result<(), u64> {
-        let Some(site) = self.forwarded_address_key(peer, forwarded) else { return Ok(()) };
-        self.take_or_delay(limit, self.key(site))
+        let Some(address) = self.forwarded_address_key(peer, forwarded) else { return Ok(()) };
+        self.take_or_delay(limit, self.key(address))
     }
 
     /// Checks the limits for the password of a user, given by connector and user name; `forwarded`
@@ -215,27 +221,35 @@ impl RateLimits {
         &self,
         peer: Option<IpAddr>,
         forwarded: &[&str],
-        (connector, name): (&str, &str),
+        connector: &str,
+        name: &str,
         group: GroupCount,
     ) -> Result<SecretAttempt, u64> {
-        let guess = self.check_secret(peer, forwarded, None)?;
-        let Some(site) = self.forwarded_address_key(peer, forwarded) else { return Ok(guess) };
+        let attempt = self.check_secret(peer, forwarded, None)?;
+        let Some(address) = self.forwarded_address_key(peer, forwarded) else { return Ok(attempt) };
+
         // With its domain: the same name in another domain may be another user.
-        let pair = self.key((site, Limit::Password.name(), connector, name.trim().to_lowercase()));
+        let caller_and_address =
+            self.key((address, Limit::Password.name(), connector, name.trim().to_lowercase()));
         let name = canonical_login_name(name);
-        let person = (Limit::Password.name(), connector, name.as_str());
-        if self.trusted().contains(pair) {
-            return Ok(SecretAttempt { caller_and_address: Some(pair), ..guess });
+        let user = (Limit::Password.name(), connector, name.as_str());
+        if self.trusted().contains(caller_and_address) {
+            return Ok(SecretAttempt { caller_and_address: Some(caller_and_address), ..attempt });
         }
+
         // This replica's bucket also counts the attempts that are in progress.
-        let person = self.key((person, group.epoch));
+        let user = self.key((user, group.epoch));
         let taken =
-            self.check_group(group).and_then(|()| self.take_or_delay(Limit::Password, person));
+            self.check_group(group).and_then(|()| self.take_or_delay(Limit::Password, user));
         if let Err(seconds) = taken {
-            guess.not_checked();
+            attempt.not_checked();
             return Err(seconds);
         }
-        Ok(SecretAttempt { caller_and_address: Some(pair), user: Some(person), ..guess })
+        Ok(SecretAttempt {
+            caller_and_address: Some(caller_and_address),
+            user: Some(user),
+            ..attempt
+        })
     }
 
     fn check_group(&self, group: GroupCount) -> Result<(), u64> {
@@ -264,7 +278,7 @@ impl RateLimits {
         forwarded: &[&str],
         client: Option<&str>,
     ) -> Result<SecretAttempt, u64> {
-        let Some(site) = self.forwarded_address_key(peer, forwarded) else {
+        let Some(address) = self.forwarded_address_key(peer, forwarded) else {
             return Ok(SecretAttempt {
                 limits: self.clone(),
                 bucket: None,
@@ -272,15 +286,19 @@ impl RateLimits {
                 user: None,
             });
         };
-        let pair = client.map(|client| self.key((Limit::FailedLogin.name(), site, client)));
-        let known = pair.filter(|pair| self.trusted().contains(*pair));
-        let bucket = known.unwrap_or_else(|| self.key(site));
+
+        let caller_and_address =
+            client.map(|client| self.key((Limit::FailedLogin.name(), address, client)));
+        let trusted_caller = caller_and_address
+            .filter(|caller_and_address| self.trusted().contains(*caller_and_address));
+        let bucket = trusted_caller.unwrap_or_else(|| self.key(address));
+
         // Charged before the check: otherwise, concurrent attempts would all pass.
         self.take_or_delay(Limit::FailedLogin, bucket)?;
         Ok(SecretAttempt {
             limits: self.clone(),
             bucket: Some(bucket),
-            caller_and_address: pair,
+            caller_and_address,
             user: None,
         })
     }
@@ -372,7 +390,9 @@ pub fn canonical_login_name(name: &str) -> String {
 impl HeartbeatAttempt {
     /// Charges or refunds the attempt.
     pub fn finish(self, outcome: AttemptOutcome) {
-        let (limits, Some(keys)) = (&self.limits, self.keys) else { return };
+        let Some(keys) = self.keys else { return };
+        let limits = &self.limits;
+
         if outcome != AttemptOutcome::Failed && !keys.was_trusted {
             limits.refund(Limit::HeartbeatId, keys.cluster);
             limits.refund(Limit::HeartbeatSecret, keys.cluster_and_address);
@@ -447,7 +467,7 @@ mod tests {
     const OTHER: &str = "192.0.2.2";
 
     fn limits() -> RateLimits {
-        RateLimits::new(&RateRules::default(), AddressRules::default(), (1, 2))
+        RateLimits::new(&RateRules::default(), AddressRules::default(), HashSeed(1, 2))
     }
 
     fn heartbeat(limits: &RateLimits, from: &str, id: &str, outcome: AttemptOutcome) -> bool {
@@ -542,7 +562,7 @@ mod tests {
             count_accepted(50, |_| heartbeat(&strict, "127.0.0.1", "a", AttemptOutcome::Failed)),
             50
         );
-        let off = RateLimits::new(&RateRules::off(), AddressRules::default(), (1, 2));
+        let off = RateLimits::new(&RateRules::off(), AddressRules::default(), HashSeed(1, 2));
         assert_eq!(count_accepted(50, |_| heartbeat(&off, ONE, "a", AttemptOutcome::Failed)), 50);
     }
 
@@ -566,7 +586,8 @@ mod tests {
             limits.check_password(
                 Some(from.parse().unwrap()),
                 &[],
-                ("company", name),
+                "company",
+                name,
                 GroupCount::default(),
             )
         };

@@ -121,6 +121,7 @@ impl Supervisor {
             run(name, start(Duration::ZERO)).await;
             return;
         }
+
         let restarts = metrics::counter!("muster_task_restarts_total", "task" => name);
         let mut delays = RESTART_DELAYS;
         let mut delay = Duration::ZERO;
@@ -129,6 +130,7 @@ impl Supervisor {
             if catch_panic(name, start(delay)).await.is_ok() {
                 return;
             }
+
             if started.elapsed() > delay + STABLE_TIME {
                 delays = RESTART_DELAYS;
             }

@@ -102,6 +102,7 @@ impl Kind for Client {
         let old = target.stored.map(Client::exported);
         let mut change = Change::default().compare(old.as_ref(), &Client::exported(&new));
         change.hide(|change| change.field == "secret");
+
         let (client, settings) = new;
         let id = client.id.clone();
         let Some((old_client, old_settings)) = target.stored else {
@@ -114,6 +115,7 @@ impl Kind for Client {
             change.requests.push(Request::CreateClient(request));
             return Ok(Outcome::Change(change));
         };
+
         if !client.secret.is_empty() {
             change.replace_secret("secret");
             if let Ok(Some(cluster)) = context.cluster_of(&id).await {
@@ -121,23 +123,8 @@ impl Kind for Client {
                 change.notes.push(note);
             }
         }
-        let keeps_uris =
-            old_client.redirect_uris.iter().all(|uri| self.redirect_uris.contains(uri));
-        // A caller who may manage only clients cannot know which one the server uses.
-        if (!keeps_uris || !client.secret.is_empty())
-            && let Ok(login) = context.login().await
-            && login.client_id == id
-        {
-            let field = if client.secret.is_empty() { "redirect_uris" } else { "secret" };
-            let breaks_secret = !client.secret.is_empty() && client.secret != login.client_secret;
-            let has_uri = |uris: &[String]| uris.contains(&login.redirect_uri);
-            if breaks_secret
-                || (has_uri(&old_client.redirect_uris) && !has_uri(&self.redirect_uris))
-            {
-                let text = "logins to this server would fail: first change muster auth set-config";
-                return Err(Problem::new(field, text));
-            }
-        }
+        self.check_server_login(context, old_client, &client).await?;
+
         // The server still has the secret from before the client became public.
         if old_settings.public && !self.public {
             let mut renewed = old_client.clone();
@@ -170,6 +157,37 @@ impl Kind for Client {
 }
 
 impl Client {
+    /// Rejects an update that would break the logins to this server. The secret of `new` is empty
+    /// unless it changes.
+    async fn check_server_login(
+        &self,
+        context: &Context<'_>,
+        old: &OidcClient,
+        new: &OidcClient,
+    ) -> Result<(), Problem> {
+        let keeps_uris = old.redirect_uris.iter().all(|uri| self.redirect_uris.contains(uri));
+        let keeps_secret = new.secret.is_empty();
+        if keeps_uris && keeps_secret {
+            return Ok(());
+        }
+
+        // A caller who may manage only clients cannot know which one the server uses.
+        let Ok(login) = context.login().await else { return Ok(()) };
+        if login.client_id != new.id {
+            return Ok(());
+        }
+
+        let breaks_secret = !keeps_secret && new.secret != login.client_secret;
+        let removes_uri = old.redirect_uris.contains(&login.redirect_uri)
+            && !self.redirect_uris.contains(&login.redirect_uri);
+        if breaks_secret || removes_uri {
+            let field = if keeps_secret { "redirect_uris" } else { "secret" };
+            let text = "logins to this server would fail: first change muster auth set-config";
+            return Err(Problem::new(field, text));
+        }
+        Ok(())
+    }
+
     fn given_secret(&self, target: &Target<'_, Stored>) -> Result<Option<String>, Problem> {
         match &self.secret {
             None => Ok(None),
@@ -199,6 +217,7 @@ impl Client {
             post_logout_redirect_uris: self.post_logout_redirect_uris.clone(),
             backchannel_logout_uri: self.backchannel_logout_uri.clone(),
         };
+
         let checked =
             client_settings::check(settings.clone()).map_err(|text| Problem::new("", text))?;
         clients::check(&log::OidcClient {

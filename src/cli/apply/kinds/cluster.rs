@@ -41,6 +41,13 @@ pub(in crate::apply) struct Cluster {
     pub(in crate::apply) mute_reason: Option<String>,
 }
 
+/// What happens to the stored labels that the `labels` of an entry do not list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnlistedLabels {
+    Keep,
+    Remove,
+}
+
 impl Kind for Cluster {
     const SECTION: &'static str = "clusters";
     const NOUN: &'static str = "cluster";
@@ -84,11 +91,11 @@ impl Kind for Cluster {
     ) -> Result<Outcome, Problem> {
         let unknown = || Problem::new("", "it is not registered: run muster fleet enroll first");
         let stored = target.stored.ok_or_else(unknown)?;
-        if self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty())
-            && self.muted != Some(true)
-        {
+        let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
+        if has_mute_reason && self.muted != Some(true) {
             return Err(Problem::new("mute_reason", "it needs muted: true"));
         }
+
         let mut old = Cluster::exported(stored);
         if stored.muted
             && let Some(until) = stored.muted_until
@@ -96,7 +103,9 @@ impl Kind for Cluster {
             old.muted = Some(true);
             old.mute_reason = Some(format!("(until {until})"));
         }
-        let new = self.merged(&old, context.prunes);
+        let unlisted = if context.prunes { UnlistedLabels::Remove } else { UnlistedLabels::Keep };
+        let new = self.merged(&old, unlisted);
+
         if new.labels.as_ref().is_some_and(|labels| labels.len() > limits::LABELS_MAX) {
             let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
             return Err(Problem::new("labels", text));
@@ -105,18 +114,11 @@ impl Kind for Cluster {
         removed.try_for_each(|(key, _)| check_label(key, ""))?;
         let request = new.request(&old);
         request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
-        let adopted = stored
-            .reported_labels
-            .iter()
-            .filter(|key| request.set_labels.get(*key) == stored.labels.get(*key));
-        let notes = adopted
-            .map(|key| {
-                format!("only the agent has reported the label {key} so far; policies will use it")
-            })
-            .collect();
-        let mut change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
-        change.notes = notes;
-        Ok(Outcome::Change(Change { prunes: new != self.merged(&old, false), ..change }))
+
+        let notes = adoption_notes(stored, &request);
+        let prunes = new != self.merged(&old, UnlistedLabels::Keep);
+        let change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
+        Ok(Outcome::Change(Change { notes, prunes, ..change }))
     }
 
     fn check_together(
@@ -129,6 +131,7 @@ impl Kind for Cluster {
             others.map(|(_, cluster)| (&cluster.region, &cluster.tier)).collect();
         let existing: BTreeSet<_> =
             stored.values().map(|cluster| (&cluster.region, &cluster.tier)).collect();
+
         let mut last_new = None;
         for (id, (entry, place)) in entries {
             let Some(old) = stored.get(id) else { continue };
@@ -138,6 +141,7 @@ impl Kind for Cluster {
                 last_new = Some((id, place));
             }
         }
+
         let count = groups.len();
         let limit = limits::REGION_TIERS_MAX;
         if count > limit
@@ -161,12 +165,13 @@ impl Kind for Cluster {
 
 impl Cluster {
     /// The attributes after the change, in the form of an export.
-    fn merged(&self, old: &Cluster, prunes: bool) -> Cluster {
-        let keeps_others = !prunes || self.labels.is_none();
+    fn merged(&self, old: &Cluster, unlisted: UnlistedLabels) -> Cluster {
+        let keeps_others = unlisted == UnlistedLabels::Keep || self.labels.is_none();
         let kept_labels = if keeps_others { old.labels.clone() } else { None };
         let mut labels = kept_labels.unwrap_or_default();
         labels.extend(self.labels.clone().unwrap_or_default());
         labels.retain(|_, value| value.is_some());
+
         let keeps_muting =
             self.muted.is_none() || (self.muted == old.muted && self.mute_reason.is_none());
         let muting = if keeps_muting { old } else { self };
@@ -182,12 +187,13 @@ impl Cluster {
 
     /// Sets only what differs from `old`.
     fn request(&self, old: &Cluster) -> SetAttributesRequest {
-        let [labels, old_labels] =
-            [self, old].map(|cluster| cluster.labels.clone().unwrap_or_default());
+        let labels = self.labels.clone().unwrap_or_default();
+        let old_labels = old.labels.clone().unwrap_or_default();
         let set = labels.iter().filter(|(key, value)| old_labels.get(*key) != Some(*value));
         let removed = old_labels.keys().filter(|key| !labels.contains_key(*key));
-        let mutes = (self.muted, &self.mute_reason) != (old.muted, &old.mute_reason);
+        let changes_muting = (self.muted, &self.mute_reason) != (old.muted, &old.mute_reason);
         let interval = self.interval.unwrap_or_default().to_message();
+
         SetAttributesRequest {
             region: (self.region != old.region).then(|| self.region.clone().unwrap_or_default()),
             tier: (self.tier != old.tier).then(|| self.tier.clone().unwrap_or_default()),
@@ -196,8 +202,8 @@ impl Cluster {
                 .collect(),
             remove_labels: removed.cloned().collect(),
             interval: if self.interval == old.interval { None } else { interval },
-            muted: mutes.then_some(self.muted == Some(true)),
-            mute_reason: if mutes {
+            muted: changes_muting.then_some(self.muted == Some(true)),
+            mute_reason: if changes_muting {
                 self.mute_reason.clone().unwrap_or_default()
             } else {
                 String::new()
@@ -205,6 +211,19 @@ impl Cluster {
             ..SetAttributesRequest::default()
         }
     }
+}
+
+/// Names the labels that the request sets to the value which the agent has reported.
+fn adoption_notes(stored: &FleetCluster, request: &SetAttributesRequest) -> Vec<String> {
+    let mut notes = Vec::new();
+    for key in &stored.reported_labels {
+        if request.set_labels.get(key) == stored.labels.get(key) {
+            notes.push(format!(
+                "only the agent has reported the label {key} so far; policies will use it"
+            ));
+        }
+    }
+    notes
 }
 
 /// The server's error would not say which label it is.

@@ -50,13 +50,8 @@ impl Kind for Connector {
         let entries = all.into_iter().map(|connector| {
             let config = config_of(&connector).ok().and_then(|config| config.as_object().cloned());
             let config = config.unwrap_or_default();
-            (
-                connector.id,
-                (
-                    Connector { name: connector.name, r#type: connector.r#type, config },
-                    connector.config_version,
-                ),
-            )
+            let entry = Connector { name: connector.name, r#type: connector.r#type, config };
+            (connector.id, (entry, connector.config_version))
         });
         Ok(entries.collect())
     }
@@ -76,6 +71,7 @@ impl Kind for Connector {
         let config =
             resolver.object("config", &self.config, old.map(|connector| &connector.config))?;
         let new = Connector { config, ..self.clone() };
+
         let connector = Some(IdpConnector {
             id: target.name.to_owned(),
             name: new.name.clone(),
@@ -91,13 +87,15 @@ impl Kind for Connector {
             Some(_) => Request::UpdateConnector(UpdateIdpConnectorRequest { connector }),
             None => Request::CreateConnector(CreateIdpConnectorRequest { connector }),
         };
+
         let mut change = Change::new(request).compare(old, &new);
         change.hide(|change| {
+            let has_secret = |value: &Value| masked(&change.field, value) != *value;
             resolver.hidden.contains(&change.field)
-                || [&change.from, &change.to]
-                    .into_iter()
-                    .any(|value| masked(&change.field, value) != *value)
+                || has_secret(&change.from)
+                || has_secret(&change.to)
         });
+
         if !change.fields.is_empty() {
             let server = context.server;
             let steps = server.call(server.provider().check_connector(check)).await?.steps;

@@ -37,7 +37,6 @@ impl<'a> Context<'a> {
             server,
             prunes,
             document,
-
             caller: OnceCell::new(),
             login: OnceCell::new(),
             cluster_clients: OnceCell::new(),
@@ -55,6 +54,7 @@ impl<'a> Context<'a> {
         let groups = groups.into_iter().filter(|group| group.starts_with(GROUP_PREFIX));
         let principals: BTreeSet<String> =
             groups.chain([name.clone(), ALL_CLUSTER_USERS.to_owned()]).collect();
+
         let stored = RoleBinding::list(server).await?;
         let remaining = principals.iter().filter_map(|principal| {
             let given =
@@ -66,8 +66,9 @@ impl<'a> Context<'a> {
             }
         });
         let remaining_roles = remaining.flat_map(|binding| binding.0.clone()).collect();
-        let own = principals.iter().filter_map(|principal| stored.get(principal));
-        let roles = own.flat_map(|binding| binding.0.clone()).collect();
+
+        let bindings = principals.iter().filter_map(|principal| stored.get(principal));
+        let roles = bindings.flat_map(|binding| binding.0.clone()).collect();
         Ok(Caller { name, principals, roles, remaining_roles })
     }
 

@@ -90,20 +90,16 @@ impl Kind for Maintenance {
         let end = request.window.as_ref().and_then(|window| window.end);
         let now = clock::to_message(SystemClock.now());
         if self.schedule.is_empty() && end.is_some_and(|end| end.seconds <= now.seconds) {
-            return Ok(match target.stored.filter(|window| window.schedule.is_empty()) {
-                Some(stored) => {
-                    let old = Maintenance::exported(stored);
-                    let new = Maintenance { end: self.end.clone(), ..old.clone() };
-                    Outcome::Change(deletion(target.name).compare(Some(&old), &new))
-                }
-                None => Outcome::Skip("its end is in the past".to_owned()),
-            });
+            return Ok(self.plan_past_window(&target));
         }
+
         let check = StartMaintenanceRequest { dry_run: true, ..request.clone() };
         let checked = context.server.call(context.server.fleet().start_maintenance(check)).await?;
         let old = target.stored.map(Maintenance::exported);
-        let mut change = Change::new(Request::StartMaintenance(request))
-            .compare(old.as_ref(), &Maintenance::exported(&checked.window.unwrap_or_default()));
+        let new = Maintenance::exported(&checked.window.unwrap_or_default());
+
+        let mut change =
+            Change::new(Request::StartMaintenance(request)).compare(old.as_ref(), &new);
         if !self.schedule.is_empty() {
             change.notes.push(format!("next starts: {}", checked.next_starts_local.join(", ")));
         }
@@ -130,6 +126,16 @@ fn deletion(name: &str) -> Change {
 }
 
 impl Maintenance {
+    /// An entry whose end has passed ends the stored window, unless that window recurs.
+    fn plan_past_window(&self, target: &Target<'_, MaintenanceWindow>) -> Outcome {
+        let Some(stored) = target.stored.filter(|window| window.schedule.is_empty()) else {
+            return Outcome::Skip("its end is in the past".to_owned());
+        };
+        let old = Maintenance::exported(stored);
+        let new = Maintenance { end: self.end.clone(), ..old.clone() };
+        Outcome::Change(deletion(target.name).compare(Some(&old), &new))
+    }
+
     fn request(&self, name: &str) -> Result<StartMaintenanceRequest, Problem> {
         if self.selector.is_some() != self.clusters.is_empty() {
             let text = "give either selector or clusters; the selector \"\" means all clusters";
@@ -138,11 +144,13 @@ impl Maintenance {
         if self.end.is_some() != self.schedule.is_empty() {
             return Err(Problem::new("", "give either end, or schedule and duration"));
         }
+
         let zone: Zone = self.time_zone.parse().map_err(|text| Problem::new("time_zone", text))?;
         let time = |field: &str, text: Option<&str>| {
             let time = text.map(Time::parse).transpose().map_err(|text| Problem::new(field, text));
             time.map(|given| given.map(|time| time.in_zone(zone)))
         };
+
         let window = MaintenanceWindow {
             name: name.to_owned(),
             selector: self.selector.clone().unwrap_or_default(),

@@ -74,15 +74,14 @@ impl Kind for Policy {
             description,
             take_over,
         });
+
         let check = SetPolicyRequest { policy: policy.clone(), dry_run: true, keep_newer: false };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
         let old = target.stored.map(Policy::exported);
-        let change = Change::new(Request::SetPolicy(SetPolicyRequest {
-            policy,
-            dry_run: false,
-            keep_newer: false,
-        }))
-        .compare(old.as_ref(), &Policy::exported(&plan.current.unwrap_or_default()));
+        let new = Policy::exported(&plan.current.unwrap_or_default());
+
+        let request = SetPolicyRequest { policy, dry_run: false, keep_newer: false };
+        let change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
         Ok(Outcome::Change(change))
     }
 

@@ -25,25 +25,31 @@ use crate::notification::{ReceiverKind, Severity, credentials};
 /// A secret that the server stores with the others.
 struct Credential {
     field: &'static str,
-    /// At the server.
+    /// The name by which the server lists the credential.
     name: &'static str,
-    of: fn(&Receiver) -> Option<&Secret>,
+    secret_in: fn(&Receiver) -> Option<&Secret>,
 }
 
-const PASSWORD: Credential =
-    Credential { field: "password", name: "password", of: |receiver| receiver.password.as_ref() };
+const PASSWORD: Credential = Credential {
+    field: "password",
+    name: "password",
+    secret_in: |receiver| receiver.password.as_ref(),
+};
 const BEARER_TOKEN: Credential = Credential {
     field: "bearer_token",
     name: "token",
-    of: |receiver| receiver.bearer_token.as_ref(),
+    secret_in: |receiver| receiver.bearer_token.as_ref(),
 };
 const ROUTING_KEY: Credential = Credential {
     field: "routing_key",
     name: "routing-key",
-    of: |receiver| receiver.routing_key.as_ref(),
+    secret_in: |receiver| receiver.routing_key.as_ref(),
 };
-const HEADERS: Credential =
-    Credential { field: "headers", name: "headers", of: |receiver| receiver.headers.as_ref() };
+const HEADERS: Credential = Credential {
+    field: "headers",
+    name: "headers",
+    secret_in: |receiver| receiver.headers.as_ref(),
+};
 const CREDENTIALS: [Credential; 4] = [PASSWORD, BEARER_TOKEN, ROUTING_KEY, HEADERS];
 
 /// A receiver of notifications about the fleet.
@@ -130,9 +136,10 @@ impl Kind for Receiver {
         let request = self.request(&target)?;
         let server = context.server;
         let checked = server.call(server.notification().check(request.clone())).await?;
-        let has = |credential: Credential| (credential.of)(self).is_some();
+        let has = |credential: Credential| (credential.secret_in)(self).is_some();
         let new = Receiver::from_message(checked.receiver.unwrap_or_default(), has);
         let new = new.ok_or_else(unknown_kind)?;
+
         let mut change = Change::new(Request::SetReceiver(request)).compare(target.stored, &new);
         change.hide(|change| {
             change.field == "secret"
@@ -170,6 +177,7 @@ impl Receiver {
         let reminds_by_default =
             [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
         let repeat = Duration::from_message(message.repeat);
+
         Some(Receiver {
             kind,
             urls: message.urls.into_iter().map(Url::Text).collect(),
@@ -195,16 +203,8 @@ impl Receiver {
         if self.kind == ReceiverKind::Webhook && secret.is_empty() && target.stored.is_none() {
             return Err(Problem::new("secret", NOT_STORED));
         }
-        let mistake = match (&self.password, self.username.is_empty()) {
-            (Some(Secret::Stored), false) => Some("remove it: it is stored with the password"),
-            (Some(Secret::File(_) | Secret::Env(_)), true) => {
-                Some("a password needs it; an export omits it, as it is stored with the password")
-            }
-            (Some(_) | None, _) => None,
-        };
-        if let Some(text) = mistake {
-            return Err(Problem::new("username", text));
-        }
+        self.check_username()?;
+
         let urls = self.urls.iter().map(|url| match url {
             Url::Text(text) => Ok(text.clone()),
             Url::Secret(secret) => {
@@ -222,6 +222,7 @@ impl Receiver {
             email_from: self.email_from.clone(),
             email_to: self.email_to.clone(),
         };
+
         let texts = ReceiverCredentials {
             username: self.username.clone(),
             password: read(self.password.as_ref(), "password", directory)?,
@@ -239,13 +240,28 @@ impl Receiver {
         })
     }
 
+    fn check_username(&self) -> Result<(), Problem> {
+        let has_username = !self.username.is_empty();
+        let text = match &self.password {
+            Some(Secret::Stored) if has_username => "remove it: it is stored with the password",
+            Some(Secret::File(_) | Secret::Env(_)) if !has_username => {
+                "a password needs it; an export omits it, as it is stored with the password"
+            }
+            Some(_) | None => return Ok(()),
+        };
+        Err(Problem::new("username", text))
+    }
+
     /// The server keeps either all credentials that are not given, or none.
     fn keeps_credentials(&self, stored: Option<&Receiver>) -> Result<bool, Problem> {
-        if CREDENTIALS.iter().all(|credential| (credential.of)(self) != Some(&Secret::Stored)) {
+        if CREDENTIALS
+            .iter()
+            .all(|credential| (credential.secret_in)(self) != Some(&Secret::Stored))
+        {
             return Ok(false);
         }
-        for Credential { field, of, .. } in CREDENTIALS {
-            match (of(self), stored.and_then(of)) {
+        for Credential { field, secret_in, .. } in CREDENTIALS {
+            match (secret_in(self), stored.and_then(secret_in)) {
                 (Some(Secret::Stored), None) => return Err(Problem::new(field, NOT_STORED)),
                 (None, Some(_)) => {
                     let text = "to remove it, give the other credentials by file or variable";
@@ -258,11 +274,8 @@ impl Receiver {
     }
 }
 
-/// Empty if it is absent or stored.
+/// Empty if the secret is absent or stored.
 fn read(secret: Option<&Secret>, field: &str, directory: &Directory) -> Result<String, Problem> {
-    Ok(secret
-        .map(|secret| secret.read(field, directory))
-        .transpose()?
-        .flatten()
-        .unwrap_or_default())
+    let Some(secret) = secret else { return Ok(String::new()) };
+    Ok(secret.read(field, directory)?.unwrap_or_default())
 }

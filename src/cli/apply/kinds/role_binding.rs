@@ -56,18 +56,8 @@ impl Kind for RoleBinding {
         context: &Context<'_>,
         target: Target<'_, RoleBinding>,
     ) -> Result<Outcome, Problem> {
-        limits::check_text("principal", target.name, limits::PRINCIPAL_BYTES_MAX)?;
-        if !is_changeable(target.name) {
-            let text =
-                "the principal must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers";
-            return Err(Problem::new("", text));
-        }
-        let is_role = |name: &str| {
-            roles::role(name).is_some_and(|role| role.bindable.contains(&ResourceType::Cluster))
-        };
-        if let Some(unknown) = self.0.iter().find(|name| !is_role(name)) {
-            return Err(Problem::new("", format!("there is no role {unknown:?}")));
-        }
+        self.check(target.name)?;
+
         let old = target.stored.cloned().unwrap_or_default();
         let change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
             let text = "it would take roles from you: let another administrator apply it";
@@ -94,6 +84,23 @@ impl Kind for RoleBinding {
 }
 
 impl RoleBinding {
+    fn check(&self, principal: &str) -> Result<(), Problem> {
+        limits::check_text("principal", principal, limits::PRINCIPAL_BYTES_MAX)?;
+        if !is_changeable(principal) {
+            let text =
+                "the principal must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers";
+            return Err(Problem::new("", text));
+        }
+
+        let is_role = |name: &str| {
+            roles::role(name).is_some_and(|role| role.bindable.contains(&ResourceType::Cluster))
+        };
+        if let Some(unknown) = self.0.iter().find(|name| !is_role(name)) {
+            return Err(Problem::new("", format!("there is no role {unknown:?}")));
+        }
+        Ok(())
+    }
+
     /// None if the caller would lose a role.
     fn change(&self, caller: &Caller, principal: &str, old: &RoleBinding) -> Option<Change> {
         let stays_admin = caller.name == ROOT || caller.remaining_roles.contains("clusterAdmin");

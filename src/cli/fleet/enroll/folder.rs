@@ -30,7 +30,7 @@ pub(super) struct Progress {
     pub(super) cluster_secret: String,
     /// Deleted like `cluster_secret`.
     pub(super) client_secret: String,
-    /// Of the login, which pachd forgets when auth is deactivated.
+    /// The redirect URI of the login, which pachd forgets when auth is deactivated.
     pub(super) redirect: Option<String>,
     /// Auth may be active, but not yet for repos and pipelines.
     pub(super) is_activating: bool,
@@ -45,10 +45,11 @@ impl Folder {
         self.0.join(name).display().to_string()
     }
 
-    /// None if the file does not exist.
+    /// None if the file does not exist or is blank.
     pub(super) fn read(&self, name: &str) -> Result<Option<String>, Failure> {
         match muster_text::read(&self.0.join(name)) {
-            Ok(text) => Ok(Some(text.trim().to_owned()).filter(|it| !it.is_empty())),
+            Ok(text) if text.trim().is_empty() => Ok(None),
+            Ok(text) => Ok(Some(text.trim().to_owned())),
             Err(TextError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => {
                 Err(Failure::new(format!("cannot read {}", self.path(name))).caused_by(&error))

@@ -1,6 +1,7 @@
 //! The plan and the result of an enrollment, as text and as JSON.
 
 use muster_agent::ROBOT;
+use muster_pachyderm::auth_v2::OidcConfig;
 use muster_pachyderm::enterprise_v2::State;
 use muster_proto::v1::EnrollAction;
 use muster_views::management::attributes_text;
@@ -16,58 +17,44 @@ use crate::format::table::{or_dash, properties};
 use crate::output;
 
 impl Enrollment<'_> {
-    /// In the order in which they are made; empty for an enrolled cluster.
+    /// The changes in the order in which they are made; empty for an enrolled cluster.
     pub(super) fn changes(&self, plan: &EnrollPlan) -> Vec<String> {
-        let mut changes = Vec::new();
-        match plan.preview.cluster() {
-            EnrollAction::Create => changes.push("Muster: register the cluster".to_owned()),
-            EnrollAction::Update => changes.push("Muster: update the registration".to_owned()),
-            EnrollAction::Unchanged | EnrollAction::Unspecified => (),
+        let mut changes = muster_changes(plan);
+        changes.extend(self.pachd_changes(plan).iter().map(|change| format!("pachd:  {change}")));
+        if let Some(old) = self.replaced_address() {
+            let server = self.server_address();
+            changes.push(format!("agent:  reach Muster at {server}, instead of at {old}"));
         }
-        for (client, action) in plan.request.clients.iter().zip(plan.preview.clients()) {
-            let verb = match action {
-                EnrollAction::Create => "create",
-                EnrollAction::Update => "link and update",
-                EnrollAction::Unchanged | EnrollAction::Unspecified => continue,
-            };
-            let id = &client.id;
-            let uris = client.redirect_uris.join(", ");
-            changes.push(format!("Muster: {verb} the OIDC client {id}, redirecting to {uris}"));
-        }
+        changes
+    }
+
+    fn pachd_changes(&self, plan: &EnrollPlan) -> Vec<String> {
         let facts = &plan.facts;
-        let server = self.server_address();
-        let replaced = match facts.license {
-            Some(State::Active | State::Expired) => ", instead of its current source",
-            Some(State::None | State::HeartbeatFailed) | None => "",
-        };
-        let login = plan.login.as_ref().map(|new| {
-            let old = facts.login.as_ref().map(|old| {
-                if (&old.issuer, &old.client_id) == (&new.issuer, &new.client_id) {
-                    format!(", redirecting to {} instead of {}", new.redirect_uri, old.redirect_uri)
-                } else {
-                    format!(", instead of at {} as client {}", old.issuer, old.client_id)
-                }
-            });
-            let old = old.unwrap_or_default();
-            format!("log users in at {} as client {}{old}", new.issuer, new.client_id)
-        });
-        let at_pachd = [
-            (!plan.progress.cluster_secret.is_empty())
-                .then(|| format!("get the license from {server}{replaced}")),
-            plan.root_token.is_some().then(|| {
-                "activate auth, after which users and programs need a token and roles".to_owned()
-            }),
-            (plan.progress.is_activating && plan.root_token.is_none())
-                .then(|| "finish the activation of auth".to_owned()),
-            login,
-            (!facts.is_robot_admin).then(|| format!("give {ROBOT} the role clusterAdmin")),
-            (!facts.is_robot_token_valid).then(|| format!("create a token for {ROBOT}")),
-        ];
-        changes.extend(at_pachd.into_iter().flatten().map(|change| format!("pachd:  {change}")));
-        changes.extend(
-            self.replaced_address()
-                .map(|old| format!("agent:  reach Muster at {server}, instead of at {old}")),
-        );
+        let mut changes = Vec::new();
+        if !plan.progress.cluster_secret.is_empty() {
+            let replaced = match facts.license {
+                Some(State::Active | State::Expired) => ", instead of its current source",
+                Some(State::None | State::HeartbeatFailed) | None => "",
+            };
+            changes.push(format!("get the license from {}{replaced}", self.server_address()));
+        }
+
+        if plan.root_token.is_some() {
+            let text = "activate auth, after which users and programs need a token and roles";
+            changes.push(text.to_owned());
+        } else if plan.progress.is_activating {
+            changes.push("finish the activation of auth".to_owned());
+        }
+        if let Some(login) = &plan.login {
+            changes.push(login_change(facts.login.as_ref(), login));
+        }
+
+        if !facts.is_robot_admin {
+            changes.push(format!("give {ROBOT} the role clusterAdmin"));
+        }
+        if !facts.is_robot_token_valid {
+            changes.push(format!("create a token for {ROBOT}"));
+        }
         changes
     }
 
@@ -105,6 +92,7 @@ impl Enrollment<'_> {
         if plan.keeps_agent {
             return output::lines(lines);
         }
+
         let image = "adding --set image.repository=… for your image of Muster";
         lines.push(format!("\nInstall its agent in the namespace of pachd, {image}:"));
         lines.extend(self.kubernetes_commands().map(|it| format!("  {it}")));
@@ -143,6 +131,7 @@ impl Enrollment<'_> {
         let files = [CREDENTIALS].into_iter().chain(self.certificates().map(|(name, ..)| name));
         let files = files.map(|name| format!("--from-file={}", quote(&self.folder.path(name))));
         let files = files.collect::<Vec<_>>().join(" ");
+
         let mut helm = "helm upgrade --install muster-agent deploy/helm/muster-agent".to_owned();
         if self.pachd.0.address.is_secured() {
             helm.extend([" --set pachd.address=", &quote(&self.pachd.0.address.to_string())]);
@@ -164,6 +153,38 @@ impl Enrollment<'_> {
         words.extend(self.certificates().map(|(name, flag, _)| format!("{flag} {}", path(name))));
         words.join(" ")
     }
+}
+
+fn muster_changes(plan: &EnrollPlan) -> Vec<String> {
+    let mut changes = Vec::new();
+    match plan.preview.cluster() {
+        EnrollAction::Create => changes.push("Muster: register the cluster".to_owned()),
+        EnrollAction::Update => changes.push("Muster: update the registration".to_owned()),
+        EnrollAction::Unchanged | EnrollAction::Unspecified => (),
+    }
+
+    for (client, action) in plan.request.clients.iter().zip(plan.preview.clients()) {
+        let verb = match action {
+            EnrollAction::Create => "create",
+            EnrollAction::Update => "link and update",
+            EnrollAction::Unchanged | EnrollAction::Unspecified => continue,
+        };
+        let id = &client.id;
+        let uris = client.redirect_uris.join(", ");
+        changes.push(format!("Muster: {verb} the OIDC client {id}, redirecting to {uris}"));
+    }
+    changes
+}
+
+fn login_change(old: Option<&OidcConfig>, new: &OidcConfig) -> String {
+    let difference = match old {
+        None => String::new(),
+        Some(old) if old.issuer == new.issuer && old.client_id == new.client_id => {
+            format!(", redirecting to {} instead of {}", new.redirect_uri, old.redirect_uri)
+        }
+        Some(old) => format!(", instead of at {} as client {}", old.issuer, old.client_id),
+    };
+    format!("log users in at {} as client {}{difference}", new.issuer, new.client_id)
 }
 
 #[cfg(test)]

@@ -21,9 +21,10 @@ use muster_views::label;
 use tonic::Code;
 use tonic::transport::Uri;
 
-use self::folder::{CA, CLUSTER_CA, CONSOLE_SECRET, CREDENTIALS, Folder, ROOT_TOKEN};
+use self::folder::{CA, CLUSTER_CA, CONSOLE_SECRET, CREDENTIALS, Folder, Progress, ROOT_TOKEN};
 use self::pachd::Pachd;
 use self::plan::EnrollPlan;
+use super::change::Mode;
 use super::fleet_failure;
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
@@ -140,7 +141,7 @@ struct Enrollment<'a> {
     stored_address: Option<Address>,
     /// The token with which auth is activated, if the caller keeps it elsewhere than in the folder.
     supplied_root_token: Option<String>,
-    /// Since the first attempt of an agent.
+    /// The time since the first attempt of an agent.
     waiting_seconds: u64,
     /// These three are read once for all plans, because their files may be pipes.
     token: String,
@@ -166,6 +167,7 @@ impl Enroll {
         for warning in &plan.warnings {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
+
         if !options.dry_run {
             if !changes.is_empty() {
                 let question = format!("This will enroll the cluster {}", self.args.id);
@@ -188,6 +190,7 @@ impl Enroll {
                 failure.hint(format!("repeat the command: it continues with the files in {folder}"))
             })?;
         }
+
         output::data(&match options.remote.output {
             Format::Json => format!("{:#}\n", enrollment.json(&plan, &changes, options)),
             Format::Table if options.dry_run => String::new(),
@@ -230,8 +233,8 @@ impl EnrollArgs {
             (Target { address, roots }, String::new())
         } else {
             let environment = &invocation.environment;
-            let named = ConfigFile::load(environment)?.select(ContextKind::Active, environment)?;
-            (target(&named, environment)?, named.context.session_token)
+            let active = ConfigFile::load(environment)?.select(ContextKind::Active, environment)?;
+            (target(&active, environment)?, active.context.session_token)
         };
         if let Some(path) = &self.cluster_token_file {
             token = read_token(path)?;
@@ -261,13 +264,9 @@ impl Enrollment<'_> {
         })
     }
 
-    async fn send(
-        &self,
-        request: &EnrollRequest,
-        dry_run: bool,
-    ) -> Result<EnrollResponse, Failure> {
+    async fn send(&self, request: &EnrollRequest, mode: Mode) -> Result<EnrollResponse, Failure> {
         let server = &self.server;
-        let request = EnrollRequest { dry_run, ..request.clone() };
+        let request = EnrollRequest { dry_run: mode == Mode::DryRun, ..request.clone() };
         let has_clients = !request.clients.is_empty();
         server.call(server.management().enroll(request)).await.map_err(|status| {
             let failure = fleet_failure(server, "cannot enroll the cluster at", &status);
@@ -283,13 +282,26 @@ impl Enrollment<'_> {
         })
     }
 
-    /// The progress of the plan must be stored.
+    /// The caller must have stored the progress of the plan.
     async fn apply(&mut self, plan: &mut EnrollPlan) -> Result<(), Failure> {
-        let progress = &mut plan.progress;
         if let Some(secret) = &plan.console_secret {
             self.folder.write(CONSOLE_SECRET, secret)?;
         }
-        self.send(&plan.request, false).await?;
+        self.send(&plan.request, Mode::Execute).await?;
+        self.configure_pachd(plan).await?;
+
+        // The heartbeat only updates Muster's list, as the next hourly heartbeat does, too.
+        if plan.facts.license.is_some()
+            && let Err(failure) = self.pachd.send_heartbeat().await
+        {
+            output::write_stderr_line(&format!("warning: {}", failure.summary()));
+        }
+        self.write_agent_files(&plan.progress)
+    }
+
+    /// Gives pachd its license server, auth, the login and the agent's robot, as far as it lacks them.
+    async fn configure_pachd(&mut self, plan: &mut EnrollPlan) -> Result<(), Failure> {
+        let progress = &mut plan.progress;
         if !progress.cluster_secret.is_empty() {
             let request = ActivateRequest {
                 license_server: self.server_address().to_string(),
@@ -300,6 +312,7 @@ impl Enrollment<'_> {
             progress.cluster_secret.clear();
             self.folder.save(progress)?;
         }
+
         if let Some(token) = &plan.root_token {
             if self.supplied_root_token.is_none() {
                 self.folder.write(ROOT_TOKEN, &format!("{token}\n"))?;
@@ -313,23 +326,22 @@ impl Enrollment<'_> {
             })?;
             progress.is_activating = false;
         }
+
         if let Some(login) = plan.login.clone() {
             self.pachd.set_login(login).await?;
         }
         progress.client_secret.clear();
+
         if !plan.facts.is_robot_admin {
             self.pachd.make_robot_admin().await?;
         }
         if !plan.facts.is_robot_token_valid {
             progress.robot_token = self.pachd.create_robot_token().await?;
         }
-        self.folder.save(progress)?;
-        if plan.facts.license.is_some() {
-            // Only for Muster's list, which the next hourly heartbeat updates, too.
-            if let Err(failure) = self.pachd.send_heartbeat().await {
-                output::write_stderr_line(&format!("warning: {}", failure.summary()));
-            }
-        }
+        self.folder.save(progress)
+    }
+
+    fn write_agent_files(&self, progress: &Progress) -> Result<(), Failure> {
         for (name, _, pem) in self.certificates() {
             self.folder.write(name, pem)?;
         }

@@ -48,7 +48,7 @@ impl Pachd {
         })
     }
 
-    /// Without `--cluster`, the active context is easily that of Muster. Addresses do not tell, and
+    /// Without `--cluster`, the active context may well point to Muster. Addresses do not tell, and
     /// a migrated Muster can have the deployment ID of a cluster.
     pub(super) async fn check_is_not_muster(&self) -> Result<(), Failure> {
         let request = ListEnrollmentTokensRequest {};
@@ -71,7 +71,7 @@ impl Pachd {
         Ok(caller.is_ok_and(|caller| caller.username == ROBOT))
     }
 
-    /// With auth on, continues with the first of `tokens` that is an administrator's.
+    /// With auth on, continues with the first of `tokens` that belongs to an administrator.
     pub(super) async fn inspect(
         &mut self,
         tokens: [&str; 2],
@@ -90,12 +90,14 @@ impl Pachd {
             Err(status) if is_refusal(&status) => true,
             Err(status) => return Err(self.failure("check whether auth is active", &status)),
         };
+
         if facts.is_auth_active {
             self.use_admin_token(&[&tokens[..], &[robot_token]].concat()).await?;
             let login = current_login(&self.0).await;
             facts.login = login.map_err(|it| self.failure("read the login settings", &it))?;
             facts.is_robot_admin = self.robot_roles().await?.iter().any(|role| role == ADMIN);
         }
+
         let state = self.0.call(self.0.enterprise().get_state(GetStateRequest {})).await;
         let state = if_implemented(state).map_err(|it| self.failure("read the license", &it))?;
         facts.license = state.map(|it| it.state());
@@ -108,6 +110,7 @@ impl Pachd {
             resource: Some(cluster()),
             permissions: needed.map(i32::from).into(),
         };
+
         let mut reason = None;
         for token in tokens.iter().filter(|it| !it.is_empty()) {
             self.0.set_token(token)?;
@@ -119,6 +122,7 @@ impl Pachd {
             };
             reason.get_or_insert(refusal);
         }
+
         let address = &self.0.address;
         Err(Failure::new(format!(
             "auth is active at pachd {address}: an administrator is needed, such as the root token"
@@ -135,9 +139,12 @@ impl Pachd {
         Ok(roles.roles.into_keys().collect())
     }
 
-    pub(super) async fn register(&self, to: enterprise::ActivateRequest) -> Result<(), Failure> {
-        let action = format!("register with {}", to.license_server);
-        let response = self.0.call(self.0.enterprise().activate(to)).await;
+    pub(super) async fn register(
+        &self,
+        request: enterprise::ActivateRequest,
+    ) -> Result<(), Failure> {
+        let action = format!("register with {}", request.license_server);
+        let response = self.0.call(self.0.enterprise().activate(request)).await;
         response.map(drop).map_err(|status| {
             self.failure(&action, &status).cause(
                 "pachd must reach that address, and trusts only its system's CAs (in its chart, \

@@ -15,6 +15,7 @@ use super::Enrollment;
 use super::folder::{CONSOLE_SECRET, Progress, ROOT_TOKEN};
 use super::pachd::PachdFacts;
 use crate::client::remote::{read_token, request_failure};
+use crate::fleet::change::Mode;
 use crate::fleet::effects::UNKNOWN_EFFECTS;
 use crate::fleet::management::is_rotating;
 use crate::fleet::single_replica;
@@ -40,6 +41,21 @@ pub(super) struct EnrollPlan {
     pub(super) warnings: Vec<String>,
     /// An agent manages the cluster, and its credentials stay the same.
     pub(super) keeps_agent: bool,
+}
+
+impl EnrollPlan {
+    /// Chooses the secret with which pachd registers: the given one, the stored one, or a new one.
+    /// A pachd without an enterprise service needs none.
+    fn choose_cluster_secret(&mut self) {
+        let secret = &mut self.progress.cluster_secret;
+        if self.facts.license.is_none() {
+            secret.clear();
+        } else if self.request.cluster_secret.is_empty() {
+            fill(secret, entropy::url_secret);
+        } else {
+            secret.clone_from(&self.request.cluster_secret);
+        }
+    }
 }
 
 fn fill(secret: &mut String, generate: fn() -> String) {
@@ -72,19 +88,10 @@ impl Enrollment<'_> {
         self.inspect_pachd(&mut plan).await?;
 
         plan.request = self.request(&plan.progress);
-        if let Some(login) = &plan.facts.login
-            && !self.token.is_empty()
-        {
-            plan.request.current_client_secret.clone_from(&login.client_secret);
-        }
-        // It only proves the ownership. Later, it would undo a rotation.
-        let is_enrolled = registered.as_ref().is_some_and(|cluster| cluster.management.is_some());
-        if !is_enrolled && let Some(path) = self.args.cluster_secret_file.as_deref() {
-            plan.request.cluster_secret =
-                self.given_secret.get_or_init(|| read_token(path)).clone()?;
-        }
-        let found = self.send(&plan.request, true).await?;
-        // An agent has only one folder, so that one cannot be outdated.
+        self.add_current_secrets(&mut plan, registered.as_ref())?;
+        let found = self.send(&plan.request, Mode::DryRun).await?;
+
+        // An agent has only one folder, which therefore cannot be outdated.
         let may_be_outdated =
             !plan.progress.robot_token.is_empty() && self.supplied_root_token.is_none();
         if found.cluster() == EnrollAction::Update && may_be_outdated {
@@ -97,39 +104,29 @@ impl Enrollment<'_> {
             plan.warnings.push(text.to_owned());
         }
         plan.keeps_agent &= self.replaced_address().is_none();
+
         let is_new = is_taken_over || found.cluster() == EnrollAction::Create;
-        if !is_new && self.args.pachd_address.is_none() {
-            plan.request.address.clear();
+        if !is_new {
+            self.keep_registered_addresses(&mut plan.request);
         }
-        if !is_new && self.args.pachd_user_address.is_none() {
-            plan.request.user_address.clear();
-        }
-        match plan.facts.license {
-            None => plan.progress.cluster_secret.clear(),
-            Some(State::Active | State::Expired)
-                if !is_new && self.has_license_server(&plan.request, &found).await? => {}
-            Some(_) if !plan.request.cluster_secret.is_empty() => {
-                plan.progress.cluster_secret.clone_from(&plan.request.cluster_secret);
-            }
-            Some(_) => fill(&mut plan.progress.cluster_secret, entropy::url_secret),
+        let is_licensed = matches!(plan.facts.license, Some(State::Active | State::Expired));
+        let keeps_license_server =
+            is_licensed && !is_new && self.has_license_server(&plan.request, &found).await?;
+        if !keeps_license_server {
+            plan.choose_cluster_secret();
         }
         if !plan.progress.cluster_secret.is_empty() {
             plan.request.cluster_secret.clone_from(&plan.progress.cluster_secret);
         }
+
         let license_server = plan.facts.license.is_some().then(|| self.server_address());
         let issuer = (!self.args.login.no_login).then_some(found.issuer.as_str());
         plan.warnings.extend(single_replica::warnings(&self.server, license_server, issuer).await);
         if !self.args.login.no_login {
             self.plan_login(&mut plan, found.issuer, registered.as_ref())?;
         }
-        plan.preview = self.send(&plan.request, true).await?;
-        if plan.preview.effects.is_none() && self.token.is_empty() {
-            plan.warnings.push(UNKNOWN_EFFECTS.to_owned());
-        }
-        if !has_attributes(&plan.preview, &plan.request) {
-            plan.warnings
-                .push("a repetition with an enrollment token changes no attribute".to_owned());
-        }
+
+        self.add_preview(&mut plan).await?;
         Ok(plan)
     }
 
@@ -140,6 +137,50 @@ impl Enrollment<'_> {
         if !plan.facts.is_auth_active {
             plan.root_token = Some(root_token.unwrap_or_else(entropy::uuid));
             plan.progress.is_activating = true;
+        }
+        Ok(())
+    }
+
+    /// Adds the secrets that the cluster already has to the request.
+    fn add_current_secrets(
+        &self,
+        plan: &mut EnrollPlan,
+        registered: Option<&FleetCluster>,
+    ) -> Result<(), Failure> {
+        if let Some(login) = &plan.facts.login
+            && !self.token.is_empty()
+        {
+            plan.request.current_client_secret.clone_from(&login.client_secret);
+        }
+
+        // The given secret only proves the ownership. After the enrollment, it would undo a rotation.
+        let is_enrolled = registered.is_some_and(|cluster| cluster.management.is_some());
+        if !is_enrolled && let Some(path) = self.args.cluster_secret_file.as_deref() {
+            plan.request.cluster_secret =
+                self.given_secret.get_or_init(|| read_token(path)).clone()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the addresses that no flag has set from the request, so that they stay unchanged.
+    fn keep_registered_addresses(&self, request: &mut EnrollRequest) {
+        if self.args.pachd_address.is_none() {
+            request.address.clear();
+        }
+        if self.args.pachd_user_address.is_none() {
+            request.user_address.clear();
+        }
+    }
+
+    /// Makes a dry run of the complete request, and warns of what its response lacks.
+    async fn add_preview(&self, plan: &mut EnrollPlan) -> Result<(), Failure> {
+        plan.preview = self.send(&plan.request, Mode::DryRun).await?;
+        if plan.preview.effects.is_none() && self.token.is_empty() {
+            plan.warnings.push(UNKNOWN_EFFECTS.to_owned());
+        }
+        if !has_attributes(&plan.preview, &plan.request) {
+            plan.warnings
+                .push("a repetition with an enrollment token changes no attribute".to_owned());
         }
         Ok(())
     }
@@ -157,8 +198,9 @@ impl Enrollment<'_> {
         {
             return Ok(false);
         }
-        // An earlier release does not tell.
-        let after = self.send(request, true).await?.heartbeat_revision;
+
+        // An earlier release does not return the revision.
+        let after = self.send(request, Mode::DryRun).await?.heartbeat_revision;
         Ok(after.is_none() || after != before.heartbeat_revision)
     }
 
@@ -168,6 +210,7 @@ impl Enrollment<'_> {
         {
             return Ok(());
         }
+
         let filter = ClusterFilter { text: deployment_id.to_owned(), ..ClusterFilter::default() };
         let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
         // A caller who may not list clusters gets the refusal of the enrollment itself.
@@ -189,7 +232,8 @@ impl Enrollment<'_> {
             enrollment_token: request.enrollment_token.clone(),
             ..EnrollRequest::default()
         };
-        let is_replaced = self.send(&only_secret, true).await?.cluster() == EnrollAction::Update;
+        let is_replaced =
+            self.send(&only_secret, Mode::DryRun).await?.cluster() == EnrollAction::Update;
         if !is_replaced || self.args.force {
             return Ok(is_replaced);
         }
@@ -199,7 +243,7 @@ impl Enrollment<'_> {
             .hint("set --out to the newest folder; after a restore, set --force"))
     }
 
-    /// None also if the caller may not see it. Muster then protects registered clusters itself.
+    /// None also if the caller may not see the cluster. Muster then protects registered clusters itself.
     async fn registered(&self) -> Result<Option<FleetCluster>, Failure> {
         if self.args.enrollment_token_file.is_some() {
             return Ok(None);
@@ -303,6 +347,7 @@ impl Enrollment<'_> {
                 && !it.localhost_issuer
                 && (may_keep_client || it.client_id == *client_id)
         });
+
         if let Some(other) = current.as_ref()
             && kept.is_none()
             && !args.replace_login
@@ -319,6 +364,7 @@ impl Enrollment<'_> {
             ));
             return Ok(());
         }
+
         if issuer.is_empty() {
             return Err(Failure::new("Muster's identity provider has no issuer")
                 .hint("set it with muster idp set-config, or enroll with --no-login"));
@@ -328,30 +374,40 @@ impl Enrollment<'_> {
             plan.warnings.push("the login is not checked during a rotation of secrets".to_owned());
             return Ok(());
         }
-        let mut login = kept.unwrap_or_else(|| {
-            fill(&mut plan.progress.client_secret, entropy::client_secret);
-            OidcConfig {
-                issuer,
-                client_id: client_id.clone(),
-                client_secret: plan.progress.client_secret.clone(),
-                redirect_uri: current.as_ref().map_or_else(
-                    || {
-                        plan.progress
-                            .redirect
-                            .clone()
-                            .unwrap_or_else(|| default_redirect(self.user_address()))
-                    },
-                    |it| it.redirect_uri.clone(),
-                ),
-                scopes: DEFAULT_SCOPES.map(str::to_owned).into(),
-                require_email_verified: current
-                    .as_ref()
-                    .is_some_and(|it| it.require_email_verified),
-                ..OidcConfig::default()
-            }
-        });
+
+        let mut login = kept.unwrap_or_else(|| self.new_login(plan, issuer, client_id));
         login.redirect_uri = args.redirect.clone().unwrap_or(login.redirect_uri);
         plan.progress.redirect = Some(login.redirect_uri.clone());
+        self.add_clients(plan, &login)?;
+        if current.as_ref() != Some(&login) {
+            plan.login = Some(login);
+        }
+        Ok(())
+    }
+
+    /// A login at Muster, with the redirect URI and the e-mail check of pachd's current login.
+    fn new_login(&self, plan: &mut EnrollPlan, issuer: String, client_id: &str) -> OidcConfig {
+        let current = plan.facts.login.as_ref();
+        let redirect_uri = match (current, &plan.progress.redirect) {
+            (Some(login), _) => login.redirect_uri.clone(),
+            (None, Some(stored)) => stored.clone(),
+            (None, None) => default_redirect(self.user_address()),
+        };
+
+        fill(&mut plan.progress.client_secret, entropy::client_secret);
+        OidcConfig {
+            issuer,
+            client_id: client_id.to_owned(),
+            client_secret: plan.progress.client_secret.clone(),
+            redirect_uri,
+            scopes: DEFAULT_SCOPES.map(str::to_owned).into(),
+            require_email_verified: current.is_some_and(|login| login.require_email_verified),
+            ..OidcConfig::default()
+        }
+    }
+
+    /// Adds the OIDC clients of the login and of Console to the request.
+    fn add_clients(&self, plan: &mut EnrollPlan, login: &OidcConfig) -> Result<(), Failure> {
         let console = self.console_client()?;
         plan.console_secret = console.as_ref().map(|it| it.secret.clone());
         plan.request.clients.push(EnrollClient {
@@ -362,7 +418,6 @@ impl Enrollment<'_> {
             ..EnrollClient::default()
         });
         plan.request.clients.extend(console);
-        plan.login = Some(login).filter(|it| Some(it) != current.as_ref());
         Ok(())
     }
 

@@ -38,22 +38,12 @@ impl Activate {
         let which = self.on.context_kind();
         let mut server = Server::open(invocation, which).await?;
         let root_token = if self.supply_root_token { read_token()? } else { String::new() };
+
         let response = server.call(server.auth().activate(ActivateRequest { root_token })).await;
         let was_active = response.is_err();
         match response {
             Ok(activated) => {
-                let token = activated.pach_token;
-                server.set_token(&token)?;
-                // Printed before anything can fail: the token cannot be requested again.
-                output::secret(&format!("{WARNING}\nPachyderm root token:\n{token}\n"))?;
-                if server.has_context()
-                    && let Err(failure) = store_token(invocation, &server.context.name, &token)
-                {
-                    output::write_stderr_line(&format!(
-                        "cannot store the token in the context: {}",
-                        failure.text()
-                    ));
-                }
+                use_root_token(&mut server, &activated.pach_token, invocation)?;
             }
             // A repeated activation uses the token that the first one stored.
             Err(status) if status.message().contains(ALREADY_ACTIVATED) => (),
@@ -69,6 +59,7 @@ impl Activate {
         if self.without_provider {
             return Ok(());
         }
+
         let current = if was_active { current_login(&server).await } else { Ok(None) };
         let current = current.map_err(|status| {
             failure_without_code(&status).context("failed to read the OIDC configuration")
@@ -80,6 +71,26 @@ impl Activate {
         server.confirm("Auth is active");
         Ok(())
     }
+}
+
+/// Uses a new root token for further requests, prints it, and stores it in the context.
+fn use_root_token(
+    server: &mut Server,
+    token: &str,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    server.set_token(token)?;
+    // The token is printed before anything can fail, because it cannot be requested again.
+    output::secret(&format!("{WARNING}\nPachyderm root token:\n{token}\n"))?;
+    if server.has_context()
+        && let Err(failure) = store_token(invocation, &server.context.name, token)
+    {
+        output::write_stderr_line(&format!(
+            "cannot store the token in the context: {}",
+            failure.text()
+        ));
+    }
+    Ok(())
 }
 
 /// The server with the identity provider for `server`; `None` if that is `server` itself.

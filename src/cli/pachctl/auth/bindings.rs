@@ -148,14 +148,14 @@ impl BindingResource {
 }
 
 pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<(), Failure> {
-    let (on, shown) = match command {
+    let (target, shown) = match command {
         GetRoles::Cluster(shown) => (BindingResource::Cluster, shown),
         GetRoles::Enterprise(shown) => (BindingResource::Enterprise, shown),
         GetRoles::Project { project, shown } => (BindingResource::Project { project }, shown),
         GetRoles::Repo { repo, project, shown } => (BindingResource::Repo { repo, project }, shown),
     };
-    let server = Server::open(invocation, on.context_kind()).await?;
-    let request = GetRoleBindingRequest { resource: Some(on.resource(&server)) };
+    let server = Server::open(invocation, target.context_kind()).await?;
+    let request = GetRoleBindingRequest { resource: Some(target.resource(&server)) };
     let response = server.call(server.auth().get_role_binding(request)).await;
     let binding =
         response.map_err(|status| failure_without_code(&status))?.binding.unwrap_or_default();
@@ -184,7 +184,7 @@ fn lines(binding: RoleBinding) -> String {
 }
 
 pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<(), Failure> {
-    let (on, roles, principal) = match command {
+    let (target, roles, principal) = match command {
         SetRoles::Cluster { roles, subject } => (BindingResource::Cluster, roles, subject),
         SetRoles::Enterprise { roles, subject } => (BindingResource::Enterprise, roles, subject),
         SetRoles::Project { project, roles, subject } => {
@@ -194,24 +194,26 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
             (BindingResource::Repo { repo, project }, roles, subject)
         }
     };
-    let server = Server::open(invocation, on.context_kind()).await?;
+
+    let server = Server::open(invocation, target.context_kind()).await?;
     let change = format!("Set the roles of {principal} to {roles}");
     let roles = match roles.as_str() {
         "none" => Vec::new(),
         roles => roles.split(',').map(str::to_owned).collect(),
     };
-    if server.is_muster() && matches!(on, BindingResource::Cluster | BindingResource::Enterprise) {
-        confirm_own_loss(
-            &server,
-            ServerRoles { principal: principal.clone(), roles: roles.clone() },
-        )
-        .await?;
+    if server.is_muster()
+        && matches!(target, BindingResource::Cluster | BindingResource::Enterprise)
+    {
+        let new_roles = ServerRoles { principal: principal.clone(), roles: roles.clone() };
+        confirm_own_loss(&server, new_roles).await?;
     }
-    let resource = Some(on.resource(&server));
+
+    let resource = Some(target.resource(&server));
     let grants_robot_user = roles.iter().any(|role| role == "robotUser");
     let request = ModifyRoleBindingRequest { resource, principal, roles };
     let response = server.call(server.auth().modify_role_binding(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
+
     server.confirm(&change);
     if grants_robot_user {
         output::write_stderr_line(ROBOT_USER);
@@ -221,10 +223,11 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
 
 /// The change itself reports all errors, so a failed plan is ignored.
 async fn confirm_own_loss(server: &Server, change: ServerRoles) -> Result<(), Failure> {
-    // Whoever may change roles is an administrator, and loses nothing while that role stays.
+    // A caller who may change roles is an administrator, and loses nothing while that role stays.
     if change.roles.iter().any(|role| role == "clusterAdmin") {
         return Ok(());
     }
+
     let steps = vec![PlanStep { request: Some(Step::SetRoles(change)) }];
     let request = PlanRequest { steps, ..PlanRequest::default() };
     let plan = Box::pin(server.call(server.management().plan(request))).await.unwrap_or_default();
@@ -236,7 +239,7 @@ pub(super) async fn check(
     command: CheckPermissions,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
-    let (on, user, shown) = match command {
+    let (target, user, shown) = match command {
         CheckPermissions::Project { project, user, shown } => {
             (BindingResource::Project { project }, user, shown)
         }
@@ -244,8 +247,9 @@ pub(super) async fn check(
             (BindingResource::Repo { repo, project }, user, shown)
         }
     };
-    let server = Server::open(invocation, on.context_kind()).await?;
-    let resource = Some(on.resource(&server));
+
+    let server = Server::open(invocation, target.context_kind()).await?;
+    let resource = Some(target.resource(&server));
     let mut auth = server.auth();
     let response = match user {
         None => server.call(auth.get_permissions(GetPermissionsRequest { resource })).await,
@@ -255,6 +259,7 @@ pub(super) async fn check(
         }
     };
     let granted = response.map_err(|status| failure_without_code(&status))?;
+
     let names: Vec<&str> = granted.permissions().map(|it: Permission| it.as_str_name()).collect();
     let roles = granted.roles.join(" ");
     let text = format!("Roles: [{roles}]\nPermissions: [{}]\n", names.join(" "));

@@ -34,6 +34,7 @@ pub(super) async fn run(which: ContextKind, invocation: &Invocation) -> Result<(
     }
     write_provider_warning(&server).await;
     confirm()?;
+
     let login = current_login(&server).await.ok().flatten();
     let is_member = which == ContextKind::Active && login.is_some_and(|it| !it.localhost_issuer);
     // From a heartbeat before and one after, Muster learns that this cluster had its OIDC client
@@ -45,6 +46,7 @@ pub(super) async fn run(which: ContextKind, invocation: &Invocation) -> Result<(
             drop(tokio::time::timeout(HEARTBEAT_TIMEOUT, sent).await);
         }
     };
+
     heartbeat().await;
     let provider = server.call(server.identity().delete_all(DeleteAllRequest {})).await;
     if_implemented(provider).map_err(|status| failure_without_code(&status))?;
@@ -77,6 +79,7 @@ async fn provider_content(server: &Server) -> Result<Vec<String>, Status> {
     let request = ListIdpConnectorsRequest {};
     let connectors = server.call(server.identity().list_idp_connectors(request)).await;
     let connectors = if_implemented(connectors)?.unwrap_or_default().connectors;
+
     let clients: Vec<_> = clients.into_iter().map(|it| it.id).collect();
     let connectors: Vec<_> = connectors.into_iter().map(|it| it.id).collect();
     let lists = [list("OIDC client", &clients), list("connector", &connectors)];

@@ -103,6 +103,7 @@ impl UserArgs {
         let request = LockUserRequest { user: self.user.clone(), reason };
         let response = server.call(server.management().lock_user(request)).await;
         let done = response.map_err(|it| fleet_failure(&server, "cannot lock the user at", &it))?;
+
         let user = done.lock.unwrap_or_default().user;
         output::write_stderr_line(&format!(
             "{user} is locked; ended at Muster: {} token(s), {} refresh token(s), {} session(s)",
@@ -183,13 +184,20 @@ impl UserArgs {
             Format::Table => description(found),
             Format::Json => format!("{:#}\n", description_json(found)),
         })?;
-        let status = found.status.clone().unwrap_or_default();
+        self.require_confirmed(found.status.clone().unwrap_or_default())
+    }
+
+    fn require_confirmed(&self, status: LockStatus) -> Result<(), Failure> {
         let UserLock { user, unlocked_at, .. } = status.lock.unwrap_or_default();
         let late = status.pending + status.unreachable;
         let unmanaged =
             if self.ignore_unmanaged || unlocked_at.is_some() { 0 } else { status.unmanaged };
-        let change = if unlocked_at.is_some() { "unlock" } else { "lock" };
         let missing = late + unmanaged;
+        if missing == 0 {
+            return Ok(());
+        }
+
+        let change = if unlocked_at.is_some() { "unlock" } else { "lock" };
         let mut failure = Failure::new(format!(
             "the {change} is stored, but {missing} cluster(s) have not confirmed it"
         ));
@@ -203,29 +211,34 @@ impl UserArgs {
                 .cause("the user's tokens stay valid in unmanaged clusters")
                 .hint(format!("run pachctl auth revoke --user {user} in each of them"));
         }
-        if missing == 0 { Ok(()) } else { Err(failure.exit(Exit::Degraded)) }
+        Err(failure.exit(Exit::Degraded))
     }
 }
 
-async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+async fn list(
+    include_unlocked: bool,
+    remote: &Remote,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
-    let mut request = ListLocksRequest { page_token: String::new(), include_unlocked: all };
+    let mut request = ListLocksRequest { page_token: String::new(), include_unlocked };
     let mut locks = Vec::new();
-    let mut lost = Vec::new();
+    let mut orphaned = Vec::new();
     let now = loop {
         let page = server.call(server.management().list_locks(request.clone())).await;
         let page = page.map_err(|it| fleet_failure(&server, "cannot list the locks of", &it))?;
         locks.extend(page.locks);
-        lost.extend(page.lost);
+        orphaned.extend(page.lost);
         if page.next_page_token.is_empty() {
             break page.time;
         }
         request.page_token = page.next_page_token;
     };
-    if !lost.is_empty() {
+
+    if !orphaned.is_empty() {
         output::write_stderr_line(&format!(
             "warning: a restore has lost the locks of {}: lock or unlock each of them",
-            lost.join(", ")
+            orphaned.join(", ")
         ));
     }
     output::data(&match remote.output {
@@ -237,7 +250,7 @@ async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(),
         }
         Format::Json => {
             let locks: Vec<Value> = locks.iter().map(status_json).collect();
-            format!("{:#}\n", json!({ "locks": locks, "lost": lost }))
+            format!("{:#}\n", json!({ "locks": locks, "lost": orphaned }))
         }
     })
 }
@@ -262,11 +275,21 @@ fn description(found: &DescribeLockResponse) -> String {
     let status = found.status.clone().unwrap_or_default();
     let [user, state, by, clusters, reason] = row(&status, found.time.as_ref());
     let mut lines = vec![("user", user), ("state", state), ("locked by", by), ("reason", reason)];
-    if let Some(lock) = status.lock.filter(|it| it.unlocked_at.is_none()) {
+    if let Some(lock) = &status.lock
+        && lock.unlocked_at.is_none()
+    {
         lines.push(("ID tokens expire", whole_seconds(lock.id_tokens_expire_at.as_ref())));
-        lines.extend(muster_views::management::lock_fields(&lock));
+        lines.extend(muster_views::management::lock_fields(lock));
     }
     lines.push(("clusters", clusters));
+
+    let rows = cluster_rows(found, &status);
+    let text = properties(&lines);
+    if rows.is_empty() { text } else { text + "\n" + &table(["CLUSTER", "STATE", "REASON"], &rows) }
+}
+
+/// The first clusters of each state, each group followed by the number of the omitted ones.
+fn cluster_rows(found: &DescribeLockResponse, status: &LockStatus) -> Vec<[String; 3]> {
     let mut rows = Vec::new();
     for (state, total) in [
         (LockState::Pending, status.pending),
@@ -284,8 +307,7 @@ fn description(found: &DescribeLockResponse) -> String {
             rows.push([format!("and {more} more"), name.to_owned(), or_dash("")]);
         }
     }
-    let text = properties(&lines);
-    if rows.is_empty() { text } else { text + "\n" + &table(["CLUSTER", "STATE", "REASON"], &rows) }
+    rows
 }
 
 fn state_name(state: LockState) -> &'static str {

@@ -87,6 +87,7 @@ impl LoginMethod {
         };
         let client =
             DeviceClient::new(&login_url, &self.client_id, &server.roots).map_err(failure)?;
+
         let device = client.start().await.map_err(|error| {
             let hint = if matches!(error, DeviceError::Client(_)) {
                 format!(
@@ -99,6 +100,7 @@ impl LoginMethod {
             };
             failure(error).hint(hint)
         })?;
+
         let uri = &device.verification_uri;
         let code = &device.user_code;
         output::data(&format!(
@@ -115,6 +117,7 @@ impl LoginMethod {
         if !self.no_browser && !open_browser(&login.login_url).await {
             output::data("Couldn't open a browser, visit the page manually.\n")?;
         }
+
         output::data("Retrieving Pachyderm token...\n")?;
         let outer = format!(
             "authorization failed (OIDC state token: {:?}; Pachyderm logs may contain more information)",

@@ -72,12 +72,12 @@ pub(super) struct LoginSetup<'a> {
 impl LoginSetup<'_> {
     /// `current` are the settings of a completed activation.
     pub(super) async fn run(&self, current: Option<&OidcConfig>) -> Result<(), Failure> {
-        if self.flags.issuer.is_some() && !self.is_own() {
+        if self.flags.issuer.is_some() && !self.is_own_provider() {
             write_notice("--issuer is ignored: a member uses the issuer of its enterprise server");
         }
         if let Some(current) = current
             && *self.flags == LoginFlags::default()
-            && !self.has_lost_client(current).await
+            && !self.is_client_deleted(current).await
         {
             write_notice(&format!(
                 "auth is already active with issuer {} and client {}: the login was not changed",
@@ -85,10 +85,12 @@ impl LoginSetup<'_> {
             ));
             return Ok(());
         }
+
         let settings = self.provider_settings().await?;
         let kept = self.kept_login(current, &settings.issuer).await?;
         let issuer = self.set_issuer(settings).await?;
         let mut login = self.login(issuer, kept);
+
         let known = self.find_client(&login.client_id).await?;
         let requested = OidcClient {
             id: login.client_id.clone(),
@@ -101,12 +103,8 @@ impl LoginSetup<'_> {
             Some(known) if kept.is_some_and(|it| it.client_id == known.id) => known.secret.clone(),
             _ => self.request_secret(&requested, known.as_ref()).await?,
         };
-        let request = SetConfigurationRequest { configuration: Some(login.clone()) };
-        if let Err(status) = self.server.call(self.server.auth().set_configuration(request)).await {
-            // The additional full stop is pachctl's.
-            let stop = if self.is_own() { "" } else { "." };
-            let outer = format!("failed to configure OIDC in pachd{stop}");
-            let failure = failure_without_code(&status).context(&outer);
+
+        if let Err(failure) = self.store_login(&login).await {
             return Err(if known.is_none() {
                 self.roll_back(&login, failure).await
             } else {
@@ -122,12 +120,23 @@ impl LoginSetup<'_> {
         }
     }
 
-    fn is_own(&self) -> bool {
+    async fn store_login(&self, login: &OidcConfig) -> Result<(), Failure> {
+        let request = SetConfigurationRequest { configuration: Some(login.clone()) };
+        let response = self.server.call(self.server.auth().set_configuration(request)).await;
+        response.map(drop).map_err(|status| {
+            // The additional full stop is pachctl's.
+            let stop = if self.is_own_provider() { "" } else { "." };
+            let outer = format!("failed to configure OIDC in pachd{stop}");
+            failure_without_code(&status).context(&outer)
+        })
+    }
+
+    fn is_own_provider(&self) -> bool {
         self.provider.name() == self.server.name()
     }
 
     /// Whether the login is for this provider, whose client has been deleted.
-    async fn has_lost_client(&self, login: &OidcConfig) -> bool {
+    async fn is_client_deleted(&self, login: &OidcConfig) -> bool {
         self.provider_settings().await.is_ok_and(|it| it.issuer == login.issuer)
             && matches!(self.find_client(&login.client_id).await, Ok(None))
     }
@@ -144,8 +153,8 @@ impl LoginSetup<'_> {
         Ok(found.config.unwrap_or_default())
     }
 
-    /// The current settings, if they are for this provider. Those for another one are replaced only
-    /// with the flag that chooses this one: the enterprise context may just be missing.
+    /// The current settings, if they are for this provider. Settings for another provider are
+    /// replaced only with the flag that chooses this one: the enterprise context may just be missing.
     async fn kept_login<'c>(
         &self,
         current: Option<&'c OidcConfig>,
@@ -156,7 +165,8 @@ impl LoginSetup<'_> {
         if current.issuer == issuer || client.is_some_and(|it| it.secret == current.client_secret) {
             return Ok(Some(current));
         }
-        let (flag, value) = if self.is_own() {
+
+        let (flag, value) = if self.is_own_provider() {
             ("--issuer", &self.flags.issuer)
         } else {
             ("--client-id", &self.flags.client_id)
@@ -174,13 +184,14 @@ impl LoginSetup<'_> {
         )))
     }
 
-    /// Returns the issuer. That of an enterprise server is never changed for a member.
+    /// Returns the issuer. The issuer of an enterprise server is never changed for a member.
     async fn set_issuer(&self, settings: IdentityServerConfig) -> Result<String, Failure> {
         let first = settings.issuer.is_empty().then(|| DEFAULT_ISSUER.to_owned());
         let new = self.flags.issuer.clone().or(first);
-        let Some(issuer) = new.filter(|it| self.is_own() && *it != settings.issuer) else {
+        let Some(issuer) = new.filter(|it| self.is_own_provider() && *it != settings.issuer) else {
             return Ok(settings.issuer);
         };
+
         let config = Some(IdentityServerConfig { issuer: issuer.clone(), ..settings });
         let provider = self.provider;
         let request = SetIdentityServerConfigRequest { config };
@@ -200,7 +211,7 @@ impl LoginSetup<'_> {
             client_id: DEFAULT_CLIENT_ID.to_owned(),
             redirect_uri: DEFAULT_REDIRECT.to_owned(),
             scopes: DEFAULT_SCOPES.map(str::to_owned).into(),
-            localhost_issuer: self.is_own(),
+            localhost_issuer: self.is_own_provider(),
             ..OidcConfig::default()
         });
         OidcConfig {
@@ -235,6 +246,7 @@ impl LoginSetup<'_> {
         let mut request = Request::new(CreateOidcClientRequest { client: Some(client.clone()) });
         let deployment = MetadataValue::from_bytes(deployment.as_bytes());
         request.metadata_mut().insert_bin(DEPLOYMENT_ID, deployment);
+
         let created =
             self.provider.call(self.provider.identity().create_oidc_client(request)).await;
         let secret = match created {
@@ -250,6 +262,7 @@ impl LoginSetup<'_> {
             }
             Err(status) => return Err(failure_without_code(&status).context(CLIENT_FAILED)),
         };
+
         if known.is_some() {
             write_notice(&format!("using the existing OIDC client {}", client.id));
         }
@@ -265,7 +278,7 @@ impl LoginSetup<'_> {
         rejection: &Status,
     ) -> bool {
         let is_conflict = rejection.metadata().get_bin(WARNINGS).is_some();
-        self.is_own()
+        self.is_own_provider()
             && requested.redirect_uris.iter().all(|uri| known.redirect_uris.contains(uri))
             && !is_conflict
     }
@@ -284,6 +297,7 @@ impl LoginSetup<'_> {
                 }
             }
         }
+
         if client == known {
             return Ok(());
         }

@@ -89,16 +89,11 @@ impl List {
                 break page.time;
             }
         };
+
         sessions.sort_by_key(|it| (it.user.clone(), it.created_at.map(|time| time.seconds)));
         output::data(&match self.remote.output {
             Format::Table if sessions.is_empty() => "no sessions\n".to_owned(),
-            Format::Table => {
-                let rows: Vec<_> = sessions.iter().map(|it| row(it, now.as_ref())).collect();
-                table(
-                    ["ID", "USER", "CONNECTOR", "ADDRESS", "STARTED", "EXPIRES", "CLIENTS"],
-                    &rows,
-                )
-            }
+            Format::Table => sessions_table(&sessions, now.as_ref()),
             Format::Json => {
                 let sessions: Vec<Value> = sessions.iter().map(session_json).collect();
                 format!("{:#}\n", json!({ "sessions": sessions }))
@@ -107,11 +102,19 @@ impl List {
     }
 }
 
+fn sessions_table(sessions: &[BrowserSession], now: Option<&Timestamp>) -> String {
+    let rows: Vec<_> = sessions.iter().map(|it| row(it, now)).collect();
+    table(["ID", "USER", "CONNECTOR", "ADDRESS", "STARTED", "EXPIRES", "CLIENTS"], &rows)
+}
+
 fn row(session: &BrowserSession, now: Option<&Timestamp>) -> [String; 7] {
     let mut clients: Vec<String> = session.clients.iter().take(CLIENTS_SHOWN).cloned().collect();
     let expires = in_future(session.expires_at.as_ref(), now);
     let hidden = session.clients.len() - clients.len();
-    clients.extend((hidden > 0).then(|| format!("{hidden} more")));
+    if hidden > 0 {
+        clients.push(format!("{hidden} more"));
+    }
+
     [
         session.id.clone(),
         session.user.clone(),
@@ -144,6 +147,7 @@ impl Revoke {
         let response = server.call(server.provider().revoke_sessions(request)).await;
         let response = response
             .map_err(|status| request_failure(&server, "cannot end sessions at", &status))?;
+
         if response.number == 0 && !is_for_user {
             return Err(
                 Failure::new("no session matches").hint("muster auth session list shows the IDs")
@@ -157,6 +161,7 @@ impl Revoke {
         } else if response.number + response.refresh_tokens == 0 {
             output::write_stderr_line("warning: no session matches: check the spelling");
         }
+
         output::data(&match (self.remote.output, response.number) {
             (Format::Json, number) => format!("{:#}\n", json!({ "ended": number })),
             (Format::Table, 1) => "ended 1 session\n".to_owned(),

@@ -85,6 +85,7 @@ impl GetRobotToken {
             // 0 means unlimited, so that less than a second is rounded up.
             i64::try_from(ttl.as_secs().max(u64::from(!ttl.is_zero()))).unwrap_or(i64::MAX)
         };
+
         let request = GetRobotTokenRequest { robot: self.robot, ttl };
         let response = server.call(server.auth().get_robot_token(request)).await;
         let token = response.map_err(|status| failure_without_code(&status))?.token;
@@ -110,18 +111,16 @@ pub(crate) struct Revoke {
 
 impl Revoke {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
-        match (self.token.is_empty(), self.user.is_empty()) {
-            (true, true) => {
-                return Err(Failure::pachctl("one of --token or --user must be set"));
-            }
-            (false, false) => {
-                return Err(Failure::pachctl("only one of --token or --user may be set"));
-            }
-            _ => (),
+        if self.token.is_empty() && self.user.is_empty() {
+            return Err(Failure::pachctl("one of --token or --user must be set"));
+        }
+        if !self.token.is_empty() && !self.user.is_empty() {
+            return Err(Failure::pachctl("only one of --token or --user may be set"));
         }
         if self.token == "-" {
             self.token = read_token()?;
         }
+
         let server = Server::open(invocation, self.on.context_kind()).await?;
         let mut auth = server.auth();
         let response = if self.user.is_empty() {
@@ -135,6 +134,7 @@ impl Revoke {
                 .map(|response| response.number)
         };
         let number = response.map_err(|status| failure_without_code(&status).context("error"))?;
+
         let noun = if number == 1 { "token" } else { "tokens" };
         output::data(&format!("{number} auth {noun} revoked\n"))
     }

@@ -43,17 +43,16 @@ impl Check {
         let response = server.call(server.provider().check_connector(request)).await;
         let report = response
             .map_err(|status| request_failure(server, "cannot check the connector at", &status))?;
+
         let mut text = output::lines(report_lines(&report));
         text.extend(report.removals.as_ref().map(removals_text));
         self.shown.print(&text, &report_json(&report))?;
-        match report.steps.iter().find(|step| !step.error.is_empty()) {
-            None => Ok(()),
-            Some(failed) => {
-                Err(Failure::new(format!("cannot {}", failed.action)).cause(&failed.error).hint(
-                    format!("the log of the replica {} may have details", server.replica_address()),
-                ))
-            }
-        }
+
+        let Some(failed) = report.steps.iter().find(|step| !step.error.is_empty()) else {
+            return Ok(());
+        };
+        let hint = format!("the log of the replica {} may have details", server.replica_address());
+        Err(Failure::new(format!("cannot {}", failed.action)).cause(&failed.error).hint(hint))
     }
 }
 

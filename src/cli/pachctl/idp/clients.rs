@@ -94,6 +94,7 @@ impl Update {
         let setting_names = given_settings(&given);
         let document: ClientDocument = parse_known(given)?;
         let (client, mut settings): (OidcClient, ClientSettings) = document.into();
+
         if settings.public && !client.secret.is_empty() {
             output::write_stderr_line("warning: the client is not public, because it has a secret");
             settings.public = false;
@@ -103,16 +104,9 @@ impl Update {
             );
         }
         if !setting_names.is_empty() {
-            let id = client.id.clone();
-            let request =
-                ConfigureClientRequest { id, settings: Some(settings), fields: setting_names };
-            let response = server.call(server.provider().configure_client(request)).await;
-            if if_implemented(response).map_err(|status| failure_without_code(&status))?.is_none() {
-                output::write_stderr_line(
-                    "warning: this server ignores Muster's settings of clients",
-                );
-            }
+            configure(server, client.id.clone(), settings, setting_names).await?;
         }
+
         let id = client.id.clone();
         let mut request = Request::new(UpdateOidcClientRequest { client: Some(client) });
         if !fields.is_empty()
@@ -125,6 +119,21 @@ impl Update {
         server.confirm(&format!("Updated the OIDC client {id}"));
         Ok(())
     }
+}
+
+/// Stores the named `fields` of Muster's own settings, or warns if the server does not know them.
+async fn configure(
+    server: &Server,
+    id: String,
+    settings: ClientSettings,
+    fields: Vec<String>,
+) -> Result<(), Failure> {
+    let request = ConfigureClientRequest { id, settings: Some(settings), fields };
+    let response = server.call(server.provider().configure_client(request)).await;
+    if if_implemented(response).map_err(|status| failure_without_code(&status))?.is_none() {
+        output::write_stderr_line("warning: this server ignores Muster's settings of clients");
+    }
+    Ok(())
 }
 
 /// The fields that the document contains. Their values replace the stored ones, even empty lists.

@@ -103,7 +103,7 @@ pub(super) async fn list(server: &Server, shown: Shown) -> Result<(), Failure> {
     });
     shown.print(&text, &json!({ "connectors": listed.collect::<Vec<_>>() }))?;
 
-    // Scripts read the standard output as that of pachctl.
+    // Scripts expect the same standard output as from pachctl.
     for state in
         states.iter().filter(|state| found.iter().any(|connector| connector.id == state.id))
     {
@@ -137,6 +137,7 @@ pub(super) fn read(given: Value) -> Result<IdpConnector, String> {
     let Value::Object(mut given) = given else {
         return Err("a connector must be an object with id, name, type and config".to_owned());
     };
+
     let [id, name, kind] =
         ["id", "name", "type"].map(|key| match take_ignoring_case(&mut given, key) {
             None => Ok(String::new()),
@@ -152,6 +153,7 @@ pub(super) fn read(given: Value) -> Result<IdpConnector, String> {
         Some(Value::Object(config)) => config,
         Some(_) => return Err("config is not an object".to_owned()),
     };
+
     input::warn_of_ignored(&given.into_iter().map(|(key, _)| key).collect::<Vec<_>>());
     Ok(IdpConnector {
         id: id?,

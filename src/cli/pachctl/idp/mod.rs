@@ -101,26 +101,11 @@ impl DocumentArgs {
 }
 
 pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Failure> {
-    // Before any document is read, as in pachctl.
+    // The command connects before any document is read, as in pachctl.
     let server = Server::open(invocation, ContextKind::Enterprise).await?;
     match command {
-        Idp::SetConfig(document) => {
-            let settings: SettingsDocument = parse_known(document.read()?)?;
-            let request = SetIdentityServerConfigRequest { config: Some(settings.into()) };
-            let response = server.call(server.identity().set_identity_server_config(request)).await;
-            response.map_err(|status| failure_without_code(&status))?;
-            server.confirm("Stored the settings of the identity provider");
-            Ok(())
-        }
-        Idp::GetConfig(shown) => {
-            let request = GetIdentityServerConfigRequest {};
-            let response = server.call(server.identity().get_identity_server_config(request)).await;
-            let found = response
-                .map_err(|status| failure_without_code(&status))?
-                .config
-                .unwrap_or_default();
-            print_document(shown, &SettingsDocument::from(found))
-        }
+        Idp::SetConfig(document) => set_config(&server, &document).await,
+        Idp::GetConfig(shown) => get_config(&server, shown).await,
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
         Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
         Idp::CheckConnector(command) => command.run(&server).await,
@@ -138,6 +123,23 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         }
         Idp::RotateKey => rotate_key(&server).await,
     }
+}
+
+async fn set_config(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
+    let settings: SettingsDocument = parse_known(document.read()?)?;
+    let request = SetIdentityServerConfigRequest { config: Some(settings.into()) };
+    let response = server.call(server.identity().set_identity_server_config(request)).await;
+    response.map_err(|status| failure_without_code(&status))?;
+    server.confirm("Stored the settings of the identity provider");
+    Ok(())
+}
+
+async fn get_config(server: &Server, shown: Shown) -> Result<(), Failure> {
+    let request = GetIdentityServerConfigRequest {};
+    let response = server.call(server.identity().get_identity_server_config(request)).await;
+    let found =
+        response.map_err(|status| failure_without_code(&status))?.config.unwrap_or_default();
+    print_document(shown, &SettingsDocument::from(found))
 }
 
 async fn unlock(server: &Server, name: String, connector: String) -> Result<(), Failure> {

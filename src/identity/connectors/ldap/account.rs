@@ -146,7 +146,7 @@ fn windows_time(user: &LdapEntry, attribute: &str) -> Option<u64> {
 }
 
 /// Reads a time such as `20300131120000Z` (RFC 4517, section 3.3.13), without its fraction. Times
-/// before the Unix epoch, such as that of a permanent lock, are 0.
+/// before the Unix epoch, such as the time that marks a permanent lock, are 0.
 fn generalized_time(user: &LdapEntry, attribute: &str) -> Option<u64> {
     let text = user.value(attribute)?;
     let (local, zone) = text.split_at_checked(text.find(['Z', '+', '-'])?)?;

@@ -5,7 +5,7 @@ use ldap3::ldap_escape;
 use super::super::error::ConnectorError;
 use super::connection::LdapConnection;
 use super::entry::LdapEntry;
-use super::settings::{LdapSearch, LdapSettings};
+use super::settings::{LdapSearch, LdapSettings, UserSearch};
 
 pub(super) const SID: &str = "objectSid";
 pub(super) const PRIMARY_GROUP: &str = "primaryGroupID";
@@ -65,17 +65,34 @@ pub(super) async fn find_by_domain_and_name(
     attributes: &[String],
 ) -> Result<Vec<LdapEntry>, ConnectorError> {
     let users = &settings.users;
-    let allows = |name| users.login_attributes.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let is_allowed = allows(ACCOUNT_NAME);
-    let implicit = login.split_once('@').filter(|_| allows(PRINCIPAL_NAME));
-    let parts = login.split_once('\\').or(implicit.map(|(name, domain)| (domain, name)));
-    let parts = parts.filter(|(domain, name)| is_allowed && !domain.is_empty() && !name.is_empty());
-    let Some((domain, name)) = parts else { return Ok(Vec::new()) };
+    let Some((domain, name)) = domain_and_name(users, login) else { return Ok(Vec::new()) };
     let Some(domain_dn) = domain_dn(connection, domain).await? else { return Ok(Vec::new()) };
+
     let filter = users.search.filter(&format!("({ACCOUNT_NAME}={})", ldap_escape(name)));
     let mut found = connection.search(&users.search, &filter, attributes, NAMESAKES_MAX).await?;
     found.retain(|user| is_in_domain(&user.dn, &domain_dn));
     Ok(found)
+}
+
+/// Splits `login` into the domain and the account name, if the login attributes allow its form.
+fn domain_and_name<'a>(users: &UserSearch, login: &'a str) -> Option<(&'a str, &'a str)> {
+    let allows = |name| users.login_attributes.iter().any(|it| it.eq_ignore_ascii_case(name));
+    if !allows(ACCOUNT_NAME) {
+        return None;
+    }
+
+    let (domain, name) = match login.split_once('\\') {
+        Some(parts) => parts,
+        None if allows(PRINCIPAL_NAME) => {
+            let (name, domain) = login.split_once('@')?;
+            (domain, name)
+        }
+        None => return None,
+    };
+    if domain.is_empty() || name.is_empty() {
+        return None;
+    }
+    Some((domain, name))
 }
 
 /// The DN of a domain of the forest.
@@ -100,8 +117,8 @@ async fn domain_dn(
 fn is_in_domain(dn: &str, domain_dn: &str) -> bool {
     let dn = dn.to_lowercase();
     let domain_dn = domain_dn.to_lowercase();
-    let own = dn.rsplit(',').take_while(|part| part.starts_with("dc="));
-    own.eq(domain_dn.rsplit(','))
+    let domain_parts = dn.rsplit(',').take_while(|part| part.starts_with("dc="));
+    domain_parts.eq(domain_dn.rsplit(','))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const ENTRIES_MAX: usize = 10_000;
 const LISTED_MAX: usize = 3;
 /// Characters of a name or DN in a warning.
 const SHOWN_CHARS_MAX: usize = 120;
-/// Between two comparisons for the log: each reads many entries.
+/// The time between two comparisons for the log. Each comparison reads many entries.
 const LOG_INTERVAL: Duration = Duration::from_hours(24);
 
 /// Entries, and whether these are all.
@@ -48,11 +48,12 @@ pub(super) async fn warnings(
     settings: &Arc<LdapSettings>,
     restrictions: &Restrictions,
 ) -> Vec<String> {
-    let (users, groups) = tokio::join!(of_users(settings), of_groups(settings, restrictions));
+    let (users, groups) =
+        tokio::join!(user_warnings(settings), group_warnings(settings, restrictions));
     [users, groups].concat()
 }
 
-async fn of_users(settings: &Arc<LdapSettings>) -> Vec<String> {
+async fn user_warnings(settings: &Arc<LdapSettings>) -> Vec<String> {
     let users = &settings.users;
     let conditions: Vec<String> =
         users.login_attributes.iter().map(|it| presence_condition(it)).collect();
@@ -65,7 +66,7 @@ async fn of_users(settings: &Arc<LdapSettings>) -> Vec<String> {
     describe("users", found, |user| users.address(user), remedy)
 }
 
-async fn of_groups(settings: &Arc<LdapSettings>, restrictions: &Restrictions) -> Vec<String> {
+async fn group_warnings(settings: &Arc<LdapSettings>, restrictions: &Restrictions) -> Vec<String> {
     let Some(groups) = &settings.groups else { return Vec::new() };
     let mut conditions: Vec<String> =
         groups.matchers.iter().map(|it| presence_condition(&it.group)).collect();
@@ -111,12 +112,14 @@ fn describe(
         Ok(found) => found,
         Err(error) => return vec![format!("cannot check that {kind} have unique names: {error}")],
     };
+
     let mut by_name: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for entry in &entries {
         if let Some(name) = name_of(entry) {
             by_name.entry(name).or_default().push(&entry.dn);
         }
     }
+
     let mut ambiguous = by_name.iter().filter_map(|(name, dns)| {
         let [first, second, ..] = dns.as_slice() else { return None };
         let [name, first, second] = [name.as_str(), first, second].map(quoted);
@@ -125,6 +128,7 @@ fn describe(
             dns.len()
         ))
     });
+
     let mut warnings: Vec<String> = ambiguous.by_ref().take(LISTED_MAX).collect();
     let unlisted = ambiguous.count();
     if unlisted > 0 {

@@ -19,8 +19,8 @@ use super::{
     is_valid_credential, load_identity, run_with_timeout,
 };
 
-/// How many users and groups are read. Single entries may lack attributes, such as those of service
-/// accounts.
+/// How many users and groups are read. Single entries, such as service accounts, may lack
+/// attributes.
 const SAMPLE_SIZE: usize = 100;
 /// Between two checks of one connector that read many entries. Health probes repeat the check.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_hours(24);
@@ -52,21 +52,12 @@ impl LdapConnector {
             (None, None) => Subject::Searches,
             (None, Some(_)) => Subject::Access,
         };
-        let settings = Arc::clone(&self.settings);
-        let own_restrictions = restrictions.clone();
-        let checked = run_with_timeout(async move {
-            let mut report = CheckReport::default();
-            run_checks(&settings, subject, &own_restrictions, &mut report).await;
-            Ok(report)
-        });
-        let mut report = checked.await.unwrap_or_else(|error| {
-            let mut report = CheckReport::default();
-            report.record::<()>("query the directory", Err(error));
-            report
-        });
+
+        let mut report = self.check_subject(subject, restrictions.clone()).await;
         if report.steps.iter().any(|step| step.error.is_some()) {
             return report;
         }
+
         if let Some(recent) = recent {
             report.warnings.extend(recent.warnings);
             return report;
@@ -78,6 +69,20 @@ impl LdapConnector {
         }
         report
     }
+
+    async fn check_subject(&self, subject: Subject, restrictions: Restrictions) -> CheckReport {
+        let settings = Arc::clone(&self.settings);
+        let checked = run_with_timeout(async move {
+            let mut report = CheckReport::default();
+            run_checks(&settings, subject, &restrictions, &mut report).await;
+            Ok(report)
+        });
+        checked.await.unwrap_or_else(|error| {
+            let mut report = CheckReport::default();
+            report.record::<()>("query the directory", Err(error));
+            report
+        })
+    }
 }
 
 async fn run_checks(
@@ -88,6 +93,7 @@ async fn run_checks(
 ) -> Option<()> {
     let mut connection = check_servers(settings, report).await?;
     let users_dn = &settings.users.search.base_dn;
+
     match subject {
         Subject::User(login) => {
             let action = format!("find the user {login} in {users_dn}");
@@ -104,6 +110,7 @@ async fn run_checks(
         }
         Subject::Access => check_access(&mut connection, settings, report).await?,
     }
+
     connection.close().await;
     Some(())
 }
@@ -152,8 +159,8 @@ async fn read_any_user(
     Err(ConnectorError::InvalidConfig("the search account can read no user".to_owned()))
 }
 
-/// Tries all servers. The steps are those of the first one that works, or else of the first one
-/// that responds. The failures of the others are warnings.
+/// Tries all servers. The report gets the steps of the first server that works, or else of the
+/// first server that responds. The failures of the remaining servers become warnings.
 async fn check_servers(
     settings: &LdapSettings,
     report: &mut CheckReport,
@@ -161,9 +168,12 @@ async fn check_servers(
     let servers = &settings.servers.list;
     let attempts: Vec<_> = servers.iter().map(|server| server.connect(settings)).collect();
     let mut results: Vec<(&Server, _)> = servers.iter().zip(join_all(attempts).await).collect();
+
+    // Servers that work come first, then servers that respond with an error.
     results.sort_by_key(|(_, result)| result.as_ref().err().map(|it| !it.has_response()));
     let connections = results.iter().filter_map(|(_, result)| result.as_ref().ok());
     report.certificate_expires_at = connections.filter_map(|it| it.certificate_expires_at).min();
+
     let mut results = results.into_iter();
     let (server, result) = results.next()?;
     for (other, result) in results {
@@ -176,12 +186,24 @@ async fn check_servers(
             }
         }
     }
+
+    record_connection(settings, server, result, report)
+}
+
+/// Records the connection and the bind as two steps.
+fn record_connection(
+    settings: &LdapSettings,
+    server: &Server,
+    result: Result<LdapConnection, Failure>,
+    report: &mut CheckReport,
+) -> Option<LdapConnection> {
     let (connected, bound) = match result {
         Ok(connection) => (Ok(()), Ok(connection)),
         Err(Failure::Bind(error)) => (Ok(()), Err(error)),
         Err(Failure::Connect(error)) => (Err(error.clone()), Err(error)),
     };
     report.record(format!("connect to {server}"), connected)?;
+
     let action = match settings.bind_dn.as_str() {
         "" => "bind anonymously".to_owned(),
         dn => format!("bind as {dn}"),
@@ -199,6 +221,7 @@ async fn check_users(
     for login in &users.login_attributes {
         found.extend(entries_with(connection, &users.search, login, &attributes).await?);
     }
+
     let matchers = settings.groups.as_ref().map_or(&[][..], |groups| groups.matchers.as_slice());
     if matchers.iter().any(UserMatcher::uses_token_groups) {
         // Without a filter for users, the sample also has groups.
@@ -207,17 +230,17 @@ async fn check_users(
             active_directory::token_groups(connection, user).await?;
         }
     }
-    let own = [
-        ("idAttr", &users.id_attribute),
-        ("emailAttr", &users.email_attribute),
-        ("nameAttr", &users.name_attribute),
-        ("preferredUsernameAttr", &users.preferred_name_attribute),
-    ];
-    let matchers = matchers.iter().filter(|matcher| !matcher.uses_token_groups());
-    own.into_iter()
-        .filter(|(key, _)| *key != "emailAttr" || users.email_suffix.is_empty())
-        .chain(matchers.map(|matcher| ("userAttr", &matcher.user)))
-        .try_for_each(|(key, attribute)| require_attribute(&found, key, attribute))
+
+    require_attribute(&found, "idAttr", &users.id_attribute)?;
+    if users.email_suffix.is_empty() {
+        require_attribute(&found, "emailAttr", &users.email_attribute)?;
+    }
+    require_attribute(&found, "nameAttr", &users.name_attribute)?;
+    require_attribute(&found, "preferredUsernameAttr", &users.preferred_name_attribute)?;
+    for matcher in matchers.iter().filter(|matcher| !matcher.uses_token_groups()) {
+        require_attribute(&found, "userAttr", &matcher.user)?;
+    }
+    Ok(())
 }
 
 async fn check_groups(

@@ -11,7 +11,7 @@ use ldap3::{
 
 use super::super::error::ConnectorError;
 use super::entry::LdapEntry;
-use super::results::{self, PASSWORD_POLICY_CONTROL, SIZE_LIMIT_EXCEEDED};
+use super::results::{self, BindKind, PASSWORD_POLICY_CONTROL, SIZE_LIMIT_EXCEEDED};
 use super::servers::Server;
 use super::settings::{LdapSearch, LdapSettings, presence_condition};
 use super::transport::{self, CloseReason, Transport};
@@ -27,9 +27,8 @@ const PAGE_SIZE: i32 = 100;
 pub(super) struct LdapConnection {
     ldap: Ldap,
     close_reason: CloseReason,
-    /// Whether there is no search account.
-    is_anonymous: bool,
-    /// Of the server's certificate if it is verified, in seconds since the Unix epoch.
+    search_bind: BindKind,
+    /// In seconds since the Unix epoch. None unless the server's certificate is verified.
     pub(super) certificate_expires_at: Option<u64>,
 }
 
@@ -46,15 +45,21 @@ impl LdapConnection {
         let options = LdapConnSettings::new().set_std_stream(StdStream::Unix(socket));
         let connected = LdapConnAsync::with_settings(options, "ldapi:///").await;
         let (connection, ldap) = connected.map_err(|error| ldap_error(&close_reason, error))?;
+
         tokio::spawn(async move {
             if let Err(error) = connection.drive().await {
                 tracing::debug!(%error, "LDAP connection failed");
             }
         });
+
         Ok(LdapConnection {
             ldap,
             close_reason,
-            is_anonymous: settings.bind_dn.is_empty(),
+            search_bind: if settings.bind_dn.is_empty() {
+                BindKind::Anonymous
+            } else {
+                BindKind::Account
+            },
             certificate_expires_at: if settings.verifies_certificate {
                 certificate_expires_at
             } else {
@@ -69,7 +74,7 @@ impl LdapConnection {
         settings: &LdapSettings,
     ) -> Result<(), ConnectorError> {
         let result = self.bind(&settings.bind_dn, &settings.bind_password, SEARCH_BIND_TIMEOUT);
-        results::check_search_bind(&result.await?, self.is_anonymous)
+        results::check_search_bind(&result.await?, self.search_bind)
     }
 
     /// Binds as a user. Neither argument may be empty: a bind with an empty password is anonymous
@@ -153,9 +158,9 @@ impl LdapConnection {
         max: usize,
     ) -> Result<Option<Vec<LdapEntry>>, ConnectorError> {
         let (entries, result) = self.first_entries(place, filter, attributes, max + 1).await?;
-        result
-            .map(|result| results::check(&result, self.is_anonymous).map(|()| entries))
-            .transpose()
+        let Some(result) = result else { return Ok(None) };
+        results::check(&result, self.search_bind)?;
+        Ok(Some(entries))
     }
 
     /// Searches up to `count` of the matching entries; fewer if the LDAP server has a lower limit.
@@ -170,7 +175,7 @@ impl LdapConnection {
         let (entries, result) = self.first_entries(place, filter, attributes, count).await?;
         match result {
             Some(result) if result.rc != SIZE_LIMIT_EXCEEDED => {
-                results::check(&result, self.is_anonymous).map(|()| (entries, true))
+                results::check(&result, self.search_bind).map(|()| (entries, true))
             }
             _ => Ok((entries, false)),
         }
@@ -190,7 +195,7 @@ impl LdapConnection {
             found.map_err(|error| ldap_error(&self.close_reason, error))?;
 
         if result.rc != SIZE_LIMIT_EXCEEDED {
-            results::check(&result, self.is_anonymous)?;
+            results::check(&result, self.search_bind)?;
         }
         Ok(entries.into_iter().filter_map(|entry| LdapEntry::new(entry.0)).collect())
     }
@@ -207,16 +212,19 @@ impl LdapConnection {
         let pages: Vec<Box<dyn Adapter<'_, String, Vec<String>>>> =
             vec![Box::new(EntriesOnly::new()), Box::new(PagedResults::new(PAGE_SIZE))];
         let options = SearchOptions::new().timelimit(SEARCH_SECONDS_MAX);
-        let cut = &self.close_reason;
+        let close_reason = &self.close_reason;
         let mut found = self
             .ldap
             .with_timeout(REQUEST_TIMEOUT)
             .with_search_options(options)
             .streaming_search_with(pages, &place.base_dn, place.scope, filter, attributes.to_vec())
             .await
-            .map_err(|error| ldap_error(cut, error))?;
+            .map_err(|error| ldap_error(close_reason, error))?;
+
         let mut entries = Vec::new();
-        while let Some(entry) = found.next().await.map_err(|error| ldap_error(cut, error))? {
+        while let Some(entry) =
+            found.next().await.map_err(|error| ldap_error(close_reason, error))?
+        {
             let entry = LdapEntry::new(entry.0);
             entries.push(entry.ok_or(ConnectorError::InvalidResponse("invalid LDAP entry"))?);
             if entries.len() == count {
@@ -237,8 +245,8 @@ impl LdapConnection {
 /// Converts an error of the ldap3 crate. If the relay closed the connection, its reason is
 /// returned.
 #[expect(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
-fn ldap_error(cut: &CloseReason, error: LdapError) -> ConnectorError {
-    if let Some(reason) = cut.get() {
+fn ldap_error(close_reason: &CloseReason, error: LdapError) -> ConnectorError {
+    if let Some(reason) = close_reason.get() {
         return reason.clone();
     }
     if matches!(error, LdapError::Timeout { .. }) {

@@ -47,17 +47,22 @@ impl Decoder for MessageDecoder {
     type Error = MessageError;
 
     fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, MessageError> {
-        let Some((_, length, head)) = parse_header(buffer) else { return Ok(None) };
-        let length = length.checked_add(head).ok_or(MessageError::TooLarge)?;
+        let Some(header) = parse_header(buffer) else { return Ok(None) };
+        let length = header
+            .content_length
+            .checked_add(header.content_offset)
+            .ok_or(MessageError::TooLarge)?;
         if length > MESSAGE_BYTES_MAX.min(self.remaining_bytes) {
             return Err(MessageError::TooLarge);
         }
         if buffer.len() < length {
             return Ok(None);
         }
+
         self.remaining_bytes -= length;
         let message = buffer.split_to(length).freeze();
-        check_nesting(&message, DEPTH_MAX, false)?;
+        let in_controls = false;
+        check_nesting(&message, DEPTH_MAX, in_controls)?;
         Ok(Some(message))
     }
 }
@@ -66,11 +71,7 @@ impl Decoder for MessageDecoder {
 /// be elements.
 fn check_nesting(mut bytes: &[u8], levels: usize, in_controls: bool) -> Result<(), MessageError> {
     while !bytes.is_empty() {
-        let element = parse_header(bytes).and_then(|(tag, length, head)| {
-            let (content, rest) = bytes.get(head..)?.split_at_checked(length)?;
-            Some((tag, content, rest))
-        });
-        let Some((tag, content, rest)) = element else {
+        let Some(Element { tag, content, following }) = first_element(bytes) else {
             return if in_controls { Ok(()) } else { Err(MessageError::Invalid) };
         };
         let in_controls = in_controls || tag == CONTROLS;
@@ -78,23 +79,44 @@ fn check_nesting(mut bytes: &[u8], levels: usize, in_controls: bool) -> Result<(
             let levels = levels.checked_sub(1).ok_or(MessageError::TooDeep)?;
             check_nesting(content, levels, in_controls)?;
         }
-        bytes = rest;
+        bytes = following;
     }
     Ok(())
 }
 
-/// Returns the tag of the first element, the length of its content and the offset of the content.
+struct Element<'a> {
+    tag: u8,
+    content: &'a [u8],
+    /// The bytes after the element.
+    following: &'a [u8],
+}
+
+/// None if the element is incomplete.
+fn first_element(bytes: &[u8]) -> Option<Element<'_>> {
+    let Header { tag, content_length, content_offset } = parse_header(bytes)?;
+    let (content, following) = bytes.get(content_offset..)?.split_at_checked(content_length)?;
+    Some(Element { tag, content, following })
+}
+
+struct Header {
+    tag: u8,
+    content_length: usize,
+    content_offset: usize,
+}
+
 /// None if the header is incomplete. Parses invalid headers like the ldap3 crate: tags have one
 /// byte, and only the last 64 bits of a length count.
-fn parse_header(bytes: &[u8]) -> Option<(u8, usize, usize)> {
+fn parse_header(bytes: &[u8]) -> Option<Header> {
     let (&tag, rest) = bytes.split_first()?;
     let (&first, rest) = rest.split_first()?;
     if first < 0x80 {
-        return Some((tag, usize::from(first), 2));
+        return Some(Header { tag, content_length: usize::from(first), content_offset: 2 });
     }
+
     let octets = usize::from(first & 0x7f);
     let length = rest.get(..octets)?.iter().fold(0, |sum, &octet| (sum << 8) | u64::from(octet));
-    Some((tag, usize::try_from(length).unwrap_or(usize::MAX), 2 + octets))
+    let content_length = usize::try_from(length).unwrap_or(usize::MAX);
+    Some(Header { tag, content_length, content_offset: 2 + octets })
 }
 
 #[cfg(test)]

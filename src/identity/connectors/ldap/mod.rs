@@ -76,6 +76,7 @@ impl PasswordConnector for LdapConnector {
         if !is_valid_credential(login) || !is_valid_credential(password) {
             return Ok(None);
         }
+
         let settings = Arc::clone(&self.settings);
         let login = login.to_owned();
         let password = password.to_owned();
@@ -92,6 +93,7 @@ impl PasswordConnector for LdapConnector {
             load_identity(connection, &settings, &person, login, requirements).await.map(Some)
         });
         let Some(identity) = checked.await? else { return Ok(None) };
+
         groups::check_count(&identity.groups, restrictions)?;
         self.log_ambiguous_names(restrictions);
         Ok(Some(identity))
@@ -121,13 +123,18 @@ impl IdentitySource for LdapConnector {
             };
             account::check_usable(&person, settings.clock.now().0)?;
             account::check_same_password(&person, &known)?;
+
             let mut identity_now =
                 load_identity(connection, &settings, &person, login, requirements).await?;
-            // This server of the directory may lag behind that of the login.
+            // This server of the directory may lag behind the server that handled the login.
             identity_now.password_changed_us =
                 identity_now.password_changed_us.max(known.password_changed_us);
+
             // The login name may belong to another user now.
-            Ok(Some(identity_now).filter(|identity_now| identity_now.user_id == known.user_id))
+            if identity_now.user_id != known.user_id {
+                return Ok(None);
+            }
+            Ok(Some(identity_now))
         })
         .await
     }
@@ -177,6 +184,7 @@ async fn authenticate(
         drop(connection.bind_as_user(&unknown_dn, password).await);
         return Ok(None);
     };
+
     let result = connection.bind_as_user(&person.dn, password).await?;
     if !results::check_user_bind(&person.dn, &result)? {
         return Ok(None);
@@ -195,12 +203,14 @@ async fn find_user(
     let mut attributes = users.attributes(settings.groups.as_ref());
     attributes.extend(users.login_attributes.iter().cloned());
     attributes.extend(account::ATTRIBUTES.map(str::to_owned));
+
     // A second entry means that the name is ambiguous.
     let mut found = connection.search(&users.search, &users.filter(login), &attributes, 2).await?;
     if found.is_empty() {
         found = active_directory::find_by_domain_and_name(connection, settings, login, &attributes)
             .await?;
     }
+
     match (found.pop(), found.pop()) {
         (Some(_), Some(_)) => {
             Err(ConnectorError::InvalidResponse("several users have this login name"))
@@ -229,6 +239,7 @@ async fn load_identity(
         Some(value) => Ok(value.to_owned()),
         None => Err(missing(attribute)),
     };
+
     let user_id = attribute_value(&users.id_attribute)?;
     let username = attribute_value(&users.name_attribute)?;
     let email = users.address(person).ok_or_else(|| missing(users.address_attribute()))?;

@@ -26,6 +26,13 @@ const BUSY: u32 = 51;
 const UNAVAILABLE: u32 = 52;
 const UNWILLING_TO_PERFORM: u32 = 53;
 
+/// How a request is authenticated. The remedies of some errors depend on this.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BindKind {
+    Anonymous,
+    Account,
+}
+
 /// Why a server rejected credentials. Servers report an expiry only for the correct password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rejection {
@@ -73,7 +80,7 @@ impl Rejection {
 pub(super) fn check_user_bind(dn: &str, result: &LdapResult) -> Result<bool, ConnectorError> {
     // 389 Directory Server is unwilling to bind disabled accounts.
     if ![INVALID_CREDENTIALS, CONSTRAINT_VIOLATION, UNWILLING_TO_PERFORM].contains(&result.rc) {
-        return check(result, false).map(|()| true);
+        return check(result, BindKind::Account).map(|()| true);
     }
     let rejection = Rejection::of(result);
     let code = result.rc;
@@ -89,12 +96,9 @@ pub(super) fn check_user_bind(dn: &str, result: &LdapResult) -> Result<bool, Con
     }
 }
 
-pub(super) fn check_search_bind(
-    result: &LdapResult,
-    is_anonymous: bool,
-) -> Result<(), ConnectorError> {
+pub(super) fn check_search_bind(result: &LdapResult, bind: BindKind) -> Result<(), ConnectorError> {
     if ![INVALID_CREDENTIALS, CONSTRAINT_VIOLATION].contains(&result.rc) {
-        return check(result, is_anonymous);
+        return check(result, bind);
     }
     let rejection = Rejection::of(result);
     Err(ConnectorError::InvalidConfig(if rejection == Rejection::Unspecified {
@@ -104,11 +108,13 @@ pub(super) fn check_search_bind(
     }))
 }
 
-pub(super) fn check(result: &LdapResult, is_anonymous: bool) -> Result<(), ConnectorError> {
+pub(super) fn check(result: &LdapResult, bind: BindKind) -> Result<(), ConnectorError> {
     if result.rc == 0 {
         return Ok(());
     }
     tracing::warn!(code = result.rc, reason = result.text, "LDAP request failed");
+
+    let is_anonymous = bind == BindKind::Anonymous;
     let reason = match result.rc {
         BUSY | UNAVAILABLE => return Err(ConnectorError::Unavailable("the LDAP server is busy")),
         TIME_LIMIT_EXCEEDED | SIZE_LIMIT_EXCEEDED | ADMIN_LIMIT_EXCEEDED => {

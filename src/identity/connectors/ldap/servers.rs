@@ -52,7 +52,7 @@ impl Failure {
         error
     }
 
-    /// Whether the server responded. Its error then says more than that of a server that is down.
+    /// Whether the server responded. Its error then says more than a failure to connect.
     pub(super) fn has_response(&self) -> bool {
         !matches!(self.error(), ConnectorError::Unavailable(_))
     }

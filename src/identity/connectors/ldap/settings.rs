@@ -88,6 +88,7 @@ impl LdapSettings {
         if plain {
             config.warn("insecureNoSSL sends passwords in plain text: remove it, or set startTLS");
         }
+
         let settings = LdapSettings {
             servers: Servers::new(&hosts, default_port)?,
             encryption,
@@ -99,6 +100,7 @@ impl LdapSettings {
             groups: GroupSearch::new(config.object("groupSearch")?)?,
             clock: Arc::clone(&options.clock),
         };
+
         let mut kerberos = config.object("kerberos")?;
         if kerberos.boolean("enabled")?.unwrap_or_default() {
             return Err(invalid_setting("kerberos is not supported"));
@@ -112,16 +114,20 @@ impl LdapSettings {
 
 impl UserSearch {
     fn new(mut config: ConfigObject<'_>) -> Result<UserSearch, ConnectorConfigError> {
-        let logins = config.strings("username")?;
-        let place = LdapSearch::new(&mut config, "userSearch")?;
-        if place.base_dn.is_empty() || logins.is_empty() || logins.iter().any(String::is_empty) {
+        let login_attributes = config.strings("username")?;
+        let search = LdapSearch::new(&mut config, "userSearch")?;
+        if search.base_dn.is_empty()
+            || login_attributes.is_empty()
+            || login_attributes.iter().any(String::is_empty)
+        {
             return Err(invalid_setting("userSearch.baseDN and userSearch.username are required"));
         }
+
         let email_suffix = config.string("emailSuffix")?;
         let default_email = if email_suffix.is_empty() { "mail" } else { "" };
         let users = UserSearch {
-            search: place,
-            login_attributes: logins,
+            search,
+            login_attributes,
             id_attribute: config.string_or("idAttr", "uid")?,
             name_attribute: config.string("nameAttr")?,
             preferred_name_attribute: config.string("preferredUsernameAttr")?,
@@ -129,21 +135,24 @@ impl UserSearch {
             email_suffix,
         };
         config.warn_unknown_keys();
-        let source = users.address_attribute();
-        let is_source = |it: &String| it.eq_ignore_ascii_case(source);
-        let is_unique =
-            is_source(&users.id_attribute) || users.login_attributes.iter().any(is_source);
-        if !users.email_suffix.is_empty() && !is_unique {
+
+        if !users.email_suffix.is_empty() && !users.is_address_from_unique_attribute() {
             config.warn(
                 "userSearch.emailSuffix is added to nameAttr, so users with the same name are one \
                  principal: set nameAttr to the login name, or use emailAttr instead",
             );
         }
-        users
-            .login_attributes
-            .iter()
-            .try_for_each(|it| check_attribute_name("userSearch.username", it))?;
+        for attribute in &users.login_attributes {
+            check_attribute_name("userSearch.username", attribute)?;
+        }
         Ok(users)
+    }
+
+    /// Whether the e-mail address is made from the ID or from a login name.
+    fn is_address_from_unique_attribute(&self) -> bool {
+        let source = self.address_attribute();
+        let is_source = |attribute: &String| attribute.eq_ignore_ascii_case(source);
+        is_source(&self.id_attribute) || self.login_attributes.iter().any(is_source)
     }
 
     /// The attribute from which the e-mail address is made.
@@ -169,51 +178,41 @@ impl UserSearch {
     /// Filter for the user with this login name.
     pub(super) fn filter(&self, login: &str) -> String {
         let values = [ldap_escape(login)];
-        self.search.filter(
-            &self
-                .login_attributes
-                .iter()
-                .map(|it| equality_conditions(it, &values))
-                .collect::<String>(),
-        )
+        let conditions: String =
+            self.login_attributes.iter().map(|it| equality_conditions(it, &values)).collect();
+        self.search.filter(&conditions)
     }
 
     pub(super) fn attributes(&self, groups: Option<&GroupSearch>) -> Vec<String> {
-        let own = [
+        let user_attributes = [
             &self.id_attribute,
             &self.name_attribute,
             &self.preferred_name_attribute,
             &self.email_attribute,
         ];
         let matchers = groups.into_iter().flat_map(|groups| &groups.matchers);
-        let of_groups = matchers.filter(|it| !it.uses_token_groups()).map(|it| &it.user);
-        let of_primary_group = if groups.is_some() {
+        let matcher_attributes = matchers.filter(|it| !it.uses_token_groups()).map(|it| &it.user);
+        let primary_group_attributes = if groups.is_some() {
             vec![SID.to_owned(), PRIMARY_GROUP.to_owned()]
         } else {
             Vec::new()
         };
-        requested_attributes(own.into_iter().chain(of_groups).chain(&of_primary_group))
+        requested_attributes(
+            user_attributes.into_iter().chain(matcher_attributes).chain(&primary_group_attributes),
+        )
     }
 }
 
 impl GroupSearch {
     fn new(mut config: ConfigObject<'_>) -> Result<Option<GroupSearch>, ConnectorConfigError> {
-        let place = LdapSearch::new(&mut config, "groupSearch")?;
-        let mut matchers = Vec::new();
-        for mut matcher in config.objects("userMatchers")? {
-            matchers.push(UserMatcher::new(&mut matcher)?);
-            matcher.warn_unknown_keys();
-        }
-        // A single matcher may also be set without a list.
-        let only = UserMatcher::new(&mut config)?;
-        if matchers.is_empty() {
-            matchers.push(only);
-        }
+        let search = LdapSearch::new(&mut config, "groupSearch")?;
+        let matchers = UserMatcher::read_all(&mut config)?;
         let name = config.string("nameAttr")?;
         config.warn_unknown_keys();
-        if place.base_dn.is_empty() {
+        if search.base_dn.is_empty() {
             return Ok(None);
         }
+
         if name.is_empty() || matchers.iter().any(|it| it.user.is_empty() || it.group.is_empty()) {
             let reason =
                 "groupSearch requires nameAttr, and userAttr and groupAttr for each matcher";
@@ -228,7 +227,7 @@ impl GroupSearch {
                 )?;
             }
         }
-        Ok(Some(GroupSearch { search: place, matchers, name_attribute: name }))
+        Ok(Some(GroupSearch { search, matchers, name_attribute: name }))
     }
 }
 
@@ -239,6 +238,21 @@ impl UserMatcher {
             group: config.string("groupAttr")?,
             nested_group: config.string("recursionGroupAttr")?,
         })
+    }
+
+    fn read_all(config: &mut ConfigObject<'_>) -> Result<Vec<UserMatcher>, ConnectorConfigError> {
+        let mut matchers = Vec::new();
+        for mut matcher in config.objects("userMatchers")? {
+            matchers.push(UserMatcher::new(&mut matcher)?);
+            matcher.warn_unknown_keys();
+        }
+
+        // A single matcher may also be set without a list.
+        let single_matcher = UserMatcher::new(config)?;
+        if matchers.is_empty() {
+            matchers.push(single_matcher);
+        }
+        Ok(matchers)
     }
 
     pub(super) fn uses_token_groups(&self) -> bool {
@@ -255,13 +269,15 @@ impl LdapSearch {
         if !filter.is_empty() && parse_filter(&filter).is_err() {
             return Err(invalid_setting(format!("{name}.filter must be an LDAP filter")));
         }
+
         let scope = match config.string("scope")?.as_str() {
             "" | "sub" => Scope::Subtree,
             "one" => Scope::OneLevel,
             _ => return Err(invalid_setting(format!("{name}.scope must be sub or one"))),
         };
+
         let base = config.string("baseDN")?;
-        if !base.split(',').all(|part| base.is_empty() || part.contains('=')) {
+        if !base.is_empty() && !base.split(',').all(|part| part.contains('=')) {
             config.warn(format!(
                 "{name}.baseDN must be a distinguished name such as ou=people,dc=example"
             ));
@@ -319,12 +335,13 @@ fn tls_config(
     let roots = if data.is_empty() { path } else { data };
     let roots =
         if roots.is_empty() { Ok(options.roots.clone()) } else { TrustedRoots::from_pem(&roots) };
-    let client_certificate = (config.pem("clientCert")?, config.pem("clientKey")?);
+    let certificate = config.pem("clientCert")?;
+    let key = config.pem("clientKey")?;
+
     let trust = ClientTlsOptions {
         roots: roots.map_err(|reason| invalid_setting(format!("rootCA: {reason}")))?,
         skip_verify,
-        client_certificate: Some(client_certificate)
-            .filter(|(certificate, _)| !certificate.is_empty()),
+        client_certificate: if certificate.is_empty() { None } else { Some((certificate, key)) },
     };
     trust
         .client_config()

@@ -111,7 +111,7 @@ impl Lookup<'_> {
             .search(&users.search, &filter, &attributes, ENTRIES_PER_SEARCH_MAX)
             .await?;
 
-        // Such an entry may be that of any of the accounts.
+        // An entry without an ID and an address may belong to any of the accounts.
         let is_nameless = |entry: &LdapEntry| {
             entry.value(&users.id_attribute).is_none() && users.address(entry).is_none()
         };

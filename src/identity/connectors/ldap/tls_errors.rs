@@ -5,19 +5,20 @@ use std::io;
 use rustls::{AlertDescription, CertificateError};
 
 use super::super::error::ConnectorError;
+use super::settings::Encryption;
 
 const NO_COMMON_CIPHER: &str = "the server rejected the TLS handshake: let it offer TLS 1.3, or a \
                                 cipher suite of TLS 1.2 with ECDHE and AES-GCM, or set clientCert \
                                 if it requires one";
 
 /// The error of a handshake. After `StartTLS`, the port is known to be right.
-pub(super) fn of_handshake(error: &io::Error, after_start_tls: bool) -> ConnectorError {
+pub(super) fn of_handshake(error: &io::Error, encryption: &Encryption) -> ConnectorError {
     if let Some(known) = of_connection(error) {
         return known;
     }
     tracing::debug!(%error, "TLS handshake with the LDAP server failed");
     // Windows and OpenLDAP close the connection without an alert.
-    ConnectorError::Unavailable(if after_start_tls {
+    ConnectorError::Unavailable(if matches!(encryption, Encryption::StartTls(_)) {
         NO_COMMON_CIPHER
     } else {
         "the TLS handshake failed: set startTLS for a port without TLS, such as 389; otherwise let \

@@ -37,7 +37,7 @@ pub(super) struct Transport {
     /// The socket for the ldap3 crate.
     pub(super) socket: UnixStream,
     pub(super) close_reason: CloseReason,
-    /// Of the server's certificate, in seconds since the Unix epoch.
+    /// When the server's certificate expires, in seconds since the Unix epoch.
     pub(super) certificate_expires_at: Option<u64>,
 }
 
@@ -57,25 +57,27 @@ async fn connect(
     address: IpAddr,
 ) -> Result<Transport, ConnectorError> {
     let mut tcp = outbound::connect(&[address], server.port).await.map_err(connection_error)?;
-    let (ours, socket) = UnixStream::pair().map_err(connection_error)?;
+    let (relay_socket, socket) = UnixStream::pair().map_err(connection_error)?;
     let close_reason = CloseReason::default();
-    let (tls, uses_start_tls) = match encryption {
+
+    let tls = match encryption {
         Encryption::Disabled => {
-            spawn_relay(tcp, ours, &close_reason);
+            spawn_relay(tcp, relay_socket, &close_reason);
             return Ok(Transport { socket, close_reason, certificate_expires_at: None });
         }
-        Encryption::Tls(tls) => (tls, false),
+        Encryption::Tls(tls) => tls,
         Encryption::StartTls(tls) => {
             start_tls(&mut tcp).await?;
-            (tls, true)
+            tls
         }
     };
+
     let name = ServerName::try_from(server.host.clone())
         .map_err(|_| ConnectorError::InvalidConfig("host is invalid for TLS".into()))?;
     let connected = TlsConnector::from(Arc::clone(tls)).connect(name, tcp).await;
-    let stream = connected.map_err(|error| tls_errors::of_handshake(&error, uses_start_tls))?;
+    let stream = connected.map_err(|error| tls_errors::of_handshake(&error, encryption))?;
     let certificate_expires_at = certificate_expiry(stream.get_ref().1);
-    spawn_relay(stream, ours, &close_reason);
+    spawn_relay(stream, relay_socket, &close_reason);
     Ok(Transport { socket, close_reason, certificate_expires_at })
 }
 
@@ -116,32 +118,32 @@ fn check_extended_response(answer: StructureTag) -> Option<()> {
 /// Relays messages until one side closes the connection or the login times out.
 fn spawn_relay(
     server: impl AsyncRead + AsyncWrite + Send + 'static,
-    mut ours: UnixStream,
-    cut: &CloseReason,
+    mut relay_socket: UnixStream,
+    close_reason: &CloseReason,
 ) {
-    let cut = Arc::clone(cut);
+    let close_reason = Arc::clone(close_reason);
     tokio::spawn(async move {
-        // The ldap3 crate sees the end of the connection when `ours` is dropped, so the reason is
-        // set before.
-        match tokio::time::timeout(LOGIN_TIMEOUT, relay(server, &mut ours)).await {
+        // The ldap3 crate sees the end of the connection when `relay_socket` is dropped, so the
+        // reason is set first.
+        match tokio::time::timeout(LOGIN_TIMEOUT, relay(server, &mut relay_socket)).await {
             Ok(Ok(())) | Err(_) => (),
             Ok(Err(MessageError::Io(error))) => {
                 tracing::debug!(%error, "LDAP connection failed");
                 if let Some(reason) = tls_errors::of_connection(&error) {
-                    drop(cut.set(reason));
+                    drop(close_reason.set(reason));
                 }
             }
-            Ok(Err(error)) => drop(cut.set(message_error(error))),
+            Ok(Err(error)) => drop(close_reason.set(message_error(error))),
         }
     });
 }
 
 async fn relay(
     server: impl AsyncRead + AsyncWrite,
-    ours: &mut UnixStream,
+    relay_socket: &mut UnixStream,
 ) -> Result<(), MessageError> {
     let (from_server, mut to_server) = tokio::io::split(server);
-    let (mut from_library, mut to_library) = ours.split();
+    let (mut from_library, mut to_library) = relay_socket.split();
     let responses = async {
         let mut messages = FramedRead::new(from_server, MessageDecoder::default());
         while let Some(message) = messages.next().await {

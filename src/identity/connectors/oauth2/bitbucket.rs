@@ -105,12 +105,14 @@ impl Service for Bitbucket {
         let user: User = api.get(endpoint(&self.api, &["user"], &[])).await?;
         let addresses: Vec<Address> = self.list(api, "emails").await?;
         let primary = addresses.into_iter().find(|it| it.is_primary && it.is_confirmed);
-        let none = ConnectorError::Denied("the user has no verified primary e-mail address");
-        let email = primary.ok_or(none)?.email;
+        let no_address = ConnectorError::Denied("the user has no verified primary e-mail address");
+        let email = primary.ok_or(no_address)?.email;
+
         let mut groups = Vec::new();
         if wants_groups || !self.required_groups.is_empty() {
             groups = keep_required(self.groups(api).await?, &self.required_groups)?;
         }
+
         let identity = identity(user.uuid, user.username.unwrap_or_default(), email);
         Ok(ConnectorIdentity { groups, ..identity })
     }

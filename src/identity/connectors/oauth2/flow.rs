@@ -32,7 +32,7 @@ pub(super) struct OAuthConnector {
     http: RestClient,
     pub(super) service: Box<dyn Service>,
     credentials: Credentials,
-    /// Empty for this server's.
+    /// Empty if this server's redirect URI is used.
     redirect_uri: String,
 }
 
@@ -91,6 +91,7 @@ impl RedirectConnector for OAuthConnector {
     async fn login_url(&self, request: ConnectorLoginRequest) -> Result<String, ConnectorError> {
         let redirect_uri = self.check_redirect_uri(&request.callback)?;
         let mut url = self.service.endpoints(&self.http).await?.authorization;
+
         let scope = self.service.scopes(request.requirements).join(" ");
         let challenge = challenge_of(&request.verifier);
         let mut parameters = vec![
@@ -107,6 +108,7 @@ impl RedirectConnector for OAuthConnector {
         }
         parameters.extend(self.service.parameters(&request));
         parameters.retain(|(_, value)| !value.is_empty());
+
         url.query_pairs_mut().extend_pairs(parameters);
         Ok(url.into())
     }
@@ -119,19 +121,21 @@ impl RedirectConnector for OAuthConnector {
         let code = authorization_code(&response.query)?;
         let tokens = client.exchange(code, &response.verifier).await?;
         let tokens = tokens.ok_or(ConnectorError::CodeRejected)?;
+
         let user = self.user(&tokens.access_token, response.requirements).await;
         if user == Err(TOKEN_REJECTED) {
             let reason =
                 "the API rejects a new access token: check the connector's URLs and scopes";
             return Err(ConnectorError::InvalidConfig(reason.to_owned()));
         }
-        let data = self.connector_data(tokens, false);
+
+        let data = self.connector_data(tokens);
         let connector_data = if response.requirements.offline_access { data } else { None };
         Ok(ConnectorIdentity { connector_data, ..user? })
     }
 
     fn required_redirect_uri(&self) -> Option<&str> {
-        Some(self.redirect_uri.as_str()).filter(|uri| !uri.is_empty())
+        if self.redirect_uri.is_empty() { None } else { Some(&self.redirect_uri) }
     }
 
     fn missing_restriction(&self) -> Option<&'static str> {
@@ -177,6 +181,7 @@ fn authorization_code(query: &[(String, String)]) -> Result<&str, ConnectorError
         let missing = ConnectorError::InvalidResponse("the callback has no authorization code");
         return parameter("code").filter(|code| !code.is_empty()).ok_or(missing);
     };
+
     let description = parameter("error_description");
     tracing::info!(error, description, "identity provider returned an error");
     Err(match error {

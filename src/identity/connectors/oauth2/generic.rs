@@ -44,25 +44,33 @@ struct Keys {
     groups: String,
 }
 
+impl Keys {
+    fn new(config: &mut ConfigObject<'_>) -> Result<Keys, ConnectorConfigError> {
+        let mut mapping = config.object("claimMapping")?;
+        let keys = Keys {
+            user_id: config.string_or("userIDKey", "id")?,
+            username: mapping.string_or("userNameKey", "user_name")?,
+            preferred_username: mapping.string_or("preferredUsernameKey", "preferred_username")?,
+            email: mapping.string_or("emailKey", "email")?,
+            email_verified: mapping.string_or("emailVerifiedKey", "email_verified")?,
+            groups: mapping.string_or("groupsKey", "groups")?,
+        };
+        mapping.warn_unknown_keys();
+        Ok(keys)
+    }
+}
+
 pub(in super::super) fn create(
     config: &mut ConfigObject<'_>,
     options: &ConnectorOptions,
 ) -> Result<LoginMethod, ConnectorConfigError> {
-    let mut mapping = config.object("claimMapping")?;
-    let keys = Keys {
-        user_id: config.string_or("userIDKey", "id")?,
-        username: mapping.string_or("userNameKey", "user_name")?,
-        preferred_username: mapping.string_or("preferredUsernameKey", "preferred_username")?,
-        email: mapping.string_or("emailKey", "email")?,
-        email_verified: mapping.string_or("emailVerifiedKey", "email_verified")?,
-        groups: mapping.string_or("groupsKey", "groups")?,
-    };
-    mapping.warn_unknown_keys();
+    let keys = Keys::new(config)?;
     let has_pkce = match config.string("pkceChallenge")?.as_str() {
         "" => false,
         "S256" => true,
         _ => return Err(invalid_setting("pkceChallenge must be S256")),
     };
+
     let service = Generic {
         authorization: url_setting(config, "authorizationURL", "")?,
         token: url_setting(config, "tokenURL", "")?,
@@ -116,12 +124,14 @@ impl Service for Generic {
             return Err(TOKEN_REJECTED);
         }
         let user: Value = response.json()?;
+
         let keys = &self.keys;
         let text = |key: &str| user.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
         let number = user.get(&keys.user_id).and_then(Value::as_number);
         let id = number.map_or_else(|| text(&keys.user_id), format_id);
         let id = required(id, &keys.user_id, "userIDKey")?;
         let email = required(text(&keys.email), &keys.email, "claimMapping.emailKey")?;
+
         let mut groups = Vec::new();
         if wants_groups {
             groups = self.groups(&user);
@@ -129,6 +139,7 @@ impl Service for Generic {
                 groups.extend(self.groups(&token_claims(api.token).unwrap_or_default()));
             }
         }
+
         Ok(ConnectorIdentity {
             preferred_username: text(&keys.preferred_username),
             email_verified: user.get(&keys.email_verified) == Some(&Value::Bool(true)),

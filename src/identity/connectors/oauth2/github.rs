@@ -79,31 +79,8 @@ pub(in super::super) fn create(
     options: &ConnectorOptions,
 ) -> Result<LoginMethod, ConnectorConfigError> {
     let host = config.string("hostName")?;
-    let (base, api) = match (custom_urls(config)?, host.is_empty()) {
-        (None, true) => urls("https://github.com", "https://api.github.com")?,
-        (None, false) => {
-            let not_a_host = || invalid_setting("hostName must be a host, not a URL");
-            if host.contains(['/', '?', '#', '@']) {
-                return Err(not_a_host());
-            }
-            urls(&format!("https://{host}"), &format!("https://{host}/api/v3"))
-                .map_err(|_| not_a_host())?
-        }
-        (Some(custom), _) => custom,
-    };
-    let loads_all = flag(config, "loadAllGroups")?;
-    let groups = match (config.string("org")?, organizations(config)?) {
-        (one, many) if one.is_empty() && many.is_empty() => {
-            if loads_all {
-                Groups::All
-            } else {
-                Groups::None
-            }
-        }
-        (one, many) if one.is_empty() => Groups::Organizations(many),
-        (one, many) if many.is_empty() => Groups::Organization(one),
-        _ => return Err(invalid_setting("org and orgs exclude each other")),
-    };
+    let (base, api) = server_urls(config, &host)?;
+    let groups = group_setting(config)?;
     let team_name = match config.string_or("teamNameField", "name")?.as_str() {
         "name" => TeamName::Name,
         "slug" => TeamName::Slug,
@@ -114,6 +91,7 @@ pub(in super::super) fn create(
     if preferred_domain.ends_with('*') {
         return Err(invalid_setting("preferredEmailDomain must not end with *"));
     }
+
     let service = GitHub {
         base,
         api,
@@ -124,6 +102,39 @@ pub(in super::super) fn create(
         preferred_domain,
     };
     flow::connector(config, options, service)
+}
+
+/// The URLs of the website and of the API. `host` is empty for github.com.
+fn server_urls(
+    config: &mut ConfigObject<'_>,
+    host: &str,
+) -> Result<(Url, Url), ConnectorConfigError> {
+    if let Some(custom) = custom_urls(config)? {
+        return Ok(custom);
+    }
+    if host.is_empty() {
+        return urls("https://github.com", "https://api.github.com");
+    }
+
+    let not_a_host = || invalid_setting("hostName must be a host, not a URL");
+    if host.contains(['/', '?', '#', '@']) {
+        return Err(not_a_host());
+    }
+    urls(&format!("https://{host}"), &format!("https://{host}/api/v3")).map_err(|_| not_a_host())
+}
+
+fn group_setting(config: &mut ConfigObject<'_>) -> Result<Groups, ConnectorConfigError> {
+    let loads_all = flag(config, "loadAllGroups")?;
+    let org = config.string("org")?;
+    let orgs = organizations(config)?;
+
+    match (org.as_str(), orgs.as_slice()) {
+        ("", []) if loads_all => Ok(Groups::All),
+        ("", []) => Ok(Groups::None),
+        ("", _) => Ok(Groups::Organizations(orgs)),
+        (_, []) => Ok(Groups::Organization(org)),
+        _ => Err(invalid_setting("org and orgs exclude each other")),
+    }
 }
 
 #[async_trait]
@@ -169,6 +180,7 @@ impl Service for GitHub {
             Some(public) if !public.is_empty() && self.preferred_domain.is_empty() => public,
             _ => self.email(api).await?,
         };
+
         let groups = match &self.groups {
             Groups::All if wants_groups => self.all_groups(api).await?,
             Groups::All | Groups::None => Vec::new(),
@@ -180,6 +192,7 @@ impl Service for GitHub {
                 self.team_names(&self.list::<Team>(api, "teams").await?, name)
             }
         };
+
         let id = if self.uses_login_as_id { user.login.clone() } else { user.id.to_string() };
         let identity = identity(id, text_or(user.name, &user.login), email);
         Ok(ConnectorIdentity { preferred_username: user.login, groups, ..identity })
@@ -199,12 +212,12 @@ impl GitHub {
     async fn email(&self, api: &Api<'_>) -> Result<String, ConnectorError> {
         let mut addresses: Vec<Address> = self.list(api, "emails").await?;
         addresses.retain(|address| address.verified || self.is_enterprise_server);
-        // So that a new alias does not change the principal.
+        // The primary address comes first, so that a new alias does not change the principal.
         addresses.sort_by_key(|address| !address.primary);
         let preferred = addresses.iter().find(|address| self.is_preferred(&address.email));
         let chosen = preferred.or_else(|| addresses.iter().find(|address| address.primary));
-        let none = ConnectorError::Denied("the user has no verified primary e-mail address");
-        chosen.map(|address| address.email.clone()).ok_or(none)
+        let no_address = ConnectorError::Denied("the user has no verified primary e-mail address");
+        chosen.map(|address| address.email.clone()).ok_or(no_address)
     }
 
     fn is_preferred(&self, email: &str) -> bool {
@@ -239,6 +252,7 @@ impl GitHub {
             listed.iter().map(|it| self.is_member(api, login, &it.name)).collect();
         let memberships = in_parallel(requests).await?;
         let teams: Vec<Team> = self.list(api, "teams").await?;
+
         let mut groups = Vec::new();
         let mut is_admitted = false;
         for (organization, _) in listed.iter().zip(memberships).filter(|it| it.1) {
@@ -263,6 +277,7 @@ impl GitHub {
             // The token may not see private members.
             response = api.send(ask("public_members")).await?;
         }
+
         match response.status {
             204 => return Ok(true),
             404 => {}
@@ -280,14 +295,18 @@ impl GitHub {
     }
 
     fn team_names(&self, teams: &[Team], organization: &str) -> Vec<String> {
-        let own =
-            teams.iter().filter(|it| it.organization.login.eq_ignore_ascii_case(organization));
-        own.flat_map(|team| match self.team_name {
-            TeamName::Name => vec![team.name.clone()],
-            TeamName::Slug => vec![team.slug.clone()],
-            TeamName::Both => vec![team.name.clone(), team.slug.clone()],
-        })
-        .collect()
+        let mut names = Vec::new();
+        for team in teams {
+            if !team.organization.login.eq_ignore_ascii_case(organization) {
+                continue;
+            }
+            match self.team_name {
+                TeamName::Name => names.push(team.name.clone()),
+                TeamName::Slug => names.push(team.slug.clone()),
+                TeamName::Both => names.extend([team.name.clone(), team.slug.clone()]),
+            }
+        }
+        names
     }
 }
 

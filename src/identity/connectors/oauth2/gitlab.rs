@@ -121,14 +121,16 @@ impl Service for GitLab {
         if user.state.is_some_and(|state| state != "active") {
             return Err(ACCOUNT_BLOCKED);
         }
-        // With "soft" confirmation, GitLab admits such users for some days.
+        // With "soft" confirmation, GitLab admits users with an unverified address for some days.
         if user.other.get("confirmed_at").is_some_and(Value::is_null) {
             return Err(ConnectorError::Denied("the e-mail address is not verified"));
         }
+
         let mut groups = Vec::new();
         if self.reads_groups(wants_groups) {
             groups = keep_required(self.groups(api, user.id).await?, &self.required_groups)?;
         }
+
         let id = if self.uses_login_as_id { user.username.clone() } else { user.id.to_string() };
         let identity = identity(id, text_or(user.name, &user.email), user.email);
         Ok(ConnectorIdentity { preferred_username: user.username, groups, ..identity })
@@ -152,6 +154,7 @@ impl GitLab {
             inherited = api.numbered_pages(&list).await?;
             paths = inherited.iter().map(|group| group.full_path.clone()).collect();
         }
+
         if self.adds_roles {
             let with_role = |path: &String| Some(format!("{path}:{}", info.role(path)?));
             let known: Vec<String> = paths.iter().filter_map(with_role).collect();

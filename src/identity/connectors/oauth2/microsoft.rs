@@ -21,7 +21,7 @@ use super::{Dialect, Endpoints, Service, flag, flow, identity};
 
 /// The limit of `getByIds`.
 const IDS_PER_REQUEST_MAX: usize = 1000;
-/// Tenants whose users belong to no single organization. The ID is that of `consumers`.
+/// Tenants whose users belong to no single organization. The ID stands for `consumers`.
 const SHARED_TENANTS: [&str; 4] =
     ["common", "organizations", "consumers", "9188040d-6c67-4c5b-b112-36a304b66dad"];
 const USER_PROPERTIES: &str =
@@ -72,6 +72,7 @@ pub(in super::super) fn create(
     config.reject("clientAssertion")?;
     // Names are always requested in batches.
     config.boolean("batchGroupLookups")?;
+
     let groups = GroupSettings {
         required: config.strings("groups")?,
         keeps_only_required: flag(config, "useGroupsAsWhitelist")?,
@@ -96,6 +97,15 @@ pub(in super::super) fn create(
     if service.scopes.is_empty() {
         service.scopes.push("user.read".to_owned());
     }
+
+    check_settings(&service, config)?;
+    flow::connector(config, options, service)
+}
+
+fn check_settings(
+    service: &Microsoft,
+    config: &ConfigObject<'_>,
+) -> Result<(), ConnectorConfigError> {
     let is_label = |it: &str| !it.is_empty() && it.chars().all(|c| c.is_alphanumeric() || c == '-');
     if !service.tenant.split('.').all(is_label) {
         return Err(invalid_setting("tenant must be the ID or a domain of a tenant"));
@@ -105,6 +115,7 @@ pub(in super::super) fn create(
             "groups needs the ID or a domain of your organization as tenant",
         ));
     }
+
     if !service.has_groups() {
         config.warn(
             "accounts that your organization does not manage can sign in, even with \
@@ -118,7 +129,7 @@ pub(in super::super) fn create(
              onPremisesSamAccountName",
         );
     }
-    flow::connector(config, options, service)
+    Ok(())
 }
 
 #[async_trait]
@@ -135,7 +146,8 @@ impl Service for Microsoft {
 
     fn scopes(&self, requirements: LoginRequirements) -> Vec<&str> {
         let mut scopes: Vec<&str> = self.scopes.iter().map(String::as_str).collect();
-        // Such as `GroupMember.Read.All`, which administrators grant more readily.
+        // A configured scope for groups replaces the default, because administrators grant a scope
+        // such as `GroupMember.Read.All` more readily.
         let is_for_groups = |scope: &&str| {
             let name = scope.rsplit('/').next().unwrap_or(scope).to_ascii_lowercase();
             ["groupmember.read", "group.read", "directory.read"]
@@ -145,7 +157,9 @@ impl Service for Microsoft {
         if self.reads_groups(requirements.groups) && !scopes.iter().any(is_for_groups) {
             scopes.push("directory.read.all");
         }
-        scopes.extend(requirements.offline_access.then_some("offline_access"));
+        if requirements.offline_access {
+            scopes.push("offline_access");
+        }
         scopes
     }
 
@@ -180,6 +194,7 @@ impl Service for Microsoft {
     ) -> Result<ConnectorIdentity, ConnectorError> {
         let url = endpoint(&self.graph, &["v1.0", "me"], &[("$select", USER_PROPERTIES)]);
         let user: User = api.get(url).await?;
+
         let mut email = user.principal_name;
         if self.lowercases_email {
             email = email.to_lowercase();
@@ -192,6 +207,7 @@ impl Service for Microsoft {
             "onPremisesSamAccountName" => user.on_premises_sam_account_name.unwrap_or_default(),
             _ => String::new(),
         };
+
         let mut groups = Vec::new();
         if self.reads_groups(wants_groups) {
             groups = self.read_groups(api).await?;
@@ -231,6 +247,7 @@ impl Microsoft {
             let found = in_parallel(requests).await?;
             groups = found.into_iter().flatten().filter_map(|it| it.display_name).collect();
         }
+
         require_any(&groups, &settings.required)?;
         groups.retain(|group| !settings.keeps_only_required || settings.required.contains(group));
         Ok(groups)

@@ -90,7 +90,7 @@ impl Service for OpenShift {
     }
 
     /// The server gives the same error for an unknown code and for a wrong secret. So this only
-    /// connects to it: its certificate often has another CA than that of the API server.
+    /// connects to it: its certificate often has another CA than the API server's.
     async fn check(&self, client: &TokenClient<'_>, report: &mut CheckReport) -> Option<()> {
         let endpoints = with_timeout(self.endpoints(client.http)).await;
         let token = report.record("read the OAuth metadata of the API server", endpoints)?.token;

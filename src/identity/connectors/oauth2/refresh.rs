@@ -26,13 +26,17 @@ struct ConnectorData {
 
 impl OAuthConnector {
     /// None if no refresh is possible with these tokens.
-    pub(super) fn connector_data(&self, mut tokens: Tokens, is_stale: bool) -> Option<String> {
+    pub(super) fn connector_data(&self, tokens: Tokens) -> Option<String> {
+        self.encode(ConnectorData { tokens, is_stale: false })
+    }
+
+    fn encode(&self, mut data: ConnectorData) -> Option<String> {
         if self.service.dialect().has_reusable_refresh_tokens {
-            tokens.refresh_token.as_ref()?;
+            data.tokens.refresh_token.as_ref()?;
             // The access token may outlive the account.
-            tokens.access_token.clear();
+            data.tokens.access_token.clear();
         }
-        serde_json::to_string(&ConnectorData { tokens, is_stale }).ok()
+        serde_json::to_string(&data).ok()
     }
 
     pub(super) async fn refresh_user(
@@ -43,11 +47,13 @@ impl OAuthConnector {
         let deadline = Instant::now() + REQUEST_TIMEOUT.saturating_sub(DEADLINE_MARGIN);
         // The data has another format if the connector had another type.
         let data = known.connector_data.as_deref().and_then(|it| serde_json::from_str(it).ok());
-        let Some(ConnectorData { tokens: old, is_stale }) = data else { return Ok(None) };
+        let Some(ConnectorData { tokens: old, is_stale: was_stale }) = data else {
+            return Ok(None);
+        };
         if !old.access_token.is_empty() {
             let user = self.user(&old.access_token, requirements).await;
             if user != Err(TOKEN_REJECTED) {
-                let connector_data = self.connector_data(old, false);
+                let connector_data = self.connector_data(old);
                 return Ok(Some(ConnectorIdentity { connector_data, ..user? }));
             }
         }
@@ -61,12 +67,13 @@ impl OAuthConnector {
         let user = timeout_at(deadline, self.user(&new.access_token, requirements)).await;
         let (user, is_stale) = match user.unwrap_or(Err(ConnectorError::Unavailable("timed out"))) {
             Ok(user) => (user, false),
-            Err(error) if is_spent && !is_stale && !matches!(error, ConnectorError::Denied(_)) => {
+            Err(error) if is_spent && !was_stale && !matches!(error, ConnectorError::Denied(_)) => {
                 tracing::warn!(%error, "cannot read the user, so the refresh keeps the identity");
                 (known, true)
             }
             Err(error) => return Err(error),
         };
-        Ok(Some(ConnectorIdentity { connector_data: self.connector_data(new, is_stale), ..user }))
+        let connector_data = self.encode(ConnectorData { tokens: new, is_stale });
+        Ok(Some(ConnectorIdentity { connector_data, ..user }))
     }
 }

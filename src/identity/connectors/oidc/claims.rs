@@ -33,40 +33,41 @@ type Claim = Vec<String>;
 impl ClaimMapping {
     pub(super) fn new(
         config: &mut ConfigObject<'_>,
-        needs_email: bool,
+        requires_email: bool,
     ) -> Result<ClaimMapping, ConnectorConfigError> {
         let overrides = config.boolean("overrideClaimMapping")?.unwrap_or_default();
         let mut mapping = config.object("claimMapping")?;
         let mut claim = |name: &str| -> Result<Claim, ConnectorConfigError> {
-            let mut names = vec![name.to_owned()];
-            match mapping.string(name)? {
-                mapped if mapped.is_empty() => {}
-                mapped if overrides => names = vec![mapped],
-                mapped => names.push(mapped),
-            }
-            Ok(names)
+            Ok(match mapping.string(name)? {
+                mapped if mapped.is_empty() => vec![name.to_owned()],
+                mapped if overrides => vec![mapped],
+                mapped => vec![name.to_owned(), mapped],
+            })
         };
         let preferred_username = claim("preferred_username")?;
         let email = claim("email")?;
         let groups = claim("groups")?;
         mapping.warn_unknown_keys();
-        let with_groups = config.boolean("insecureEnableGroups")?.unwrap_or_default();
-        let trusts_email = config.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
-        if trusts_email {
+
+        let reads_groups = config.boolean("insecureEnableGroups")?.unwrap_or_default();
+        let skips_email_verification =
+            config.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
+        if skips_email_verification {
             config.warn(
                 "insecureSkipEmailVerified accepts unverified addresses: a user who enters another \
                  user's address at the provider signs in as that user",
             );
         }
+
         Ok(ClaimMapping {
             user_id: vec![config.string_or("userIDKey", "sub")?],
             username: vec![config.string_or("userNameKey", "name")?],
             preferred_username,
             email,
             groups,
-            requires_email: needs_email,
-            skips_email_verification: trusts_email,
-            reads_groups: with_groups,
+            requires_email,
+            skips_email_verification,
+            reads_groups,
             modifications: GroupModifications::new(config)?,
         })
     }
@@ -84,16 +85,15 @@ impl ClaimMapping {
         let email = text(claims, &self.email);
         let verified = claims.get("email_verified").and_then(Value::as_bool);
         if self.requires_email {
-            email.ok_or_else(|| {
-                missing(
-                    &self.email,
-                    "claimMapping.email, or getUserInfo if the ID token has few claims",
-                )
-            })?;
+            if email.is_none() {
+                let remedy = "claimMapping.email, or getUserInfo if the ID token has few claims";
+                return Err(missing(&self.email, remedy));
+            }
             if verified.is_none() && !self.skips_email_verification {
                 return Err(missing(&["email_verified"], "insecureSkipEmailVerified"));
             }
         }
+
         let user_id =
             text(claims, &self.user_id).ok_or_else(|| missing(&self.user_id, "userIDKey"))?;
         let preferred = text(claims, &self.preferred_username);
@@ -101,6 +101,7 @@ impl ClaimMapping {
         let username = username.or(preferred).or(email).unwrap_or(user_id);
         let preferred = preferred.or(known.map(|it| it.preferred_username.as_str()));
         let groups = self.claimed_groups(claims)?;
+
         Ok(ConnectorIdentity {
             user_id: user_id.to_owned(),
             username: username.to_owned(),
@@ -138,23 +139,28 @@ impl ClaimMapping {
             return Ok(Some(Vec::new()));
         }
         let Some(claim) = find(claims, &self.groups) else {
-            if has_groups_overage(claims) {
-                warn_groups_overage();
-            } else {
-                tracing::info!(
-                    expected = ?self.groups,
-                    received = ?claims.keys().take(LOGGED_CLAIMS_MAX).collect::<Vec<_>>(),
-                    "the provider sent no groups claim: if the user has groups, see \
-                     claimMapping.groups and getUserInfo"
-                );
-            }
+            self.log_missing_groups(claims);
             return Ok(None);
         };
+
         let mut groups = group_names(claim)
             .ok_or(ConnectorError::InvalidResponse("groups must be a list of names"))?;
         groups.retain(|name| !name.is_empty());
         warn_repeated_group(&groups);
         Ok(Some(groups))
+    }
+
+    fn log_missing_groups(&self, claims: &Map<String, Value>) {
+        if has_groups_overage(claims) {
+            warn_groups_overage();
+        } else {
+            tracing::info!(
+                expected = ?self.groups,
+                received = ?claims.keys().take(LOGGED_CLAIMS_MAX).collect::<Vec<_>>(),
+                "the provider sent no groups claim: if the user has groups, see \
+                 claimMapping.groups and getUserInfo"
+            );
+        }
     }
 }
 

@@ -54,6 +54,7 @@ pub(super) fn create(
         scopes = vec!["profile".to_owned(), "email".to_owned()];
     }
     let asks_for_email = scopes.iter().any(|scope| scope == "email");
+
     let oidc = OidcConnector {
         relying_party: create_relying_party(config, options)?,
         client_config: OidcConfig {
@@ -107,6 +108,25 @@ impl OidcConnector {
         Ok(())
     }
 
+    /// The values of the parameter `prompt`.
+    fn prompts(&self, request: &ConnectorLoginRequest) -> Vec<&str> {
+        let mut prompts = Vec::new();
+        if request.requirements.reauthenticate {
+            prompts.push("login");
+        }
+        if request.select_account {
+            prompts.push("select_account");
+        }
+        if request.requirements.offline_access {
+            for prompt in self.consent_prompt.split_whitespace() {
+                if !prompts.contains(&prompt) {
+                    prompts.push(prompt);
+                }
+            }
+        }
+        prompts
+    }
+
     /// The user can remove the parameter `hd` from the URL, so only the claim counts.
     fn check_hosted_domain(&self, account: &Account) -> Result<(), ConnectorError> {
         let domain = account.claims.get("hd").and_then(|it| it.as_str());
@@ -127,15 +147,10 @@ impl RedirectConnector for OidcConnector {
         if request.requirements.offline_access {
             self.add_offline_access(&mut client_config).await.map_err(connector_error)?;
         }
-        let ConnectorLoginRequest {
-            state,
-            nonce,
-            verifier,
-            requirements,
-            login_hint,
-            select_account,
-            ..
-        } = request;
+
+        let prompts = self.prompts(&request);
+        let ConnectorLoginRequest { state, nonce, verifier, requirements, login_hint, .. } =
+            request;
         let secrets = LoginSecrets { state, nonce, verifier };
         let authorization = self
             .relying_party
@@ -144,26 +159,15 @@ impl RedirectConnector for OidcConnector {
             .map_err(connector_error)?;
         let mut url = Url::parse(&authorization.url)
             .map_err(|_| ConnectorError::InvalidResponse("invalid authorization URL"))?;
+
         if !self.acr_values.is_empty() {
             url.query_pairs_mut().append_pair("acr_values", &self.acr_values);
         }
         if let [first, others @ ..] = self.hosted_domains.as_slice() {
             url.query_pairs_mut().append_pair("hd", if others.is_empty() { first } else { "*" });
         }
-        let mut prompts = Vec::new();
-        if requirements.reauthenticate {
-            prompts.push("login");
-        }
-        if select_account {
-            prompts.push("select_account");
-        }
         if requirements.offline_access {
             url.query_pairs_mut().append_pair("access_type", "offline");
-            for prompt in self.consent_prompt.split_whitespace() {
-                if !prompts.contains(&prompt) {
-                    prompts.push(prompt);
-                }
-            }
         }
         if !prompts.is_empty() {
             url.query_pairs_mut().append_pair("prompt", &prompts.join(" "));
@@ -191,6 +195,7 @@ impl RedirectConnector for OidcConnector {
             tracing::info!(error, description, "identity provider returned an error");
             return Err(authorization_error(&error));
         }
+
         let code = parameter("code");
         let exchange = CodeExchange {
             code: code
@@ -204,6 +209,7 @@ impl RedirectConnector for OidcConnector {
             .account_from_code(&client_config, exchange, self.requests_userinfo)
             .await
             .map_err(connector_error)?;
+
         self.check_hosted_domain(&account)?;
         let data = connector_data(&account, None, response.requirements);
         Ok(ConnectorIdentity {
@@ -218,8 +224,8 @@ impl RedirectConnector for OidcConnector {
     }
 
     fn required_redirect_uri(&self) -> Option<&str> {
-        let configured = Some(self.client_config.redirect_uri.as_str());
-        configured.filter(|uri| !uri.is_empty() && !self.skip_callback_check)
+        let configured = self.client_config.redirect_uri.as_str();
+        if configured.is_empty() || self.skip_callback_check { None } else { Some(configured) }
     }
 }
 
@@ -240,29 +246,31 @@ impl IdentitySource for OidcConnector {
         else {
             return Ok(None);
         };
+
         let refreshed = self.relying_party.refresh_account(
             &self.client_config,
             subject,
             token,
             self.requests_userinfo,
         );
-        match refreshed.await.map_err(connector_error)? {
-            None => Ok(None),
-            Some(account) => {
-                let data = connector_data(&account, Some(token), requirements);
-                if !account.is_complete {
-                    let groups = self.claim_mapping.groups_of_incomplete(&account.claims)?;
-                    let groups = groups.unwrap_or(known.groups);
-                    return Ok(Some(ConnectorIdentity { connector_data: data, groups, ..known }));
-                }
-                self.check_hosted_domain(&account)?;
-                let identity = ConnectorIdentity {
-                    connector_data: data,
-                    ..self.claim_mapping.identity(&account.claims, Some(&known))?
-                };
-                Ok(Some(identity).filter(|identity| identity.user_id == known.user_id))
-            }
+        let Some(account) = refreshed.await.map_err(connector_error)? else { return Ok(None) };
+
+        let data = connector_data(&account, Some(token), requirements);
+        if !account.is_complete {
+            let groups = self.claim_mapping.groups_of_incomplete(&account.claims)?;
+            let groups = groups.unwrap_or(known.groups);
+            return Ok(Some(ConnectorIdentity { connector_data: data, groups, ..known }));
         }
+
+        self.check_hosted_domain(&account)?;
+        let identity = ConnectorIdentity {
+            connector_data: data,
+            ..self.claim_mapping.identity(&account.claims, Some(&known))?
+        };
+        if identity.user_id != known.user_id {
+            return Ok(None);
+        }
+        Ok(Some(identity))
     }
 
     async fn check(&self, request: CheckRequest<'_>) -> CheckReport {

@@ -46,7 +46,7 @@ impl GroupModifications {
         !self.new_groups.is_empty()
     }
 
-    /// The user's groups, where `groups` are those of the groups claim.
+    /// The user's groups, where `groups` are the names in the groups claim.
     pub(super) fn apply(&self, groups: &[String], claims: &Map<String, Value>) -> Vec<String> {
         let is_kept = |group: &&String| self.filter.as_ref().is_none_or(|it| it.is_match(group));
         let renamed = groups.iter().filter(is_kept).map(|group| self.affixes.add(group));

@@ -41,6 +41,7 @@ fn overrides(config: &mut ConfigObject<'_>) -> Result<DiscoveryOverrides, Connec
     let alias = optional_url(config, "issuerAlias")?.map(IssuerUrl::new).transpose();
     let issuer_alias = alias.map_err(|_| invalid_url("issuerAlias"))?;
     let mut overrides = DiscoveryOverrides { issuer_alias, ..DiscoveryOverrides::default() };
+
     let mut endpoints = config.object("providerDiscoveryOverrides")?;
     for (key, field) in ENDPOINTS {
         if let Some(url) = optional_url(&mut endpoints, key)? {
@@ -53,6 +54,7 @@ fn overrides(config: &mut ConfigObject<'_>) -> Result<DiscoveryOverrides, Connec
         }
     }
     endpoints.warn_unknown_keys();
+
     let pkce = config.string("pkceChallenge")?;
     if pkce == "plain" {
         return Err(invalid_setting(
@@ -60,7 +62,7 @@ fn overrides(config: &mut ConfigObject<'_>) -> Result<DiscoveryOverrides, Connec
         ));
     }
     if pkce == "S256" {
-        // Some providers support it without saying so.
+        // Some providers support PKCE without saying so.
         overrides.fields.insert("code_challenge_methods_supported".to_owned(), json!([pkce]));
     }
     Ok(overrides)

@@ -65,15 +65,9 @@ impl Restrictions {
         kind: ConnectorType,
         config: &mut ConfigObject<'_>,
     ) -> Result<Restrictions, ConnectorConfigError> {
-        let domains = config.strings("allowedEmailDomains")?;
-        let domains = domains.iter().map(|text| AllowedDomain::parse(text));
-        let domains = domains.collect::<Option<Vec<_>>>().ok_or_else(|| {
-            invalid_setting(
-                "allowedEmailDomains must hold domains such as example.com or *.example.com",
-            )
-        })?;
+        let domains = allowed_domains(config)?;
         let allowed_groups = config.strings("allowedGroups")?;
-        // From a copy, because the connector reads the setting as well.
+        // The setting is read from a copy, because the connector reads it as well.
         let mut modifications = config.clone().object("claimModifications")?;
         if !allowed_groups.is_empty() && !modifications.objects("newGroupFromClaims")?.is_empty() {
             config.warn(
@@ -81,7 +75,8 @@ impl Restrictions {
                  list those that users need",
             );
         }
-        // As in Dex.
+
+        // As in Dex, a SAML connector drops the other groups only with `filterGroups`.
         let is_filter =
             kind != ConnectorType::Saml || config.boolean("filterGroups")? == Some(true);
         Ok(Restrictions {
@@ -134,7 +129,7 @@ impl Restrictions {
         Ok(ConnectorIdentity { groups, ..identity })
     }
 
-    /// The same for what a directory says between logins.
+    /// Applies the restrictions to what a directory says between logins.
     pub(super) fn apply_to_standing(&self, standing: Standing) -> Standing {
         match standing {
             Standing::Present { email, .. } if !self.allows_email(&email) => {
@@ -187,12 +182,27 @@ impl Restrictions {
     }
 }
 
+fn allowed_domains(
+    config: &mut ConfigObject<'_>,
+) -> Result<Vec<AllowedDomain>, ConnectorConfigError> {
+    let domains = config.strings("allowedEmailDomains")?;
+    let domains = domains.iter().map(|text| AllowedDomain::parse(text));
+    domains.collect::<Option<Vec<_>>>().ok_or_else(|| {
+        invalid_setting(
+            "allowedEmailDomains must hold domains such as example.com or *.example.com",
+        )
+    })
+}
+
 /// The setting `groupsFilter`; none if it is absent or empty.
 pub(super) fn groups_filter(
     config: &mut ConfigObject<'_>,
 ) -> Result<Option<Regex>, ConnectorConfigError> {
-    let pattern = Some(config.string("groupsFilter")?).filter(|pattern| !pattern.is_empty());
-    let filter = pattern.map(|pattern| Regex::new(&pattern)).transpose();
+    let pattern = config.string("groupsFilter")?;
+    if pattern.is_empty() {
+        return Ok(None);
+    }
+    let filter = Regex::new(&pattern).map(Some);
     filter.map_err(|_| invalid_setting("groupsFilter must be a regular expression"))
 }
 

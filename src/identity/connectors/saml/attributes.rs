@@ -132,20 +132,21 @@ impl AttributeMapping {
         let email = email.ok_or_else(|| received.missing("an e-mail address (set emailAttr)"))?;
         let user_id = received.configured(&self.user_id)?.or(received.permanent_name_id);
         let user_id = user_id.or_else(|| received.first_of(USER_ID)).unwrap_or(email);
-        let username = received.configured(&self.username)?;
-        let username = username.or_else(|| received.first_of(DISPLAY_NAME)).map(str::to_owned);
-        let username = username.or_else(|| {
-            Some(format!("{} {}", received.first_of(GIVEN_NAME)?, received.first_of(SURNAME)?))
-        });
+        let username = match received.configured(&self.username)? {
+            Some(name) => name.to_owned(),
+            None => received.display_name().unwrap_or_else(|| email.to_owned()),
+        };
+
         let groups = self.groups(&received);
         let has_groups_overage =
             self.has_groups() && groups.is_empty() && received.first_of(&[GROUPS_LINK]).is_some();
         if has_groups_overage {
             warn_groups_overage();
         }
+
         Ok(ConnectorIdentity {
             user_id: user_id.to_owned(),
-            username: username.unwrap_or_else(|| email.to_owned()),
+            username,
             preferred_username: String::new(),
             email: email.to_owned(),
             email_verified: is_address(email) && !received.denies_verification(),
@@ -208,6 +209,13 @@ impl<'a> Attributes<'a> {
 
     fn first_of(&self, defaults: &[&str]) -> Option<&str> {
         self.values_of(defaults).first().copied()
+    }
+
+    fn display_name(&self) -> Option<String> {
+        if let Some(name) = self.first_of(DISPLAY_NAME) {
+            return Some(name.to_owned());
+        }
+        Some(format!("{} {}", self.first_of(GIVEN_NAME)?, self.first_of(SURNAME)?))
     }
 
     /// Most providers say nothing about the verification of the address.

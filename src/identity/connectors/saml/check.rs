@@ -55,18 +55,20 @@ impl SamlConnector {
         let now = self.now();
         // A key without a certificate never expires.
         let expiries = provider.keys.iter().map(|key| key.expires_at).collect::<Option<Vec<_>>>();
-        let of_provider = expiries.and_then(|it| it.into_iter().max());
-        let own = self.settings.own_key.as_ref().and_then(|it| it.expires_at);
-        report.certificate_expires_at = of_provider.into_iter().chain(own).min();
+        let provider_expiry = expiries.and_then(|it| it.into_iter().max());
+        let own_expiry = self.settings.own_key.as_ref().and_then(|it| it.expires_at);
+        report.certificate_expires_at = provider_expiry.into_iter().chain(own_expiry).min();
+
         for (what, end) in [
-            ("the provider's last signing certificate", of_provider),
-            ("the connector's certificate", own),
+            ("the provider's last signing certificate", provider_expiry),
+            ("the connector's certificate", own_expiry),
         ] {
             if let Some(end) = end.filter(|end| *end < now + EXPIRY_WARNING_SECONDS) {
                 let verb = if end < now { "expired" } else { "expires" };
                 report.warnings.push(format!("{what} {verb} at {}: renew it", format_time(end)));
             }
         }
+
         if let Some(end) = provider.valid_until.filter(|end| *end < now) {
             report.warnings.push(format!("the metadata was valid until {}", format_time(end)));
         }

@@ -7,7 +7,7 @@ use bergshamra::keys::keyinfo::extract_key_value;
 use reqwest::Url;
 
 use super::encryption::CIPHERS;
-use super::keys::{KEYS_MAX, SigningKey};
+use super::keys::{KEYS_MAX, OwnKey, SigningKey};
 use super::settings::{Binding, Settings};
 use super::signature::Verifier;
 use super::xml::{self, METADATA, Node, PROTOCOL, escape, only};
@@ -40,21 +40,21 @@ impl MetadataReader {
         let text = text.ok_or("it is not text in UTF-8, UTF-16 or ISO-8859-1")?;
         let document = xml::parse_metadata(&text)?;
         let root = Node::root(&document)?;
+
         let is_pinned = !self.signers.is_empty();
         let verifier = Verifier { keys: &self.signers, allows_sha1: self.allows_sha1 };
         if is_pinned && verifier.verify([root]) != Ok([true]) {
             return Err("it has no valid signature of metadataCertificate");
         }
+
         let (entity, role) = self.select(root)?;
         let entity_id = entity.attribute("entityID").map(str::trim).filter(|it| !it.is_empty());
-        let mut valid_until = None;
-        for node in std::iter::successors(Some(role), |it| it.parent()) {
-            valid_until = valid_until.into_iter().chain(node.time("validUntil")?).min();
-        }
+        let valid_until = earliest_valid_until(role)?;
         // Only this date keeps others from presenting signed metadata with withdrawn keys.
         if is_pinned && valid_until.is_some_and(|end| end <= now) {
             return Err("its validUntil has passed");
         }
+
         Ok(Provider {
             entity_id: Some(entity_id.ok_or("it has no entityID")?.to_owned()),
             endpoints: role
@@ -86,6 +86,7 @@ impl MetadataReader {
                 found.extend(role.map(|role| (node, role)));
             }
         }
+
         if found.is_empty() {
             return Err("it describes no identity provider of SAML 2.0");
         }
@@ -95,6 +96,15 @@ impl MetadataReader {
         found.retain(|(entity, _)| entity.attribute("entityID") == Some(&self.entity_id));
         only(found.into_iter()).ok_or("ssoIssuer is not the entityID of one of its providers")
     }
+}
+
+/// The earliest `validUntil` of a role and of the elements that contain it.
+fn earliest_valid_until(role: Node<'_>) -> Result<Option<u64>, &'static str> {
+    let mut valid_until = None;
+    for node in std::iter::successors(Some(role), |it| it.parent()) {
+        valid_until = valid_until.into_iter().chain(node.time("validUntil")?).min();
+    }
+    Ok(valid_until)
 }
 
 /// None unless the XML declaration names this encoding.
@@ -131,7 +141,7 @@ fn signing_keys(role: Node<'_>) -> Result<Vec<SigningKey>, &'static str> {
     }
 }
 
-/// A `KeyInfo` describes one key. Further certificates are those of its issuers.
+/// A `KeyInfo` describes one key. Further certificates belong to its issuers.
 fn signing_key(info: Node<'_>) -> Result<SigningKey, &'static str> {
     let data = info.children(DSIG, "X509Data");
     if let Some(certificate) = data.flat_map(|it| it.children(DSIG, "X509Certificate")).next() {
@@ -158,19 +168,9 @@ pub(super) fn own_metadata(settings: &Settings, callback: &str) -> String {
             settings.signs_requests
         ),
     ];
-    if let Some(own) = &settings.own_key {
-        let info = format!(
-            "      <ds:KeyInfo xmlns:ds=\"{DSIG}\"><ds:X509Data><ds:X509Certificate>{}\
-             </ds:X509Certificate></ds:X509Data></ds:KeyInfo>",
-            BASE64_STANDARD.encode(&own.certificate)
-        );
-        let methods = CIPHERS.iter().chain([&algorithm::RSA_OAEP]);
-        let methods = methods.map(|it| format!(r#"      <md:EncryptionMethod Algorithm="{it}"/>"#));
-        for (purpose, methods) in [("signing", Vec::new()), ("encryption", methods.collect())] {
-            lines.extend([format!(r#"    <md:KeyDescriptor use="{purpose}">"#), info.clone()]);
-            lines.extend(methods);
-            lines.push("    </md:KeyDescriptor>".to_owned());
-        }
+
+    if let Some(key) = &settings.own_key {
+        lines.extend(key_descriptors(key));
     }
     if !settings.name_id_format.is_empty() {
         lines.push(format!("    <md:NameIDFormat>{}</md:NameIDFormat>", settings.name_id_format));
@@ -181,4 +181,23 @@ pub(super) fn own_metadata(settings: &Settings, callback: &str) -> String {
         escape(callback)
     ));
     lines.join("\n") + "\n  </md:SPSSODescriptor>\n</md:EntityDescriptor>\n"
+}
+
+/// The lines that offer this server's key for signing and for encryption.
+fn key_descriptors(key: &OwnKey) -> Vec<String> {
+    let info = format!(
+        "      <ds:KeyInfo xmlns:ds=\"{DSIG}\"><ds:X509Data><ds:X509Certificate>{}\
+         </ds:X509Certificate></ds:X509Data></ds:KeyInfo>",
+        BASE64_STANDARD.encode(&key.certificate)
+    );
+    let methods = CIPHERS.iter().chain([&algorithm::RSA_OAEP]);
+    let methods = methods.map(|it| format!(r#"      <md:EncryptionMethod Algorithm="{it}"/>"#));
+
+    let mut lines = Vec::new();
+    for (purpose, methods) in [("signing", Vec::new()), ("encryption", methods.collect())] {
+        lines.extend([format!(r#"    <md:KeyDescriptor use="{purpose}">"#), info.clone()]);
+        lines.extend(methods);
+        lines.push("    </md:KeyDescriptor>".to_owned());
+    }
+    lines
 }

@@ -71,7 +71,8 @@ impl SamlConnector {
     async fn verify_with(
         &self,
         provider: &Provider,
-        (callback, state): (&str, &str),
+        callback: &str,
+        state: &str,
         text: &str,
     ) -> Result<VerifiedAssertion, ConnectorError> {
         let started = Instant::now();
@@ -95,7 +96,7 @@ impl AssertionConnector for SamlConnector {
     ) -> Result<BrowserRequest, ConnectorError> {
         self.check_callback(&request.callback)?;
         let provider = self.settings.source.current(self.now()).await?;
-        request::browser_request(&self.settings, &provider, (&request, relay_state), self.now())
+        request::browser_request(&self.settings, &provider, &request, relay_state, self.now())
     }
 
     async fn verify(
@@ -106,13 +107,14 @@ impl AssertionConnector for SamlConnector {
     ) -> Result<VerifiedAssertion, ConnectorError> {
         self.check_callback(callback)?;
         let text = response::decode(response).map_err(ConnectorError::InvalidResponse)?;
+
         let source = &self.settings.source;
         let provider = source.current(self.now()).await?;
-        let result = self.verify_with(&provider, (callback, state), &text).await;
+        let result = self.verify_with(&provider, callback, state, &text).await;
         if result.as_ref().is_err_and(response::may_need_other_keys)
             && let Some(newer) = source.newer(&provider, self.now()).await
         {
-            return self.verify_with(&newer, (callback, state), &text).await;
+            return self.verify_with(&newer, callback, state, &text).await;
         }
         result
     }
@@ -129,7 +131,8 @@ impl AssertionConnector for SamlConnector {
     }
 
     fn required_redirect_uri(&self) -> Option<&str> {
-        Some(self.settings.redirect_uri.as_str()).filter(|uri| !uri.is_empty())
+        let uri = self.settings.redirect_uri.as_str();
+        if uri.is_empty() { None } else { Some(uri) }
     }
 }
 
@@ -145,7 +148,10 @@ impl IdentitySource for SamlConnector {
         known: ConnectorIdentity,
         _requirements: LoginRequirements,
     ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
-        Ok(Some(known).filter(|known| assertion::can_refresh(known, self.now())))
+        if !assertion::can_refresh(&known, self.now()) {
+            return Ok(None);
+        }
+        Ok(Some(known))
     }
 
     async fn check(&self, request: CheckRequest<'_>) -> CheckReport {

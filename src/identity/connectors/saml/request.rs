@@ -50,13 +50,15 @@ pub(super) fn endpoint(
 pub(super) fn browser_request(
     settings: &Settings,
     provider: &Provider,
-    (login, relay_state): (&ConnectorLoginRequest, &str),
+    login: &ConnectorLoginRequest,
+    relay_state: &str,
     now: u64,
 ) -> Result<BrowserRequest, ConnectorError> {
     let (binding, url) = endpoint(settings, provider)?;
     let key = if settings.signs_requests { settings.own_key.as_ref() } else { None };
-    let is_enveloped = key.is_some() && binding == Binding::Post;
-    let xml = authn_request(settings, login, &url, is_enveloped, now);
+    let has_signature = key.is_some() && binding == Binding::Post;
+    let xml = authn_request(settings, login, &url, has_signature, now);
+
     let request = match binding {
         Binding::Redirect => redirect(url, &xml, relay_state, key),
         Binding::Post => post(url, xml, relay_state, key),
@@ -87,6 +89,7 @@ fn authn_request(
         if is_forced { r#" ForceAuthn="true""# } else { "" },
         escape(settings.entity_id(&login.callback)),
     )];
+
     if has_signature {
         parts.push(signature_template(&id));
     }
@@ -122,9 +125,9 @@ pub(super) fn signature_template(id: &str) -> String {
 fn post(url: Url, xml: String, relay_state: &str, key: Option<&OwnKey>) -> Option<BrowserRequest> {
     let xml = match key {
         None => xml,
-        Some(own) => {
+        Some(own_key) => {
             let mut keys = KeysManager::new();
-            keys.add_key(own.key.clone());
+            keys.add_key(own_key.key.clone());
             bergshamra::sign(&DsigContext::new(keys), &xml).ok()?
         }
     };
@@ -143,13 +146,15 @@ fn redirect(
     let mut deflate = DeflateEncoder::new(Vec::new(), Compression::default());
     deflate.write_all(xml.as_bytes()).ok()?;
     let request = BASE64_STANDARD.encode(deflate.finish().ok()?);
+
     let mut query = format!("SAMLRequest={}&RelayState={}", encode(&request), encode(relay_state));
-    if let Some(own) = key {
+    if let Some(own_key) = key {
         query = format!("{query}&SigAlg={}", encode(RSA_SHA256));
         let method = bergshamra::crypto::sign::from_uri(RSA_SHA256).ok()?;
-        let signature = method.sign(&own.key.to_signing_key().ok()??, query.as_bytes()).ok()?;
+        let signature = method.sign(&own_key.key.to_signing_key().ok()??, query.as_bytes()).ok()?;
         query = format!("{query}&Signature={}", encode(&BASE64_STANDARD.encode(signature)));
     }
+
     if let Some(existing) = url.query().filter(|it| !it.is_empty()) {
         query = format!("{existing}&{query}");
     }

@@ -9,7 +9,7 @@ use super::encryption::Ciphertext;
 use super::signature::{self, Verifier};
 use super::xml::{self, ASSERTION, Node, PROTOCOL, only, shown};
 
-/// Of the base64 text; the limit of the form that contains it.
+/// The size of the base64 text. The form that contains it has the same limit.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 const STATUS_PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:status:";
 /// The longest status code of the standard has 24 letters.
@@ -41,8 +41,8 @@ pub(super) fn unsolicited_issuer(text: &str) -> Option<String> {
     if !response.attribute("InResponseTo").unwrap_or_default().is_empty() {
         return None;
     }
-    let of_assertion = || response.child(ASSERTION, "Assertion")?.child(ASSERTION, "Issuer");
-    Some(response.child(ASSERTION, "Issuer").or_else(of_assertion)?.text())
+    let assertion_issuer = || response.child(ASSERTION, "Assertion")?.child(ASSERTION, "Issuer");
+    Some(response.child(ASSERTION, "Issuer").or_else(assertion_issuer)?.text())
 }
 
 pub(super) fn verify(text: &str, login: &Login<'_>) -> Result<VerifiedAssertion, ConnectorError> {
@@ -53,19 +53,31 @@ pub(super) fn verify(text: &str, login: &Login<'_>) -> Result<VerifiedAssertion,
     }
     let verifier = Verifier { keys: &login.provider.keys, allows_sha1: login.settings.allows_sha1 };
     check_status(response, verifier)?;
+
     let content = only_assertion(response).map_err(invalid)?;
     if content.is(ASSERTION, "Assertion") {
         let [response_is_signed, is_signed] =
             verifier.verify([response, content]).map_err(invalid)?;
-        return read(Part(response, response_is_signed), Part(content, is_signed), login);
+        let response = Part { node: response, is_signed: response_is_signed };
+        return read(response, Part { node: content, is_signed }, login);
     }
+    verify_encrypted(response, content, verifier, login)
+}
 
+/// Verifies a response whose `content` is an `EncryptedAssertion`.
+fn verify_encrypted<'a>(
+    response: Node<'a>,
+    content: Node<'a>,
+    verifier: Verifier<'_>,
+    login: &Login<'_>,
+) -> Result<VerifiedAssertion, ConnectorError> {
     let [response_is_signed] = verifier.verify([response]).map_err(invalid)?;
     let ciphertext = Ciphertext::read(content)?;
     let own_key = login.settings.own_key.as_ref().ok_or_else(|| {
         let reason = "the assertion is encrypted: set privateKey and certificate";
         ConnectorError::InvalidConfig(reason.to_owned())
     })?;
+
     let conceal = |reason: &'static str| {
         if response_is_signed {
             return invalid(reason);
@@ -83,32 +95,38 @@ pub(super) fn verify(text: &str, login: &Login<'_>) -> Result<VerifiedAssertion,
     if !is_signed && !response_is_signed {
         return Err(conceal(UNSIGNED));
     }
-    read(Part(response, response_is_signed), Part(assertion, is_signed), login)
+
+    let response = Part { node: response, is_signed: response_is_signed };
+    read(response, Part { node: assertion, is_signed }, login)
 }
 
 /// An element, and whether it has a valid signature of its own.
 #[derive(Clone, Copy)]
-struct Part<'a>(Node<'a>, bool);
+struct Part<'a> {
+    node: Node<'a>,
+    is_signed: bool,
+}
 
 fn read(
-    Part(response, response_is_signed): Part<'_>,
-    Part(assertion, is_signed): Part<'_>,
+    response: Part<'_>,
+    assertion: Part<'_>,
     login: &Login<'_>,
 ) -> Result<VerifiedAssertion, ConnectorError> {
-    if !is_signed && !response_is_signed {
+    if !assertion.is_signed && !response.is_signed {
         return Err(invalid(UNSIGNED));
     }
-    if login.settings.wants_signed_assertion && !is_signed {
+    if login.settings.wants_signed_assertion && !assertion.is_signed {
         return Err(assertion::mismatch("signature", "a signed assertion", "a signed response"));
     }
-    if login.settings.wants_signed_response && !response_is_signed {
+    if login.settings.wants_signed_response && !response.is_signed {
         return Err(assertion::mismatch("signature", "a signed response", "a signed assertion"));
     }
-    let verified = assertion::read(assertion, login)?;
-    let issuer = assertion.child(ASSERTION, "Issuer").map(Node::text).unwrap_or_default();
-    match check_envelope(Part(response, response_is_signed), &issuer, login) {
+
+    let verified = assertion::read(assertion.node, login)?;
+    let issuer = assertion.node.child(ASSERTION, "Issuer").map(Node::text).unwrap_or_default();
+    match check_envelope(response, &issuer, login) {
         Ok(()) => Ok(verified),
-        Err(error) if response_is_signed => Err(error),
+        Err(error) if response.is_signed => Err(error),
         // Anybody could have written these values, so they stay out of the audit log.
         Err(error) => {
             tracing::info!(%error, "unsigned SAML response differs from its assertion");
@@ -118,18 +136,18 @@ fn read(
 }
 
 fn check_envelope(
-    Part(response, is_signed): Part<'_>,
+    response: Part<'_>,
     issuer: &str,
     login: &Login<'_>,
 ) -> Result<(), ConnectorError> {
-    for received in response.children(ASSERTION, "Issuer") {
+    for received in response.node.children(ASSERTION, "Issuer") {
         expect_equal("issuer", issuer, Some(&received.text()))?;
     }
-    let destination = response.attribute("Destination");
-    if is_signed || destination.is_some() {
+    let destination = response.node.attribute("Destination");
+    if response.is_signed || destination.is_some() {
         expect_equal("destination", login.callback, destination)?;
     }
-    expect_equal("request ID", &login.request_id, response.attribute("InResponseTo"))
+    expect_equal("request ID", &login.request_id, response.node.attribute("InResponseTo"))
 }
 
 /// Whether a reader that ignores namespaces or positions could take this for the message.
@@ -151,12 +169,13 @@ fn in_context(plaintext: &str, encrypted: Node<'_>) -> String {
     for node in encrypted.parent().into_iter().chain([encrypted]) {
         namespaces.extend(node.element.namespace_declarations.iter().map(|it| (&*it.0, &*it.1)));
     }
-    let declarations = namespaces.into_iter().fold(String::new(), |mut text, (prefix, uri)| {
+
+    let mut declarations = String::new();
+    for (prefix, uri) in namespaces {
         let colon = if prefix.is_empty() { "" } else { ":" };
         // Writing to a string cannot fail.
-        write!(text, r#" xmlns{colon}{prefix}="{}""#, xml::escape(uri)).unwrap_or_default();
-        text
-    });
+        write!(declarations, r#" xmlns{colon}{prefix}="{}""#, xml::escape(uri)).unwrap_or_default();
+    }
     format!("<Context{declarations}>{plaintext}</Context>")
 }
 
@@ -178,6 +197,7 @@ fn check_status(response: Node<'_>, verifier: Verifier<'_>) -> Result<(), Connec
     if codes.first() == Some(&"Success") {
         return Ok(());
     }
+
     let message = status.child(PROTOCOL, "StatusMessage").map(Node::text).unwrap_or_default();
     let mut received = codes.join("/");
     tracing::info!(status = received, text = shown(&message), "SAML provider returned an error");

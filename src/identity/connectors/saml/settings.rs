@@ -1,4 +1,4 @@
-//! The configuration of a SAML connector: that of Dex, and metadata, keys and further checks.
+//! The configuration of a SAML connector: Dex's settings, plus metadata, keys and further checks.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -85,11 +85,14 @@ impl Settings {
         if allows_sha1 {
             config.warn("allowSha1 accepts weak signatures: let the provider use SHA-256");
         }
+
         let sso_url = url(config, "ssoURL")?;
         let entity_id = config.string("ssoIssuer")?;
         let keys = configured_keys(config)?;
         let uses_metadata = keys.is_none();
-        let source = match (metadata_source(config, options, &entity_id, allows_sha1)?, keys) {
+        let signers = certificates(config, "metadataCertificate")?.unwrap_or_default();
+        let reader = MetadataReader { entity_id: entity_id.clone(), signers, allows_sha1 };
+        let source = match (metadata_source(config, options, reader)?, keys) {
             (Some(source), None) => source,
             (None, Some(keys)) if sso_url.is_some() => fixed_source(config, entity_id, keys),
             (Some(_), Some(_)) => {
@@ -104,6 +107,7 @@ impl Settings {
                 ));
             }
         };
+
         let settings = Settings {
             source,
             sso_url,
@@ -121,6 +125,7 @@ impl Settings {
             attributes: AttributeMapping::new(config, uses_metadata)?,
             portal_application: url(config, "portalApplicationURL")?,
         };
+
         if settings.signs_requests && settings.own_key.is_none() {
             return Err(invalid_setting("signAuthnRequests needs privateKey and certificate"));
         }
@@ -158,8 +163,11 @@ fn certificates(
     config: &mut ConfigObject<'_>,
     key: &str,
 ) -> Result<Option<Vec<SigningKey>>, ConnectorConfigError> {
-    let pem = Some(config.pem(key)?).filter(|pem| !pem.is_empty());
-    let keys = pem.map(|pem| SigningKey::from_pem(&pem)).transpose();
+    let pem = config.pem(key)?;
+    if pem.is_empty() {
+        return Ok(None);
+    }
+    let keys = SigningKey::from_pem(&pem).map(Some);
     keys.map_err(|reason| invalid_setting(format!("{key}: {reason}")))
 }
 
@@ -181,7 +189,7 @@ fn fixed_source(
         config.warn("without ssoIssuer, any issuer that signs with the certificate is accepted");
     }
     ProviderSource::Fixed(Arc::new(Provider {
-        entity_id: Some(entity_id).filter(|it| !it.is_empty()),
+        entity_id: if entity_id.is_empty() { None } else { Some(entity_id) },
         endpoints: Vec::new(),
         keys,
         wants_signed_requests: false,
@@ -192,17 +200,15 @@ fn fixed_source(
 fn metadata_source(
     config: &mut ConfigObject<'_>,
     options: &ConnectorOptions,
-    entity_id: &str,
-    allows_sha1: bool,
+    reader: MetadataReader,
 ) -> Result<Option<ProviderSource>, ConnectorConfigError> {
-    let signers = certificates(config, "metadataCertificate")?.unwrap_or_default();
-    let reader = MetadataReader { entity_id: entity_id.to_owned(), signers, allows_sha1 };
     let file = config.string("metadataFile")?;
     let inline = config.string("metadata")?;
+
     let location = match (url(config, "metadataURL")?, file.as_str(), inline.as_str()) {
         (None, "", "") => return Ok(None),
         (None, "", inline) => {
-            // At time 0, so that a stored configuration stays valid.
+            // The metadata is read at time 0, so that a stored configuration stays valid.
             let provider = reader.read(inline.as_bytes(), 0);
             let provider = provider.map_err(|it| invalid_setting(format!("metadata: {it}")))?;
             return Ok(Some(ProviderSource::Fixed(Arc::new(provider))));

@@ -38,7 +38,7 @@ const CANONICALIZATIONS: &[&str] = &[
     algorithm::C14N11,
     algorithm::C14N11_WITH_COMMENTS,
 ];
-/// Of an ID, and of a list of prefixes, which canonicalization searches for each element.
+/// The size of an ID, and of a list of prefixes, which canonicalization searches for each element.
 const VALUE_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy)]
@@ -55,20 +55,7 @@ impl Verifier<'_> {
         elements: [Node<'_>; N],
     ) -> Result<[bool; N], &'static str> {
         let document = elements.first().ok_or(MISPLACED)?.document;
-        let mut expected: Vec<(NodeId, NodeId)> = Vec::new();
-        let mut uses_sha1 = false;
-        for signature in Node::root(document)?.subtree().filter(|it| it.local_name() == "Signature")
-        {
-            let parent = signature.parent().ok_or(MISPLACED)?;
-            if !signature.is(DSIG, "Signature")
-                || !elements.iter().any(|it| it.id == parent.id)
-                || expected.iter().any(|(_, signed)| *signed == parent.id)
-            {
-                return Err(MISPLACED);
-            }
-            uses_sha1 |= check_profile(signature, parent)?;
-            expected.push((signature.id, parent.id));
-        }
+        let Signatures { expected, uses_sha1 } = find_signatures(Node::root(document)?, &elements)?;
         if expected.is_empty() {
             return Ok([false; N]);
         }
@@ -76,28 +63,61 @@ impl Verifier<'_> {
             return Err("the signature uses SHA-1: let the identity provider use SHA-256, or set \
                         allowSha1");
         }
+
         let mut keys = KeysManager::new();
         keys.add_keys(self.keys.iter().map(|it| it.key.clone()));
         let context = DsigContext::new(keys).with_trusted_keys_only(true);
         let results = verify_all_document(&context, document).map_err(|_| INVALID)?;
-        if results.iter().map(verified_nodes).collect::<Option<Vec<_>>>().as_ref()
-            != Some(&expected)
-        {
+        let verified: Option<Vec<Coverage>> = results.iter().map(verified_nodes).collect();
+        if verified.as_ref() != Some(&expected) {
             return Err(INVALID);
         }
+
         if uses_sha1 {
             tracing::warn!("SAML signature with SHA-1 accepted: let the provider use SHA-256");
         }
-        Ok(elements.map(|element| expected.iter().any(|(_, signed)| *signed == element.id)))
+        Ok(elements.map(|element| expected.iter().any(|it| it.element == element.id)))
     }
 }
 
+/// The signatures of a document, before they are verified.
+struct Signatures {
+    expected: Vec<Coverage>,
+    uses_sha1: bool,
+}
+
+/// A signature and the element that it covers.
+#[derive(PartialEq)]
+struct Coverage {
+    signature: NodeId,
+    element: NodeId,
+}
+
+/// Each signature below `root` must follow the profile, and be the only signature of one of
+/// `elements`.
+fn find_signatures(root: Node<'_>, elements: &[Node<'_>]) -> Result<Signatures, &'static str> {
+    let mut expected: Vec<Coverage> = Vec::new();
+    let mut uses_sha1 = false;
+    for signature in root.subtree().filter(|it| it.local_name() == "Signature") {
+        let parent = signature.parent().ok_or(MISPLACED)?;
+        let may_be_signed = elements.iter().any(|it| it.id == parent.id);
+        let is_already_signed = expected.iter().any(|it| it.element == parent.id);
+        if !signature.is(DSIG, "Signature") || !may_be_signed || is_already_signed {
+            return Err(MISPLACED);
+        }
+
+        uses_sha1 |= check_profile(signature, parent)?;
+        expected.push(Coverage { signature: signature.id, element: parent.id });
+    }
+    Ok(Signatures { expected, uses_sha1 })
+}
+
 /// A valid signature and the one element that it covers.
-fn verified_nodes(result: &VerifyResult) -> Option<(NodeId, NodeId)> {
+fn verified_nodes(result: &VerifyResult) -> Option<Coverage> {
     match result {
         VerifyResult::Valid { signature_node, references, .. } => {
             let reference = only(references.iter()).filter(|it| it.digest_verified)?;
-            Some((*signature_node, reference.resolved_node?))
+            Some(Coverage { signature: *signature_node, element: reference.resolved_node? })
         }
         VerifyResult::Invalid { reason } => {
             tracing::info!(reason = shown(reason), "invalid SAML signature");
@@ -120,6 +140,7 @@ fn check_profile(signature: Node<'_>, parent: Node<'_>) -> Result<bool, &'static
     if info.subtree().any(is_ambiguous) {
         return Err(UNEXPECTED_SHAPE);
     }
+
     let [canonicalization, method, reference] =
         parts(info, ["CanonicalizationMethod", "SignatureMethod", "Reference"])?;
     let [transforms, digest, value] =
@@ -127,19 +148,23 @@ fn check_profile(signature: Node<'_>, parent: Node<'_>) -> Result<bool, &'static
     for leaf in [method, digest, value] {
         parts(leaf, [])?;
     }
+
     let target = reference.attribute("URI").and_then(|uri| uri.strip_prefix('#'));
     if target.is_none() || target != id_of(parent) {
         return Err("a signature does not refer to the element that contains it");
     }
     check_transforms(transforms)?;
     check_canonicalization(canonicalization)?;
-    let method = algorithm_of(method);
-    let digest = algorithm_of(digest);
+    check_algorithms(algorithm_of(method), algorithm_of(digest))
+}
+
+/// Rejects unsupported algorithms. Returns whether SHA-1 is used.
+fn check_algorithms(method: &str, digest: &str) -> Result<bool, &'static str> {
     let signs_sha1 = method == algorithm::RSA_SHA1;
     let digests_sha1 = digest == algorithm::SHA1;
-    if !(signs_sha1 || SIGNATURE_METHODS.contains(&method))
-        || !(digests_sha1 || DIGEST_METHODS.contains(&digest))
-    {
+    let is_method_supported = signs_sha1 || SIGNATURE_METHODS.contains(&method);
+    let is_digest_supported = digests_sha1 || DIGEST_METHODS.contains(&digest);
+    if !is_method_supported || !is_digest_supported {
         return Err("the signature must use RSA or ECDSA with SHA-256, SHA-384 or SHA-512");
     }
     Ok(signs_sha1 || digests_sha1)

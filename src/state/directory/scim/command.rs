@@ -16,10 +16,12 @@ use crate::{State, limits, rejection};
 
 impl ReplicatedCommand for ChangeScimResource {
     const ACCESS: AccessRule = AccessRule::Internal;
-    /// Providers do not repeat a refused deactivation, and the tables have limits of their own.
+    /// The command must work when a disk is nearly full, because providers do not repeat a refused
+    /// deactivation. The SCIM tables have size limits of their own.
     const GROWS_STATE: bool = false;
 
-    /// An import would displace the whole audit log. Each effect on an account has its own record.
+    /// Requests are not audited, because an import would displace the whole audit log. Each effect
+    /// on an account gets its own audit record.
     fn audited_resource(&self, _: &State) -> Option<String> {
         None
     }
@@ -33,6 +35,7 @@ impl ReplicatedCommand for ChangeScimResource {
         match (&self.content, stored) {
             (Some(content), stored) => store(self, state, content, stored),
             (None, Some(stored)) => delete(self, state, &stored),
+            // A request that has only read leaves nothing but its time.
             (None, None) => (),
         }
         Ok(DONE)
@@ -40,13 +43,15 @@ impl ReplicatedCommand for ChangeScimResource {
 }
 
 impl State {
-    /// A copy, which costs nothing. It is empty before the first request.
+    /// A copy of the connector's table, which is cheap because both share their data. The table is
+    /// empty before the first request.
     pub fn scim_table(&self, connector: &str) -> ScimTable {
         self.directory(connector).map(|directory| directory.scim.clone()).unwrap_or_default()
     }
 }
 
-/// Returns the stored resource.
+/// Checks that the resource is unchanged since the command was computed from it, that its name is
+/// unique, and that the limits hold. Returns the stored resource, if there is one.
 fn check(
     command: &ChangeScimResource,
     table: &ScimTable,
@@ -68,9 +73,9 @@ fn check(
         check_room(table, content, stored)?;
     }
 
-    let added = command.members.iter().flat_map(|members| &members.added);
-    let joining = added.filter(|user| !table.is_member(id, **user)).count();
-    if table.by_group.len() + joining > limits::SCIM_MEMBERSHIPS_MAX {
+    let added_users = command.members.iter().flat_map(|members| &members.added);
+    let new_memberships = added_users.filter(|user| !table.is_member(id, **user)).count();
+    if table.by_group.len() + new_memberships > limits::SCIM_MEMBERSHIPS_MAX {
         return Err(rejection::too_many("memberships", limits::SCIM_MEMBERSHIPS_MAX));
     }
     Ok(stored.cloned())
@@ -86,7 +91,8 @@ fn check_room(
         return Err(rejection::too_many("users and groups", limits::SCIM_RESOURCES_MAX));
     }
 
-    // Stored resources have a reserve, so that a full table still takes deactivations.
+    // The limit is doubled for changes of stored resources, so that a full table still accepts
+    // deactivations.
     let bytes_max =
         if stored.is_some() { 2 * limits::SCIM_BYTES_MAX } else { limits::SCIM_BYTES_MAX };
     if table.bytes > bytes_max {
@@ -124,7 +130,8 @@ fn store(
     }
 }
 
-/// A member who has signed in before a rename still has the group under its earlier name.
+/// Keeps the names that a change replaces. A member who has signed in before a rename still has the
+/// group under its earlier name.
 fn remember_names(group: &mut ScimResource, new: &ScimContent) {
     let old = content_of(group).clone();
     for name in [old.name, old.external_id] {
@@ -138,8 +145,8 @@ fn remember_names(group: &mut ScimResource, new: &ScimContent) {
 
 fn delete(command: &ChangeScimResource, state: &mut State, stored: &ScimResource) {
     if stored.kind() == ScimKind::Group {
-        let nobody = MemberChanges { replaces_all: true, ..MemberChanges::default() };
-        GroupChange::new(command, stored).apply(state, &nobody);
+        let remove_all = MemberChanges { replaces_all: true, ..MemberChanges::default() };
+        GroupChange::new(command, stored).apply(state, &remove_all);
     }
     for user_id in &stored.accounts {
         state.set_scim_absence(&command.connector_id, user_id, Absence::ScimDeleted);

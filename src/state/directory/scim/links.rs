@@ -10,7 +10,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::{State, limits};
 
-/// What shows that a SCIM user and an account are one person. The strongest is the greatest.
+/// The attribute of a SCIM user that matches an account, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Evidence {
     Email,
@@ -18,24 +18,24 @@ enum Evidence {
     ExternalId,
 }
 
-/// What a login has told about a user.
-struct Names<'a> {
+/// The names that logins have given to an account.
+struct AccountNames<'a> {
     user_id: &'a str,
     email: &'a str,
-    others: &'a [String],
+    login_names: &'a [String],
 }
 
-impl<'a> Names<'a> {
-    fn of(account: &'a Account) -> Names<'a> {
-        Names {
+impl<'a> AccountNames<'a> {
+    fn of(account: &'a Account) -> AccountNames<'a> {
+        AccountNames {
             user_id: AccountRef::of_row(account).user_id,
             email: current_address(account).map_or("", |address| &address.email),
-            others: &account.other_names,
+            login_names: &account.other_names,
         }
     }
 
     fn all(&self) -> impl Iterator<Item = &str> {
-        [self.user_id, self.email].into_iter().chain(self.others.iter().map(String::as_str))
+        [self.user_id, self.email].into_iter().chain(self.login_names.iter().map(String::as_str))
     }
 
     fn evidence(&self, user: &ScimResource) -> Option<Evidence> {
@@ -52,6 +52,7 @@ impl<'a> Names<'a> {
         None
     }
 
+    /// The SCIM user with the strongest evidence. In a tie, an active user is preferred.
     fn best_match<'t>(&self, table: &'t ScimTable) -> Option<&'t ScimResource> {
         let mut keys =
             vec![ScimKey::ExternalId(self.user_id.to_owned()), ScimKey::email(self.email)];
@@ -61,27 +62,30 @@ impl<'a> Names<'a> {
         users.max_by_key(|user| (self.evidence(user), is_active(user)))
     }
 
-    /// Whether the account belongs to `user` from now on.
+    /// Whether the account is to be linked to `user`. Any evidence links an account that has no
+    /// SCIM user yet. Otherwise the evidence is compared with the evidence for the linked user.
     fn moves_to(&self, user: &ScimResource, table: &ScimTable) -> bool {
         let Some(evidence) = self.evidence(user) else { return false };
-        let Some(linked) = table.user_of_account(self.user_id) else { return true };
+        let Some(linked_user) = table.user_of_account(self.user_id) else { return true };
 
-        // The provider has created the user anew.
-        if is_active(user) && !is_active(linked) {
-            return Some(evidence) >= self.evidence(linked);
+        // A provider may deactivate a user and create the same person again, so equal evidence is
+        // enough.
+        if is_active(user) && !is_active(linked_user) {
+            return Some(evidence) >= self.evidence(linked_user);
         }
-        // A renamed user keeps the account, although somebody else has got the name.
-        evidence > self.evidence(linked).unwrap_or(Evidence::UserName)
+        // A linked user who no longer matches was renamed. That user keeps the account even if
+        // somebody else has got the name, so only the external ID outranks the link.
+        evidence > self.evidence(linked_user).unwrap_or(Evidence::UserName)
     }
 }
 
-/// A user that merely shared the address of a leaver, such as a second one for administration, must
-/// not bring the leaver back.
+/// Whether `user` already existed when the account was removed, and shares only its address. Such a
+/// user, for example the leaver's second user for administration, must not bring the leaver back.
 fn is_leftover_of(user: &ScimResource, account: &Account) -> bool {
     let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
     is_absent(account)
         && user.created_us < removed_us
-        && Names::of(account).evidence(user) == Some(Evidence::Email)
+        && AccountNames::of(account).evidence(user) == Some(Evidence::Email)
 }
 
 fn is_active(user: &ScimResource) -> bool {
@@ -93,10 +97,11 @@ fn absence_of(user: &ScimResource) -> Absence {
 }
 
 impl ScimTable {
+    /// Links an account to a SCIM user, and takes it from its previous user.
     fn link(&mut self, user: u64, account: &str) {
-        if let Some(mut earlier) = self.user_of_account(account).cloned() {
-            earlier.accounts.retain(|other| other != account);
-            self.set(earlier);
+        if let Some(mut previous_user) = self.user_of_account(account).cloned() {
+            previous_user.accounts.retain(|other| other != account);
+            self.set(previous_user);
         }
         if let Some(mut user) = self.get(ScimKind::User, user).cloned() {
             user.accounts.insert(0, account.to_owned());
@@ -107,9 +112,10 @@ impl ScimTable {
 }
 
 impl State {
-    /// Runs after the provider has sent a user.
+    /// Runs after the provider has sent a user. Links further matching accounts, and passes the
+    /// user's activation or deactivation on to all linked accounts.
     pub(super) fn follow_scim_user(&mut self, connector: &str, user: &ScimResource) {
-        for user_id in self.further_accounts_of(connector, user) {
+        for user_id in self.accounts_to_link(connector, user) {
             self.directory_mut(connector).scim.link(user.id, &user_id);
             self.set_scim_absence(connector, &user_id, absence_of(user));
         }
@@ -118,7 +124,7 @@ impl State {
         }
     }
 
-    fn further_accounts_of(&self, connector: &str, user: &ScimResource) -> Vec<String> {
+    fn accounts_to_link(&self, connector: &str, user: &ScimResource) -> Vec<String> {
         let table = self.scim_table(connector);
         let content = content_of(user);
         let names = [&content.external_id, &content.name].into_iter().chain(&content.emails);
@@ -128,7 +134,7 @@ impl State {
             let key = AccountRef::of_row(account);
             if key.connector == connector
                 && !is_leftover_of(user, account)
-                && Names::of(account).moves_to(user, &table)
+                && AccountNames::of(account).moves_to(user, &table)
             {
                 user_ids.push(key.user_id.to_owned());
             }
@@ -137,11 +143,12 @@ impl State {
         user_ids
     }
 
-    /// Runs after a login, because the provider may have sent the user before the first one.
+    /// Links an account after a login, because the provider may have sent the user before the
+    /// account existed.
     pub(crate) fn link_to_scim_user(&mut self, account: &Account) {
         let key = AccountRef::of_row(account);
         let table = self.scim_table(key.connector);
-        let names = Names::of(account);
+        let names = AccountNames::of(account);
 
         if let Some(user) = names.best_match(&table)
             && names.moves_to(user, &table)
@@ -151,7 +158,8 @@ impl State {
         }
     }
 
-    /// A user who was deactivated before the first login has no account that could be locked.
+    /// Whether this is the first login of a deactivated user. No lock refuses such a user, who had
+    /// no account that could be locked.
     pub(crate) fn is_first_login_of_leaver(&self, grant: &Grant) -> bool {
         let key = AccountRef::of_grant(grant);
         let email = grant.person.as_ref().map_or("", |person| &person.email);
@@ -160,10 +168,12 @@ impl State {
 
     /// Whether a login with this account and address would belong to a deactivated user.
     pub(crate) fn is_deactivated(&self, key: AccountRef<'_>, email: &str) -> bool {
-        let names = Names { user_id: key.user_id, email, others: &[] };
+        let names = AccountNames { user_id: key.user_id, email, login_names: &[] };
         names.best_match(&self.scim_table(key.connector)).is_some_and(|user| !is_active(user))
     }
 
+    /// Sets the absence in the account's pending removal, and keeps the groups in that removal.
+    /// `Absence::None` readmits the user at once.
     pub(super) fn set_scim_absence(&mut self, connector: &str, user_id: &str, absence: Absence) {
         let key = AccountRef { connector, user_id };
         if absence == Absence::None {

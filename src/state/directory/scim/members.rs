@@ -1,5 +1,6 @@
-//! Changes the members of a SCIM group. Only a member who leaves loses anything, because providers
-//! omit some members, such as those of nested groups.
+//! Changes the members of a SCIM group. An account loses the group only when its user is removed
+//! from it. That a user is not listed proves nothing, because providers omit some members, such as
+//! the members of nested groups.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +14,11 @@ use crate::identity::accounts::AccountRef;
 
 pub(super) struct GroupChange<'a> {
     command: &'a ChangeScimResource,
-    /// All names under which an account may have the group, without case.
+    /// All names under which an account may have the group, case-folded.
     claims: BTreeSet<String>,
 }
 
-/// The names of a group as a login gives them, without case.
+/// The names of a group as a login gives them, case-folded.
 fn as_claims<'a>(
     command: &ChangeScimResource,
     names: impl IntoIterator<Item = &'a String>,
@@ -38,7 +39,8 @@ impl<'a> GroupChange<'a> {
         GroupChange { command, claims: as_claims(command, names) }
     }
 
-    /// IDs that are not those of users are ignored: they name nested groups or deleted users.
+    /// Removes and adds members. An ID that belongs to no user is ignored, because it names a
+    /// nested group or a deleted user.
     pub(super) fn apply(&self, state: &mut State, changes: &MemberChanges) {
         let connector = &self.command.connector_id;
         let group = self.command.id;
@@ -52,39 +54,43 @@ impl<'a> GroupChange<'a> {
 
         for user in removed.difference(&added).filter_map(|id| before.get(ScimKind::User, *id)) {
             state.directory_mut(connector).scim.remove_member(group, user.id);
-            self.take_group(state, &before, user);
+            self.queue_removal(state, &before, user);
         }
         for user in added.iter().filter_map(|id| before.get(ScimKind::User, *id)) {
             if !before.is_member(group, user.id) {
                 state.directory_mut(connector).scim.add_member(group, user.id);
-                self.cancel_loss(state, user);
+                self.cancel_removal(state, user);
             }
         }
     }
 
-    fn take_group(&self, state: &mut State, table: &ScimTable, user: &ScimResource) {
+    /// Adds this group to the pending removals of the user's accounts.
+    fn queue_removal(&self, state: &mut State, table: &ScimTable, user: &ScimResource) {
         let connector = &self.command.connector_id;
         for user_id in &user.accounts {
             let key = AccountRef { connector, user_id };
             let Some(account) = state.stored_account(key) else { continue };
-            let lost = self.claims_lost_by(table, user);
+            let removed_claims = self.claims_to_remove(table, user);
 
             let mut finding = state.pending_finding(key);
-            let groups = account.groups.iter().filter(|group| lost.contains(&case::fold(group)));
+            let groups =
+                account.groups.iter().filter(|group| removed_claims.contains(&case::fold(group)));
             finding.lost_groups.extend(groups.cloned());
             state.set_pending(connector, finding, Source::Scim);
         }
     }
 
-    /// Another group of the user may have taken over an earlier name of this one.
-    fn claims_lost_by(&self, table: &ScimTable, user: &ScimResource) -> BTreeSet<String> {
-        let others = table.groups_of(user.id).filter(|id| *id != self.command.id);
-        let others = others.filter_map(|id| table.get(ScimKind::Group, id));
-        &self.claims - &as_claims(self.command, others.flat_map(current_names))
+    /// The names of this group, except any name that another group of the user has now. That other
+    /// group may have taken over an earlier name of this one.
+    fn claims_to_remove(&self, table: &ScimTable, user: &ScimResource) -> BTreeSet<String> {
+        let other_groups = table.groups_of(user.id).filter(|id| *id != self.command.id);
+        let other_groups = other_groups.filter_map(|id| table.get(ScimKind::Group, id));
+        &self.claims - &as_claims(self.command, other_groups.flat_map(current_names))
     }
 
-    /// The provider has undone a removal that the brake still holds.
-    fn cancel_loss(&self, state: &mut State, user: &ScimResource) {
+    /// Takes this group out of the user's pending removals, because the provider has added the user
+    /// again.
+    fn cancel_removal(&self, state: &mut State, user: &ScimResource) {
         let connector = &self.command.connector_id;
         for user_id in &user.accounts {
             let mut finding = state.pending_finding(AccountRef { connector, user_id });

@@ -65,6 +65,7 @@ pub struct ScimTable {
     by_group: OrdSet<(u64, u64)>,
     /// Each membership as the IDs of the user and the group.
     by_member: OrdSet<(u64, u64)>,
+    /// The encoded size of all users and groups.
     bytes: usize,
 }
 
@@ -84,12 +85,12 @@ impl ScimTable {
         self.of_kind(kind).len()
     }
 
-    /// Ordered by ID.
+    /// All users or all groups, ordered by ID.
     pub fn all(&self, kind: ScimKind) -> impl Iterator<Item = &ScimResource> {
         self.of_kind(kind).values().map(Arc::as_ref)
     }
 
-    /// Ordered by ID.
+    /// The users or groups with this key, ordered by ID.
     pub fn find(&self, kind: ScimKind, key: ScimKey) -> impl Iterator<Item = &ScimResource> {
         let key = Arc::new(key);
         let entries = self.by_key.range((Arc::clone(&key), 0)..=(key, u64::MAX));
@@ -132,7 +133,8 @@ impl ScimTable {
         };
     }
 
-    /// Leaves its memberships.
+    /// Deletes a resource but not its memberships, which must survive when `set` replaces the
+    /// resource.
     fn remove(&mut self, id: u64) {
         let Some(resource) = self.users.remove(&id).or_else(|| self.groups.remove(&id)) else {
             return;

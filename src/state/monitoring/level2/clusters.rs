@@ -63,6 +63,7 @@ impl Fleet {
         if evaluation == cluster.health.evaluation() {
             return;
         }
+
         let old = cluster.health.evaluation();
         let suppression = self.monitoring.suppression(cluster, evaluation.flapping, now);
         let is_disrupted = self.monitoring.disruptions.is_disrupted(cluster.region());
@@ -84,10 +85,11 @@ impl Fleet {
             });
         }
         if old.in_maintenance && !evaluation.in_maintenance && evaluation.status >= Status::Late {
-            // The notification is that of its state.
+            // The overrun has no severity, because the event of the cluster's state is notified.
             let overrun = cluster_event(FleetEventKind::MaintenanceOverrun, &id, &cluster);
             self.monitoring.record_event(overrun);
         }
+
         let is_newly_alerted = evaluation.alerted && !old.alerted;
         let is_new_state =
             evaluation.status != old.status && evaluation.status != Status::Recovering;
@@ -97,6 +99,7 @@ impl Fleet {
         if (!is_new_state && !is_newly_alerted) || ends_recovery || is_hidden {
             return;
         }
+
         let is_problem = evaluation.status >= Status::Missing;
         let severity = if evaluation.alerted {
             severity(evaluation.status, cluster.tier())
@@ -114,7 +117,7 @@ impl Fleet {
         });
     }
 
-    /// At most one event per hour.
+    /// Records a heartbeat with a wrong secret, at most once per hour.
     pub(in crate::monitoring) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
         let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
         let is_due = |last: LogTime| last == LogTime::NEVER || last.plus_seconds(3600) <= now;

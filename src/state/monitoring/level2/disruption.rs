@@ -1,5 +1,5 @@
 //! Regions in which most clusters have problems at the same time. The cause is probably the network
-//! to this server, so one event replaces those of the clusters.
+//! to this server, so one event replaces the events of the clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ pub(in crate::monitoring) struct Disruptions {
 #[derive(Clone, Copy, Debug, Default)]
 struct RegionCounts {
     clusters: u64,
-    /// Without those that are silent during their maintenance: they show nothing about the network.
+    /// The clusters that should send heartbeats. A cluster that is silent during its maintenance
+    /// shows nothing about the network.
     expected: u64,
     problems: u64,
 }
@@ -48,7 +49,7 @@ impl Disruptions {
         self.by_region.contains_key(region)
     }
 
-    /// Ordered by region; the empty one are the clusters without a region.
+    /// Ordered by region; the empty region stands for the clusters without a region.
     pub(in crate::monitoring) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
         self.by_region.iter().map(|(region, it)| (region.as_str(), LogTime(it.since_us)))
     }
@@ -79,14 +80,8 @@ impl Monitoring {
         counts: &ClusterCounts,
         now: LogTime,
     ) -> bool {
-        let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
-        for (region, _, group) in counts.groups() {
-            let region = regions.entry(region).or_default();
-            region.clusters += group.total();
-            let working = group.by_status().filter(|(status, _)| *status < Status::Late);
-            region.expected += working.map(|(_, count)| count).sum::<u64>() + group.problems;
-            region.problems += group.problems;
-        }
+        let regions = count_by_region(counts);
+
         let mut events = Vec::new();
         let mut disruptions = self.disruptions.by_region.as_ref().clone();
         for (region, counts) in &regions {
@@ -100,6 +95,7 @@ impl Monitoring {
                 events.push(region_event(FleetEventKind::RegionDisrupted, region, counts.problems));
             }
         }
+
         let recovery = self.grace().saturating_mul(RECOVERY_PERIODS);
         let mut ended = Vec::new();
         for (region, disruption) in &mut disruptions {
@@ -117,6 +113,7 @@ impl Monitoring {
             let event = region_event(FleetEventKind::RegionRecovered, region, *problems);
             events.push(FleetEvent { duration_us: now.0.saturating_sub(*since_us), ..event });
         }
+
         if disruptions != *self.disruptions.by_region {
             self.disruptions.by_region = Arc::new(disruptions);
         }
@@ -124,8 +121,9 @@ impl Monitoring {
         !ended.is_empty()
     }
 
-    /// If all regions are disrupted, there is an event for all. It replaces that of the only region.
-    /// Small regions do not count, but they show that one large region is not the whole fleet.
+    /// Records the `events` of regions, and an event for the fleet if all regions are disrupted.
+    /// With only one region, the fleet's event replaces the region's event. Small regions do not
+    /// count, but they show that one large region is not the whole fleet.
     fn update_fleet_disruption(
         &mut self,
         regions: &BTreeMap<&str, RegionCounts>,
@@ -136,6 +134,7 @@ impl Monitoring {
         let large: Vec<&str> = large.map(|(region, _)| *region).collect();
         let is_fleet = large.len() > 1 || (large.len() == 1 && regions.len() == 1);
         let is_disrupted = is_fleet && large.iter().all(|it| self.disruptions.is_disrupted(it));
+
         if is_disrupted != self.disruptions.fleet().is_some() {
             let kind = if is_disrupted {
                 FleetEventKind::FleetDisrupted
@@ -151,10 +150,23 @@ impl Monitoring {
             events.push(FleetEvent { duration_us, ..region_event(kind, "", problems) });
             self.disruptions.fleet = if is_disrupted { now } else { LogTime::NEVER };
         }
+
         for event in events {
             self.record_event(event);
         }
     }
+}
+
+fn count_by_region(counts: &ClusterCounts) -> BTreeMap<&str, RegionCounts> {
+    let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
+    for (region, _, group) in counts.groups() {
+        let region = regions.entry(region).or_default();
+        region.clusters += group.total();
+        let working = group.by_status().filter(|(status, _)| *status < Status::Late);
+        region.expected += working.map(|(_, count)| count).sum::<u64>() + group.problems;
+        region.problems += group.problems;
+    }
+    regions
 }
 
 fn region_event(kind: FleetEventKind, region: &str, problems: u64) -> FleetEvent {

@@ -19,8 +19,8 @@ pub(in crate::monitoring) struct EventWindows {
     windows: OrdMap<WindowKey, EventLimit>,
 }
 
-/// Kind and region. Events with a notification are counted separately, so that others do not hide
-/// them.
+/// The kind, the region, and whether the events are notified. Notified events are counted
+/// separately, so that other events do not hide them.
 type WindowKey = (i32, Arc<str>, bool);
 
 fn window_key(window: &EventLimit) -> WindowKey {
@@ -34,6 +34,7 @@ impl EventWindows {
             log.push(event);
             return;
         }
+
         let mut new = EventLimit {
             kind: event.kind,
             region: event.region.clone(),
@@ -43,9 +44,10 @@ impl EventWindows {
         };
         self.end_window(log, &window_key(&new), event.time_us, event.index);
         if self.windows.len() >= WINDOWS_MAX && !self.windows.contains_key(&window_key(&new)) {
-            // Clusters choose their regions.
+            // Clusters can report any number of regions, so further regions share one window.
             new.region = String::new();
         }
+
         let window = self.windows.entry(window_key(&new)).or_insert(new);
         if window.recorded < EVENTS_PER_WINDOW_MAX {
             window.recorded += 1;

@@ -74,7 +74,7 @@ impl Monitoring {
         member: &GroupMemberState,
         known: &[GroupMemberState],
     ) {
-        // The event of a disconnected region replaces those of its replicas.
+        // The event of a disconnected region replaces the events of its replicas.
         let region = member.region.as_str();
         let was_unreachable = known.iter().any(|old| old.id == member.id && old.unreachable)
             && !disconnected(known).contains(region);

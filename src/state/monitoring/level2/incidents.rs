@@ -19,14 +19,14 @@ impl State {
         self.incidents().open().cloned().chain(problems.into_iter().flatten().map(Arc::new))
     }
 
-    /// At any feature level.
+    /// The disrupted regions, at any feature level.
     pub fn disrupted_regions(&self) -> impl Iterator<Item = &str> {
         let open = self.incidents().open_of(IncidentKind::RegionDisrupted);
         let at_level_2 = self.fleet.monitoring.disruptions.regions().map(|(region, _)| region);
         open.map(|it| it.subject.as_str()).chain(at_level_2)
     }
 
-    /// At any feature level.
+    /// Whether the whole fleet is disrupted, at any feature level.
     pub fn is_fleet_disrupted(&self) -> bool {
         self.incidents().find_open(IncidentKind::FleetDisrupted, "").is_some()
             || self.fleet.monitoring.disruptions.fleet().is_some()
@@ -39,12 +39,16 @@ impl State {
             let event = region_event(event, Severity::Critical, region);
             opened(new_incident(kind, region, &event, None), event, since)
         };
+
         let quarantine = self.quarantine.since().map(move |since| {
             critical(IncidentKind::Quarantine, Event::RestoreQuarantined, ("", since))
         });
         let fleet = monitoring.disruptions.fleet();
-        let regions = monitoring.disruptions.regions().filter(move |_| fleet.is_none());
+        // A disruption of the fleet replaces the disruptions of its regions.
+        let regions = if fleet.is_none() { Some(monitoring.disruptions.regions()) } else { None };
         let regions = regions
+            .into_iter()
+            .flatten()
             .map(move |it| critical(IncidentKind::RegionDisrupted, Event::RegionDisrupted, it));
         let fleet = fleet.map(move |since| {
             critical(IncidentKind::FleetDisrupted, Event::FleetDisrupted, ("", since))
@@ -52,6 +56,7 @@ impl State {
         let disconnected = monitoring.disconnected_regions().map(move |it| {
             critical(IncidentKind::RegionDisconnected, Event::RegionDisconnected, it)
         });
+
         let unhealthy = self.fleet.counts().unhealthy_after(None);
         let clusters = unhealthy.take_while(|(status, _)| *status >= Status::Missing);
         let clusters = clusters.filter_map(move |(_, id)| {
@@ -60,6 +65,7 @@ impl State {
             let event = monitoring.problem_event(kind, id, cluster)?;
             Some(opened(new_incident(kind, id, &event, Some(cluster)), event, cluster.health.since))
         });
+
         quarantine.into_iter().chain(fleet).chain(regions).chain(disconnected).chain(clusters)
     }
 }

@@ -53,6 +53,7 @@ fn parse_url(url: &str, values: &mut Values) -> Result<(), SettingError> {
     if addresses.contains('@') || (database.contains('@') && !password.is_empty()) {
         return Err(invalid("it has more than one @: write %40 for that of a password or name"));
     }
+
     let (hosts, ports): (Vec<&str>, Vec<&str>) = addresses.split(',').map(split_port).unzip();
     let hosts = hosts.join(",");
     let ports = ports.join(",");
@@ -67,6 +68,10 @@ fn parse_url(url: &str, values: &mut Values) -> Result<(), SettingError> {
             set(values, name, percent_decode(value))?;
         }
     }
+    parse_query(query, values)
+}
+
+fn parse_query(query: &str, values: &mut Values) -> Result<(), SettingError> {
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let (name, value) =
             option.split_once('=').ok_or_else(|| invalid("an option has no = and value"))?;

@@ -56,17 +56,8 @@ impl Connector {
             config.application_name(name.unwrap_or("muster migrate"));
         }
         let tls = Tls::new(&parameters, options.ca_certificates.as_deref(), home)?;
-        let mut passwords = match (parameters.get("password"), &options.password) {
-            (Some(given), _) if !given.is_variable => vec![given.bytes.clone()],
-            (_, Some(of_file)) => vec![of_file.clone().into_bytes()],
-            // The database may have been created from a variable with the same line break.
-            (Some(variable), None) => {
-                vec![without_line_break(variable.text()).into(), variable.bytes.clone()]
-            }
-            (None, None) => Vec::new(),
-        };
-        passwords.retain(|password| !password.is_empty());
-        passwords.dedup();
+
+        let passwords = given_passwords(&parameters, options);
         let mut warnings = Vec::new();
         let password_file = if passwords.is_empty() {
             password_file::read(&parameters, home, &mut warnings)?
@@ -84,8 +75,9 @@ impl Connector {
     pub(super) async fn connect(&self, database: &str) -> Result<Client, PostgresError> {
         let mut config = self.config.clone();
         config.dbname(database);
-        let of_file = password_file::find(&self.password_file, &config)?.map(String::into_bytes);
-        let mut passwords = self.passwords.iter().chain(&of_file);
+        let file_password =
+            password_file::find(&self.password_file, &config)?.map(String::into_bytes);
+        let mut passwords = self.passwords.iter().chain(&file_password);
         if let Some(password) = passwords.next() {
             config.password(password);
         }
@@ -93,6 +85,7 @@ impl Connector {
         if let Some(mode) = modes.next() {
             config.ssl_mode(*mode);
         }
+
         let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
         let mut rejection = None;
         loop {
@@ -106,6 +99,7 @@ impl Connector {
                 }
                 Err(error) => error,
             };
+
             let is_password_wrong = error.code() == Some(&SqlState::INVALID_PASSWORD);
             let is_rejected = error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
             if is_password_wrong && let Some(password) = passwords.next() {
@@ -120,4 +114,21 @@ impl Connector {
             }
         }
     }
+}
+
+/// The passwords to try. The connection string takes precedence over `options.password`, which
+/// takes precedence over the variable.
+fn given_passwords(parameters: &Parameters, options: &PostgresOptions) -> Vec<Vec<u8>> {
+    let mut passwords = match (parameters.get("password"), &options.password) {
+        (Some(given), _) if !given.is_variable => vec![given.bytes.clone()],
+        (_, Some(file_password)) => vec![file_password.clone().into_bytes()],
+        // The database may have been created from a variable with the same line break.
+        (Some(variable), None) => {
+            vec![without_line_break(variable.text()).into(), variable.bytes.clone()]
+        }
+        (None, None) => Vec::new(),
+    };
+    passwords.retain(|password| !password.is_empty());
+    passwords.dedup();
+    passwords
 }

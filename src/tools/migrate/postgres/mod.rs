@@ -57,11 +57,8 @@ pub(crate) async fn read(
 ) -> Result<ServerData, PostgresError> {
     let mut data = ServerData::default();
     let pachyderm = Database::open(connector, connector.database()).await?;
-    let versions = pachyderm.query("SELECT coalesce(max(id), 0)::bigint FROM public.migrations");
-    let version: i64 = versions.await?.first().map_or(Ok(0), |row| row.try_get(0))?;
-    if version < SCHEMA_VERSION_MIN {
-        return Err(PostgresError::OldSchema(version));
-    }
+    check_schema_version(&pachyderm).await?;
+
     read_licensing(&pachyderm, &mut data).await?;
     if data.deployment_id.is_empty() {
         data.omit(
@@ -71,10 +68,20 @@ pub(crate) async fn read(
     }
     read_auth(&pachyderm, &mut data).await?;
     read_provider_settings(&pachyderm, &mut data).await?;
+
     let dex = Database::open(connector, dex_database).await?;
     read_clients(&dex, &mut data).await?;
     read_connectors(&dex, &mut data).await?;
     Ok(data)
+}
+
+async fn check_schema_version(pachyderm: &Database) -> Result<(), PostgresError> {
+    let versions = pachyderm.query("SELECT coalesce(max(id), 0)::bigint FROM public.migrations");
+    let version: i64 = versions.await?.first().map_or(Ok(0), |row| row.try_get(0))?;
+    if version < SCHEMA_VERSION_MIN {
+        return Err(PostgresError::OldSchema(version));
+    }
+    Ok(())
 }
 
 struct Database {
@@ -147,6 +154,7 @@ fn text(row: &Row, column: &str) -> Result<String, PostgresError> {
 
 async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
     data.license = database.single("collections.license", data).await?;
+
     let sql = "SELECT id, address, secret, user_address, cluster_deployment_id, \
                is_enterprise_server IS TRUE AS is_server FROM license.clusters ORDER BY id";
     for row in database.query(sql).await? {
@@ -159,12 +167,13 @@ async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<()
             enterprise_server: row.try_get("is_server")?,
         });
     }
+
     let config: Option<EnterpriseConfig> =
         database.single("collections.enterpriseconfig", data).await?;
     let Some(config) = config else { return Ok(()) };
     match data.clusters.iter().find(|it| it.id == config.id && it.secret == config.secret) {
-        Some(own) => {
-            data.deployment_id.clone_from(&own.cluster_deployment_id);
+        Some(registration) => {
+            data.deployment_id.clone_from(&registration.cluster_deployment_id);
             data.own_id = Some(config.id);
         }
         None => data.omit(
@@ -176,6 +185,20 @@ async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<()
 }
 
 async fn read_auth(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
+    read_role_bindings(database, data).await?;
+    read_tokens(database, data).await?;
+    for (principal, member) in database.collection::<Groups>("collections.members", data).await? {
+        data.groups.insert(principal, member.unwrap_or_default().groups.into_keys().collect());
+    }
+    let login: Option<OidcConfig> = database.single("collections.auth_config", data).await?;
+    data.login = login.filter(|login| !login.issuer.is_empty());
+    Ok(())
+}
+
+async fn read_role_bindings(
+    database: &Database,
+    data: &mut ServerData,
+) -> Result<(), PostgresError> {
     for (resource, binding) in
         database.collection::<RoleBinding>("collections.role_bindings", data).await?
     {
@@ -186,6 +209,10 @@ async fn read_auth(database: &Database, data: &mut ServerData) -> Result<(), Pos
             data.omit(format!("roles on {resource}"), "Muster has no projects and repos");
         }
     }
+    Ok(())
+}
+
+async fn read_tokens(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
     // The column has no time zone, and Pachyderm writes UTC.
     let sql = "SELECT token_hash, subject, CASE WHEN expiration = '-infinity' THEN 0 \
                WHEN isfinite(expiration) THEN (extract(epoch FROM expiration) * 1000000)::bigint \
@@ -200,11 +227,6 @@ async fn read_auth(database: &Database, data: &mut ServerData) -> Result<(), Pos
             hashed_token: text(&row, "token_hash")?,
         });
     }
-    for (principal, member) in database.collection::<Groups>("collections.members", data).await? {
-        data.groups.insert(principal, member.unwrap_or_default().groups.into_keys().collect());
-    }
-    let login: Option<OidcConfig> = database.single("collections.auth_config", data).await?;
-    data.login = login.filter(|login| !login.issuer.is_empty());
     Ok(())
 }
 
@@ -229,11 +251,13 @@ async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), Postg
                FROM public.client ORDER BY id";
     for row in dex.query(sql).await? {
         let id = text(&row, "id")?;
-        let lists = (list(bytes(&row, "redirect_uris")?), list(bytes(&row, "trusted_peers")?));
-        let (Some(redirect_uris), Some(trusted_peers)) = lists else {
+        let redirect_uris = list(bytes(&row, "redirect_uris")?);
+        let trusted_peers = list(bytes(&row, "trusted_peers")?);
+        let Some((redirect_uris, trusted_peers)) = redirect_uris.zip(trusted_peers) else {
             data.omit(format!("OIDC client {id}"), DAMAGED);
             continue;
         };
+
         let name = text(&row, "name")?;
         let secret = text(&row, "secret")?;
         let client = OidcClient { id, redirect_uris, trusted_peers, name, secret };

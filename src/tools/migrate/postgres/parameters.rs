@@ -119,6 +119,7 @@ impl Parameters {
             let defaults = service_file::read(service, variables, home)?;
             options = defaults.into_iter().chain(options).collect();
         }
+
         let mut all = BTreeMap::new();
         for &(name, variable, support) in PARAMETERS {
             let parameter = match (options.remove(name), variables.get(variable)) {
@@ -131,20 +132,8 @@ impl Parameters {
             if parameter.bytes.is_empty() {
                 continue;
             }
-            if name != "password" && parameter.text().is_empty() {
-                return Err(parameter.error("is not UTF-8"));
-            }
-            match support {
-                Only([]) => return Err(parameter.error("is not supported: remove it")),
-                Only(values) if !values.contains(&parameter.text()) => {
-                    let values = values.join(", ");
-                    return Err(parameter.error(format!("supports only these values: {values}")));
-                }
-                Driver if driver_pair(name, &parameter).parse::<Config>().is_err() => {
-                    return Err(parameter.error("has an invalid or unsupported value"));
-                }
-                Driver | Own | Ignored | Only(_) => all.insert(name, parameter),
-            };
+            check_value(name, support, &parameter)?;
+            all.insert(name, parameter);
         }
         Ok(Parameters(all))
     }
@@ -168,6 +157,23 @@ impl Parameters {
         let others = others.filter_map(|(name, ..)| Some(driver_pair(name, self.get(name)?)));
         let pairs: String = others.chain([driver_pair("host", host)]).collect();
         pairs.parse().map_err(|_| SettingError("the connection string is not valid".to_owned()))
+    }
+}
+
+fn check_value(name: &str, support: Support, parameter: &Parameter) -> Result<(), SettingError> {
+    if name != "password" && parameter.text().is_empty() {
+        return Err(parameter.error("is not UTF-8"));
+    }
+    match support {
+        Only([]) => Err(parameter.error("is not supported: remove it")),
+        Only(values) if !values.contains(&parameter.text()) => {
+            let values = values.join(", ");
+            Err(parameter.error(format!("supports only these values: {values}")))
+        }
+        Driver if driver_pair(name, parameter).parse::<Config>().is_err() => {
+            Err(parameter.error("has an invalid or unsupported value"))
+        }
+        Driver | Own | Ignored | Only(_) => Ok(()),
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn read(
 /// The password of the first line for the hosts, database and user of `config`.
 pub(super) fn find(text: &str, config: &Config) -> Result<Option<String>, SettingError> {
     let ports = config.get_ports();
-    let of_host = |(number, host): (usize, &Host)| {
+    let host_password = |(number, host): (usize, &Host)| {
         let port = ports.get(number).or(ports.first()).unwrap_or(&DEFAULT_PORT).to_string();
         let hosts = match host {
             Host::Tcp(name) => vec![name.as_str()],
@@ -50,7 +50,8 @@ pub(super) fn find(text: &str, config: &Config) -> Result<Option<String>, Settin
         let wanted: [&[&str]; 4] = [&hosts, &[&port], &[database], &[user]];
         text.lines().filter(|line| !line.starts_with('#')).find_map(|line| password(line, wanted))
     };
-    let mut found: BTreeSet<_> = config.get_hosts().iter().enumerate().map(of_host).collect();
+
+    let mut found: BTreeSet<_> = config.get_hosts().iter().enumerate().map(host_password).collect();
     if found.len() > 1 {
         let problem = "the password file does not have the same password for all hosts: name one";
         return Err(SettingError(problem.to_owned()));
@@ -67,7 +68,9 @@ fn password(line: &str, wanted: [&[&str]; 4]) -> Option<String> {
             return None;
         }
     }
-    Some(field(&mut chars)).filter(|password| !password.is_empty())
+
+    let password = field(&mut chars);
+    if password.is_empty() { None } else { Some(password) }
 }
 
 fn field(chars: &mut std::str::Chars<'_>) -> String {

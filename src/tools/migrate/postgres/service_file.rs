@@ -19,10 +19,14 @@ pub(super) fn read(
         let bytes = variables.get(name).filter(|bytes| !bytes.is_empty())?;
         Some(Path::new(OsStr::from_bytes(bytes)).to_owned())
     };
-    let existing = |folder: &Path, name: &str| Some(folder.join(name)).filter(|it| it.exists());
-    let of_user = path("PGSERVICEFILE").or_else(|| existing(home?, ".pg_service.conf"));
-    let of_system = path("PGSYSCONFDIR").and_then(|it| existing(&it, "pg_service.conf"));
-    for file in of_user.into_iter().chain(of_system) {
+    let existing = |folder: &Path, name: &str| {
+        let file = folder.join(name);
+        if file.exists() { Some(file) } else { None }
+    };
+    let user_file = path("PGSERVICEFILE").or_else(|| existing(home?, ".pg_service.conf"));
+    let system_file = path("PGSYSCONFDIR").and_then(|it| existing(&it, "pg_service.conf"));
+
+    for file in user_file.into_iter().chain(system_file) {
         let error = |problem: String| SettingError(format!("{}: {problem}", file.display()));
         let text = muster_text::read(&file).map_err(|it| error(it.to_string()))?;
         if let Some(values) = find(&text, service).map_err(error)? {
@@ -40,6 +44,7 @@ fn find(text: &str, service: &[u8]) -> Result<Option<Values>, String> {
     if !lines.any(|(_, line)| line.as_bytes().starts_with(&heading)) {
         return Ok(None);
     }
+
     let mut values = Values::new();
     for (number, line) in lines.take_while(|(_, line)| !line.starts_with('[')) {
         if line.is_empty() || line.starts_with('#') {
@@ -49,7 +54,7 @@ fn find(text: &str, service: &[u8]) -> Result<Option<Values>, String> {
         let (name, value) = pair
             .filter(|(name, _)| *name != "service")
             .ok_or_else(|| format!("line {number} is not a parameter such as host=NAME"))?;
-        // As in libpq, the first one applies.
+        // As in libpq, the first value of a parameter applies.
         values.entry(name.to_owned()).or_insert_with(|| value.into());
     }
     Ok(Some(values))

@@ -64,7 +64,9 @@ impl Tls {
         ca: Option<&str>,
         home: Option<&Path>,
     ) -> Result<Tls, SettingError> {
-        let mode = ssl_mode(parameters, ca.is_some())?;
+        let mode =
+            if ca.is_some() { ssl_mode_with_ca_flag(parameters)? } else { ssl_mode(parameters)? };
+
         let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut verifier = Verifier {
             checks: Vec::new(),
@@ -84,29 +86,8 @@ impl Tls {
                  use {CA_FLAG}"
             )));
         }
-        let versions = [
-            (parameters.text("ssl_min_protocol_version") != Some("TLSv1.3")).then_some(&TLS12),
-            (parameters.text("ssl_max_protocol_version") != Some("TLSv1.2")).then_some(&TLS13),
-        ];
-        let builder = ClientConfig::builder_with_provider(crypto)
-            .with_protocol_versions(&versions.into_iter().flatten().collect::<Vec<_>>())
-            .map_err(|_| {
-                let problem = "ssl_min_protocol_version is above ssl_max_protocol_version";
-                SettingError(problem.to_owned())
-            })?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match client {
-            None => builder.with_no_client_auth(),
-            Some((certificate, key)) => builder
-                .with_client_auth_cert(
-                    pem::certificates(&certificate.text).map_err(|it| certificate.error(it))?,
-                    pem::private_key(&key.text).map_err(|it| key.error(it))?,
-                )
-                .map_err(|error| key.error(error))?,
-        };
-        config.enable_sni = parameters.text("sslsni") != Some("0");
-        config.alpn_protocols = vec![b"postgresql".to_vec()];
+
+        let config = client_config(parameters, crypto, verifier, client)?;
         let modes: &[SslMode] = match mode {
             "disable" => &[SslMode::Disable],
             "allow" => &[SslMode::Disable, SslMode::Prefer],
@@ -122,17 +103,57 @@ impl Tls {
     }
 }
 
-/// The value of `sslmode` that applies.
-fn ssl_mode(parameters: &Parameters, has_ca_flag: bool) -> Result<&str, SettingError> {
-    let given = parameters.get("sslmode");
-    let roots = parameters.get("sslrootcert");
-    let mode = parameters.text("sslmode");
-    if has_ca_flag {
-        if let Some(roots) = roots.filter(|it| !it.is_variable) {
-            return Err(roots.error(format!("cannot be combined with {CA_FLAG}")));
-        }
-        return Ok(mode.filter(|it| *it == "verify-ca").unwrap_or("verify-full"));
+fn client_config(
+    parameters: &Parameters,
+    crypto: Arc<CryptoProvider>,
+    verifier: Verifier,
+    client: Option<ClientFiles>,
+) -> Result<ClientConfig, SettingError> {
+    let mut versions = Vec::new();
+    if parameters.text("ssl_min_protocol_version") != Some("TLSv1.3") {
+        versions.push(&TLS12);
     }
+    if parameters.text("ssl_max_protocol_version") != Some("TLSv1.2") {
+        versions.push(&TLS13);
+    }
+
+    let builder = ClientConfig::builder_with_provider(crypto)
+        .with_protocol_versions(&versions)
+        .map_err(|_| {
+            let problem = "ssl_min_protocol_version is above ssl_max_protocol_version";
+            SettingError(problem.to_owned())
+        })?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+
+    let mut config = match client {
+        None => builder.with_no_client_auth(),
+        Some(ClientFiles { certificate, key }) => builder
+            .with_client_auth_cert(
+                pem::certificates(&certificate.text).map_err(|it| certificate.error(it))?,
+                pem::private_key(&key.text).map_err(|it| key.error(it))?,
+            )
+            .map_err(|error| key.error(error))?,
+    };
+    config.enable_sni = parameters.text("sslsni") != Some("0");
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok(config)
+}
+
+/// The value of `sslmode` that applies with `--postgres-ca-cert`.
+fn ssl_mode_with_ca_flag(parameters: &Parameters) -> Result<&'static str, SettingError> {
+    if let Some(roots) = parameters.get("sslrootcert")
+        && !roots.is_variable
+    {
+        return Err(roots.error(format!("cannot be combined with {CA_FLAG}")));
+    }
+    Ok(if parameters.text("sslmode") == Some("verify-ca") { "verify-ca" } else { "verify-full" })
+}
+
+/// The value of `sslmode` that applies without `--postgres-ca-cert`.
+fn ssl_mode(parameters: &Parameters) -> Result<&str, SettingError> {
+    let given = parameters.get("sslmode");
+    let mode = parameters.text("sslmode");
     if parameters.text("sslrootcert") == Some("system") {
         // Everybody can get a certificate of these CAs for some name.
         return match given.filter(|it| it.text() != "verify-full") {
@@ -140,6 +161,7 @@ fn ssl_mode(parameters: &Parameters, has_ca_flag: bool) -> Result<&str, SettingE
             None => Ok("verify-full"),
         };
     }
+
     let required = parameters.get("requiressl").filter(|it| it.text() == "1");
     match (required, mode) {
         (Some(required), Some("disable" | "allow" | "prefer")) => {
@@ -151,7 +173,7 @@ fn ssl_mode(parameters: &Parameters, has_ca_flag: bool) -> Result<&str, SettingE
     }
 }
 
-/// None without CA certificates.
+/// There are no checks without CA certificates.
 fn certificate_checks(
     parameters: &Parameters,
     ca: Option<&str>,
@@ -164,6 +186,7 @@ fn certificate_checks(
         None if system.is_some() => None,
         None => PemFile::read(parameters, "sslrootcert", home, "root.crt")?,
     };
+
     let mut checks: Vec<Arc<dyn ServerCertVerifier>> = Vec::new();
     if let Some(roots) = roots {
         checks.push(Arc::new(ServerVerifier::from_pem(&roots.text).map_err(|it| roots.error(it))?));
@@ -202,17 +225,21 @@ fn revocation_check(
         .map_err(|error| lists.error(error))
 }
 
-/// The client's certificate and key.
+struct ClientFiles {
+    certificate: PemFile,
+    key: PemFile,
+}
+
 fn client_files(
     parameters: &Parameters,
     home: Option<&Path>,
-) -> Result<Option<(PemFile, PemFile)>, SettingError> {
+) -> Result<Option<ClientFiles>, SettingError> {
     let Some(certificate) = PemFile::read(parameters, "sslcert", home, "postgresql.crt")? else {
         return parameters.get("sslkey").map_or(Ok(None), |key| Err(key.error("needs sslcert")));
     };
     let key = PemFile::read(parameters, "sslkey", home, "postgresql.key")?;
     let key = key.ok_or_else(|| certificate.error("its key is missing: set sslkey"))?;
-    Ok(Some((certificate, key)))
+    Ok(Some(ClientFiles { certificate, key }))
 }
 
 /// Accepts a certificate that passes all checks; without checks, every one.

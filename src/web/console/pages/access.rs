@@ -23,7 +23,7 @@ use crate::console::visit::{Visit, url};
 const PATH: &str = "/console/access";
 const ROLES_PATH: &str = "/console/access/roles";
 const REVOKE_PATH: &str = "/console/access/revoke";
-/// Only clusterAdmin may call it. That role also changes roles and revokes tokens.
+/// Only clusterAdmin may call this RPC. That role also changes roles and revokes tokens.
 const EXTRACT_TOKENS: &str = "/auth_v2.API/ExtractAuthTokens";
 const FILTERS: &[Filter] =
     &[Filter { name: "text", label: "Principal", example: "Part of the name" }];
@@ -35,6 +35,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     if !visit.state.auth().is_on() {
         return Ok(visit.show(&Sections::while_auth_is_off(frame)));
     }
+
     let is_admin = visit.may(EXTRACT_TOKENS);
     let mut roles = Section {
         title: "Roles",
@@ -43,20 +44,25 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         first_step: "muster auth set enterprise fleetViewer allClusterUsers",
         ..Section::default()
     };
-    roles.columns.extend(is_admin.then(|| column("Action")));
+    if is_admin {
+        roles.columns.push(column("Action"));
+    }
     let roles =
         roles.paged(visit, "after-principal", bindings(visit).await?, |principal, names| {
-            let action =
-                if ["pach:", "internal:"].iter().any(|prefix| principal.starts_with(prefix)) {
-                    Cell::text("")
-                } else {
-                    Cell::Action("Edit roles", url(ROLES_PATH, &[("principal", principal)]))
-                };
-            vec![Cell::text(&names.join(", ")), action]
+            vec![Cell::text(&names.join(", ")), edit_action(principal)]
         });
+
     let sections = vec![roles, tokens(visit).await?];
     let action = is_admin.then_some(("Set roles", ROLES_PATH));
     Ok(visit.show(&Sections { frame, action, filters: FILTERS, sections }))
+}
+
+fn edit_action(principal: &str) -> Cell {
+    let is_built_in = principal.starts_with("pach:") || principal.starts_with("internal:");
+    if is_built_in {
+        return Cell::text("");
+    }
+    Cell::Action("Edit roles", url(ROLES_PATH, &[("principal", principal)]))
 }
 
 fn server() -> Resource {
@@ -77,11 +83,13 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
     if !visit.may(EXTRACT_TOKENS) {
         return Ok(Section::needs_role(title, "clusterAdmin"));
     }
+
     let mut auth = AuthClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
     let mut owners: BTreeMap<String, Vec<Option<Timestamp>>> = BTreeMap::new();
     for token in auth.extract_auth_tokens(ExtractAuthTokensRequest {}).await?.into_inner().tokens {
         owners.entry(token.subject).or_default().push(token.expiration);
     }
+
     let section = Section {
         title,
         columns: vec![column("Owner"), optional("Tokens"), column("Next expiry"), column("Action")],
@@ -135,9 +143,12 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
         Ok(effects) if visit.is_post() => plan_roles(principal, &current, &roles, effects),
         Ok(_) | Err(_) => Plan::default(),
     };
+
     let save = async {
         // The denial of the change itself is audited, and names the right role.
-        if let Some(status) = check.err().filter(|status| status.code() != Code::PermissionDenied) {
+        if let Err(status) = check
+            && status.code() != Code::PermissionDenied
+        {
             return Err(status);
         }
         let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };

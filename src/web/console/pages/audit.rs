@@ -11,7 +11,7 @@ use tonic::Status;
 
 use super::section::{Cell, Row, Section, column};
 use super::{PAGE_SIZE, Tab};
-use crate::console::command::muster;
+use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
 use crate::console::text::{Badge, Time, Tone, count, number};
 use crate::console::visit::Visit;
@@ -42,9 +42,9 @@ struct Audit<'a> {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ListAuditRequest { page_size: PAGE_SIZE, ..filter(visit)? };
-    let since = rfc3339(request.since);
-    let until = rfc3339(request.until);
+    let command = command(visit, &request);
     let listed = AuditClient::new(visit.channel()).list(request).await?.into_inner();
+
     let page_url = |sequence: &str| visit.url_with(PATH, &[("before", sequence)]);
     let empty = match listed.total {
         0 => "Nothing is recorded yet. Changes, reads of secrets and refused requests appear here.",
@@ -67,25 +67,35 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         next_url: (listed.next_page_token > 0)
             .then(|| page_url(&listed.next_page_token.to_string())),
     };
-    let tabs =
-        [("All", ""), ("Succeeded", "ok"), ("Refused", "refused")].map(|(name, outcome)| Tab {
-            name,
-            url: visit.url_with(PATH, &[("outcome", outcome), ("before", "")]),
-            count: String::new(),
-            is_current: outcome == visit.get("outcome"),
-        });
-    let flags = ["principal", "rpc", "resource", "outcome", "before"].into_iter();
-    let command = flags.fold(
-        muster("audit list --match-parts").flag("--since", &since).flag("--until", &until),
-        |command, name| command.flag(&format!("--{name}"), visit.get(name).trim()),
-    );
+
     Ok(visit.show(&Audit {
         // Updates would move the record that is being read.
         frame: visit.frame("Audit log", command).without_updates(),
-        tabs: tabs.into(),
+        tabs: tabs(visit),
         records,
         export_url: visit.url_with("/console/audit.csv", &[("before", "")]),
     }))
+}
+
+fn command(visit: &Visit, request: &ListAuditRequest) -> Command {
+    let mut command = muster("audit list --match-parts")
+        .flag("--since", &rfc3339(request.since))
+        .flag("--until", &rfc3339(request.until));
+    for name in ["principal", "rpc", "resource", "outcome", "before"] {
+        command = command.flag(&format!("--{name}"), visit.get(name).trim());
+    }
+    command
+}
+
+fn tabs(visit: &Visit) -> Vec<Tab> {
+    let outcomes = [("All", ""), ("Succeeded", "ok"), ("Refused", "refused")];
+    let tabs = outcomes.map(|(name, outcome)| Tab {
+        name,
+        url: visit.url_with(PATH, &[("outcome", outcome), ("before", "")]),
+        count: String::new(),
+        is_current: outcome == visit.get("outcome"),
+    });
+    tabs.into()
 }
 
 fn row(record: &AuditRecord) -> Row {
@@ -168,7 +178,9 @@ fn filter(visit: &Visit) -> Result<ListAuditRequest, Status> {
 
 /// The value of a field for date and time, with these `seconds`.
 fn minute(text: &str, seconds: &str) -> Result<Option<Timestamp>, Status> {
-    let time =
-        (!text.is_empty()).then(|| format!("{text}:{seconds}Z").parse().or_else(|_| text.parse()));
-    time.transpose().map_err(|_| Status::invalid_argument("a time must be like 2030-01-31T14:05"))
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let time = format!("{text}:{seconds}Z").parse::<Timestamp>().or_else(|_| text.parse());
+    time.map(Some).map_err(|_| Status::invalid_argument("a time must be like 2030-01-31T14:05"))
 }

@@ -39,6 +39,8 @@ struct Row {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let list = BackupClient::new(visit.channel()).list(ListBackupsRequest {}).await?.into_inner();
+    let quarantine = quarantine(visit).await.unwrap_or_default();
+
     let destination = if list.destination.is_empty() { "DESTINATION" } else { &list.destination };
     let command = |words: &str| muster(words).flag("--from", destination);
     let rows = list.backups.iter().map(|backup| Row {
@@ -48,7 +50,6 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         origin: if backup.manual { "Manual" } else { "Scheduled" },
     });
     let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
-    let quarantine = quarantine(visit).await.unwrap_or_default();
     Ok(visit.show(&Backups {
         frame: visit.frame("Backups", command("backup list")).without_updates(),
         verdict: verdict(visit, &list),
@@ -97,10 +98,12 @@ fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
         ("Kept", keep.unwrap_or_else(|| "No limit".to_owned())),
         ("Maximum age", age.unwrap_or_else(|| "No limit".to_owned())),
     ];
-    let periods =
-        [("Daily backups", list.keep_daily, "day"), ("Weekly backups", list.keep_weekly, "week")];
-    let periods = periods.into_iter().filter(|(_, number, _)| *number > 0);
-    facts.extend(periods.map(|(label, number, unit)| (label, count(number, unit))));
+    if list.keep_daily > 0 {
+        facts.push(("Daily backups", count(list.keep_daily, "day")));
+    }
+    if list.keep_weekly > 0 {
+        facts.push(("Weekly backups", count(list.keep_weekly, "week")));
+    }
     if !list.key_id.is_empty() {
         facts.push(("Encryption key", list.key_id.clone()));
     }

@@ -6,7 +6,7 @@ use muster_proto::v1::{
     Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, FleetIncident,
     HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ReportRequest,
 };
-use muster_views::fleet::{flags, interval_text, labels, marked_region};
+use muster_views::fleet::{assigned_labels, flags, interval_text, marked_region, reported_labels};
 use tonic::Status;
 
 use super::events::EventList;
@@ -100,8 +100,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         last_heartbeat: Time::exact(cluster.last_heartbeat),
         registered: Time::exact(cluster.created_at),
         facts: facts(&cluster),
-        labels: labels(&cluster, false),
-        reported_labels: labels(&cluster, true),
+        labels: assigned_labels(&cluster),
+        reported_labels: reported_labels(&cluster),
         management: ManagementCard::of(visit, &cluster),
         drift: drift(visit, &cluster),
         incidents: IncidentList::new(visit, &incidents),

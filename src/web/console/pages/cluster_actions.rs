@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
-use muster_views::fleet::{REPORTED, labels};
+use muster_proto::v1::{ClusterFilter, FleetCluster, SetAttributesRequest};
+use muster_views::fleet::{REPORTED, assigned_labels, reported_labels};
 use muster_views::label;
 use tonic::Status;
 
@@ -33,17 +33,30 @@ const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems o
 
 pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     let cluster = present(describe(visit).await?.cluster)?;
+    let form = edit_form(visit, &cluster);
+
+    let request = edited(visit);
+    if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
+        return form.run("Save", async { Ok("Nothing was changed.".to_owned()) }).await;
+    }
+    change(visit, form, "Save", of_cluster(&cluster.id, request), "The attributes are saved.").await
+}
+
+fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster) -> Form<'a> {
     let id = &cluster.id;
-    let own = labels(&cluster, false);
-    let mut reported = labels(&cluster, true);
+    let assigned = assigned_labels(cluster);
+    let mut reported = reported_labels(cluster);
     let region = if cluster.region_reported { "" } else { &cluster.region };
-    reported.extend(cluster.region_reported.then(|| format!("region={}", cluster.region)));
+    if cluster.region_reported {
+        reported.push(format!("region={}", cluster.region));
+    }
+
     let command = muster("fleet set")
         .flag("--region", if region.is_empty() { "REGION" } else { region })
         .flag("--tier", if cluster.tier.is_empty() { "TIER" } else { &cluster.tier });
     let tier_hint = "The loss of a cluster of the tier production is critical.";
     let labels =
-        Field::new("labels", "Labels", &own.join("\n")).hint("One key=value in each line.");
+        Field::new("labels", "Labels", &assigned.join("\n")).hint("One key=value in each line.");
     let mut form = Form::new(visit, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
         .effect(EDIT_EFFECT)
         .field(Field::new("region", "Region", region))
@@ -51,23 +64,20 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
         .field(labels.multiline())
         .field(Field::hidden("shown-region", region))
         .field(Field::hidden("shown-tier", &cluster.tier))
-        .field(Field::hidden("shown-labels", &own.join(",")));
+        .field(Field::hidden("shown-labels", &assigned.join(",")));
     if !reported.is_empty() {
         let reported = reported.join(", ");
         form = form.effect(format!("Also {reported} ({REPORTED}). Enter one here to adopt it."));
     }
-    let request = edited(visit);
-    if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
-        return form.run("Save", async { Ok("Nothing was changed.".to_owned()) }).await;
-    }
-    change(visit, form, "Save", of_cluster(id, request), "The attributes are saved.").await
+    form
 }
 
 /// What the user has not changed stays as it is now: another user may have set it.
 fn edited(visit: &Visit) -> Result<SetAttributesRequest, Status> {
     let changed = |name: &str| {
         let shown = visit.get(&format!("shown-{name}"));
-        Some(visit.get(name).trim()).filter(|new| *new != shown).map(str::to_owned)
+        let entered = visit.get(name).trim();
+        if entered == shown { None } else { Some(entered.to_owned()) }
     };
     let shown = parse_labels(visit.get("shown-labels"))?;
     let mut labels = parse_labels(visit.get("labels"))?;
@@ -96,6 +106,7 @@ pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
     } else {
         Err(Status::invalid_argument("choose a duration"))
     };
+
     let command = muster("fleet set --mute --for 1d").argument(&id);
     let form = Form::new(visit, &format!("Mute {id}"), command, &cluster_url(&id))
         .effect(MUTE_EFFECT)
@@ -121,6 +132,7 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
             "this is the registration of Muster itself, without which it refuses its users",
         ));
     }
+
     let id = &cluster.id;
     let last = match cluster.last_heartbeat {
         None => "It has never sent a heartbeat.".to_owned(),

@@ -5,7 +5,7 @@ use futures::{StreamExt as _, stream};
 use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
 };
-use muster_views::fleet::{STATES, flags, format_csv, state_name};
+use muster_views::fleet::{STATES, csv_header, csv_rows, flags, state_name};
 use tonic::{Code, Status};
 
 use super::{Choice, PAGE_SIZE, Tab, choices};
@@ -61,6 +61,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         }
         Err(status) => return Err(status),
     };
+
     let tabs = tabs(visit, &filter, &list);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
     let shown = count_of(&list.clusters, "cluster");
@@ -86,18 +87,22 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-/// Ordered by ID, so that a cluster whose state changes meanwhile is listed once.
+/// The file is ordered by ID, so that a cluster whose state changes meanwhile is listed once.
 pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     let first = ListRequest { filter: Some(filter(visit)?), page_size: 1000, ..Default::default() };
     let pages =
         stream::try_unfold((visit.fleet(), Some(first)), |(mut fleet, request)| async move {
             let Some(request) = request else { return Ok::<_, Status>(None) };
             let list = fleet.list(request.clone()).await?.into_inner();
-            let token = Some(list.next_page_token).filter(|token| !token.is_empty());
-            let next = token.map(|page_token| ListRequest { page_token, ..request });
-            Ok(Some((format_csv(&list.clusters, false), (fleet, next))))
+            let page_token = list.next_page_token;
+            let next = if page_token.is_empty() {
+                None
+            } else {
+                Some(ListRequest { page_token, ..request })
+            };
+            Ok(Some((csv_rows(&list.clusters), (fleet, next))))
         });
-    download::csv("clusters.csv", format_csv(&[], true), pages.fuse().boxed_local()).await
+    download::csv("clusters.csv", csv_header(), pages.fuse().boxed_local()).await
 }
 
 fn request(filter: ClusterFilter) -> ListRequest {

@@ -26,7 +26,7 @@ pub(super) struct EventList {
 struct Row {
     tone: Tone,
     message: String,
-    /// Who caused it, and why it was not notified.
+    /// Who caused the event, and why no notification was sent.
     detail: String,
     url: Option<String>,
     time: Time,
@@ -45,39 +45,51 @@ impl EventList {
 
 impl Row {
     fn new(visit: &Visit, event: &FleetEvent) -> Row {
-        let kind = event.r#type.as_str();
-        let is_good =
-            ["Recovered", "Reconnected", "Reachable", "Resolved", "Succeeded", "FirstHeartbeat"];
-        let tone = match (kind, event.severity.as_str()) {
-            ("IncidentResolved", _) if !event.current.is_empty() => Tone::Idle,
-            _ if is_good.iter().any(|end| kind.ends_with(end)) => Tone::Good,
-            ("IncidentAcknowledged", _) => Tone::Idle,
-            ("ClusterLost", _) | (_, "critical") => Tone::Bad,
-            ("ClusterMissing", _) | (_, "warning") => Tone::Warn,
-            ("ClusterLate", _) => Tone::Late,
-            _ => Tone::Idle,
-        };
-        let is_cluster =
-            kind.starts_with("Cluster") && kind != "ClusterDeleted" && event.count == 0;
-        let url = match event.incident {
-            _ if is_cluster => Some(cluster_url(&event.subject)),
-            0 => None,
-            id => Some(format!("/console/incidents/{id}")),
-        };
-        let details = [("By ", &event.principal), ("Not notified: ", &event.suppressed)];
-        let details = details
-            .iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(label, value)| format!("{label}{value}"));
-        let detail = details.collect::<Vec<_>>().join(" · ");
         Row {
-            tone,
+            tone: tone(event),
             message: wording::message(&event.message, &event.subject),
-            detail,
-            url,
+            detail: detail(event),
+            url: target_url(event),
             time: visit.relative(event.time),
         }
     }
+}
+
+fn tone(event: &FleetEvent) -> Tone {
+    let kind = event.r#type.as_str();
+    let good_endings =
+        ["Recovered", "Reconnected", "Reachable", "Resolved", "Succeeded", "FirstHeartbeat"];
+    match (kind, event.severity.as_str()) {
+        ("IncidentResolved", _) if !event.current.is_empty() => Tone::Idle,
+        _ if good_endings.iter().any(|end| kind.ends_with(end)) => Tone::Good,
+        ("IncidentAcknowledged", _) => Tone::Idle,
+        ("ClusterLost", _) | (_, "critical") => Tone::Bad,
+        ("ClusterMissing", _) | (_, "warning") => Tone::Warn,
+        ("ClusterLate", _) => Tone::Late,
+        _ => Tone::Idle,
+    }
+}
+
+fn detail(event: &FleetEvent) -> String {
+    let mut parts = Vec::new();
+    if !event.principal.is_empty() {
+        parts.push(format!("By {}", event.principal));
+    }
+    if !event.suppressed.is_empty() {
+        parts.push(format!("Not notified: {}", event.suppressed));
+    }
+    parts.join(" · ")
+}
+
+/// The page of the event's cluster, or else of its incident.
+fn target_url(event: &FleetEvent) -> Option<String> {
+    let kind = event.r#type.as_str();
+    let has_cluster_page =
+        kind.starts_with("Cluster") && kind != "ClusterDeleted" && event.count == 0;
+    if has_cluster_page {
+        return Some(cluster_url(&event.subject));
+    }
+    (event.incident > 0).then(|| format!("/console/incidents/{}", event.incident))
 }
 
 #[derive(Template)]
@@ -95,8 +107,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let before_id = visit.get("before").to_owned();
     let mut events =
         newest(visit, EventsRequest { last: PAGE_SIZE + 1, before_id, ..filter(visit) }).await?;
-    let has_more =
-        u32::try_from(events.len()).is_ok_and(|len| len > PAGE_SIZE) && events.pop().is_some();
+    let has_more = u32::try_from(events.len()).is_ok_and(|len| len > PAGE_SIZE);
+    if has_more {
+        events.pop();
+    }
+
     let command = muster("fleet events").flag("--type", visit.get("type"));
     let page_url = |id: &str| visit.url_with(PATH, &[("before", id)]);
     Ok(visit.show(&Events {

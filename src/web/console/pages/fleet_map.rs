@@ -1,4 +1,4 @@
-//! All clusters at a glance, by region. The more there are, the less each of them gets.
+//! All clusters at a glance, by region. The more clusters there are, the less space each one gets.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::console::visit::{Visit, url};
 const TILES_MAX: u64 = 60;
 /// Clusters that get a square with a link. More of them are one bar for each region.
 pub(super) const SQUARES_MAX: u32 = 2000;
-/// Those with the most severe problems are shown.
+/// Of more regions than this, the map shows the ones with the most severe problems.
 const REGIONS_MAX: usize = 24;
 /// A bar is 1000 wide, and a single cluster must be visible in it.
 const BAR_PART_MIN: u64 = 4;
@@ -60,44 +60,28 @@ struct Tile {
 }
 
 impl FleetMap {
-    /// `clusters` are all of them, the most severe first; none if they are too many.
+    /// `clusters` is the whole fleet, the most severe first. It is empty if the fleet is too large.
     pub(super) fn new(
         visit: &Visit,
         counts: &[ClusterCount],
         clusters: &[FleetCluster],
     ) -> FleetMap {
-        let mut by_region: BTreeMap<&str, [u64; STATES.len()]> = BTreeMap::new();
-        for part in counts {
-            let states = by_region.entry(&part.region).or_default().iter_mut().zip(STATES);
-            states
-                .filter(|(_, state)| *state == part.state())
-                .for_each(|(sum, _)| *sum += part.clusters);
-        }
         let total: u64 = counts.iter().map(|part| part.clusters).sum();
         let has_short_ids = clusters.iter().all(|cluster| cluster.id.len() <= SQUARE_ID_BYTES_MAX);
-        let display = match total {
-            _ if total <= TILES_MAX => Display::Tiles,
-            _ if !clusters.is_empty() && has_short_ids => Display::Squares,
-
-            _ => Display::Bar,
+        let display = if total <= TILES_MAX {
+            Display::Tiles
+        } else if !clusters.is_empty() && has_short_ids {
+            Display::Squares
+        } else {
+            Display::Bar
         };
         let clusters = if display == Display::Bar { &[] } else { clusters };
-        let mut by_region: Vec<_> = by_region.into_iter().collect();
-        let critical = counts.iter().filter(|part| {
-            part.tier == PRODUCTION && part.state() == ClusterState::Lost && part.clusters > 0
-        });
-        let critical: Vec<&str> = critical.map(|part| part.region.as_str()).collect();
-        // Only by the kinds of problems, so that regions do not jump with each change.
-        by_region.sort_by_key(|(name, [lost, missing, ..])| {
-            (!critical.contains(name), *lost == 0, *missing == 0, name.is_empty())
-        });
+
+        let by_region = counts_by_region(counts);
         let regions = by_region.iter().take(REGIONS_MAX).map(|(name, counts)| {
-            let own = clusters.iter().filter(|cluster| cluster.region == *name);
-            Region::new(
-                name,
-                counts,
-                own.map(|cluster| Tile::new(visit, cluster, display == Display::Tiles)).collect(),
-            )
+            let members = clusters.iter().filter(|cluster| cluster.region == *name);
+            let tiles = members.map(|cluster| Tile::new(visit, cluster, display));
+            Region::new(name, counts, tiles.collect())
         });
         FleetMap {
             display,
@@ -105,6 +89,31 @@ impl FleetMap {
             omitted: by_region.len().saturating_sub(REGIONS_MAX),
         }
     }
+}
+
+/// Each region with its number of clusters in each of [`STATES`], the most severe problems first.
+fn counts_by_region(counts: &[ClusterCount]) -> Vec<(&str, [u64; STATES.len()])> {
+    let mut by_region: BTreeMap<&str, [u64; STATES.len()]> = BTreeMap::new();
+    for part in counts {
+        let sums = by_region.entry(&part.region).or_default();
+        for (sum, state) in sums.iter_mut().zip(STATES) {
+            if state == part.state() {
+                *sum += part.clusters;
+            }
+        }
+    }
+
+    let critical = counts.iter().filter(|part| {
+        part.tier == PRODUCTION && part.state() == ClusterState::Lost && part.clusters > 0
+    });
+    let critical: Vec<&str> = critical.map(|part| part.region.as_str()).collect();
+
+    // Only the kinds of problems decide the order, so that regions do not jump with each change.
+    let mut regions: Vec<_> = by_region.into_iter().collect();
+    regions.sort_by_key(|(name, [lost, missing, ..])| {
+        (!critical.contains(name), *lost == 0, *missing == 0, name.is_empty())
+    });
+    regions
 }
 
 impl Region {
@@ -138,11 +147,11 @@ impl Region {
 }
 
 impl Tile {
-    fn new(visit: &Visit, cluster: &FleetCluster, has_detail: bool) -> Tile {
+    fn new(visit: &Visit, cluster: &FleetCluster, display: Display) -> Tile {
         let state = badge_with_incidents(cluster);
         let heard = || visit.relative(cluster.last_heartbeat);
         let detail = match cluster.state() {
-            _ if !has_detail => String::new(),
+            _ if display != Display::Tiles => String::new(),
             _ if cluster.maintenance_until.is_some() => format!("{} · maintenance", state.text),
             _ if cluster.muted => format!("{} · muted", state.text),
             _ if cluster.unobserved => format!("Unobserved · {}", heard().text()),

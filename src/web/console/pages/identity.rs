@@ -22,7 +22,7 @@ const FILTERS: &[Filter] = &[
 ];
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    // Its reads are audited.
+    // The page does not reload itself, because its reads are audited.
     let frame = visit.frame("Identity", muster("idp list-connector")).without_updates();
     if !visit.state.auth().is_on() {
         return Ok(visit.show(&Sections::while_auth_is_off(frame)));
@@ -65,10 +65,12 @@ async fn connectors(visit: &Visit) -> Result<Section, Status> {
     if !visit.may("/identity_v2.API/ListIDPConnectors") {
         return Ok(Section::needs_role(title, "idpAdmin"));
     }
+
     let mut identity = IdentityClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
     let listed = identity.list_idp_connectors(ListIdpConnectorsRequest {}).await?.into_inner();
     let mut provider = ProviderClient::new(visit.channel());
     let checked = provider.list_connector_states(ListConnectorStatesRequest {}).await?.into_inner();
+
     let section = Section {
         title,
         columns: vec![
@@ -112,6 +114,7 @@ async fn clients(visit: &Visit) -> Result<Section, Status> {
     }
     let mut identity = IdentityClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
     let listed = identity.list_oidc_clients(ListOidcClientsRequest {}).await?.into_inner();
+
     let section = Section {
         title,
         columns: vec![column("Client"), optional("Name"), column("Redirect URIs")],
@@ -131,12 +134,14 @@ async fn sessions(visit: &Visit) -> Result<Section, Status> {
     if !visit.may("/muster.v1.Provider/ListSessions") {
         return Ok(Section::needs_role(title, "clusterAdmin"));
     }
+
     let after = visit.get("after-session");
     let request = ListSessionsRequest { user: user(visit), after_id: after.to_owned() };
     let mut listed =
         ProviderClient::new(visit.channel()).list_sessions(request).await?.into_inner();
     let has_more = listed.more || listed.sessions.len() > page_size();
     listed.sessions.truncate(page_size());
+
     let rows = listed.sessions.iter().map(|session| Row {
         name: session.user.clone(),
         cells: vec![

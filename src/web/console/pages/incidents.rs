@@ -37,7 +37,7 @@ struct Row {
     message: String,
     /// What the title does not say.
     detail: String,
-    /// Who has acknowledged it, with their note; empty if no one has.
+    /// Who has acknowledged the incident, with their note; empty if no one has.
     acknowledged: String,
     opened: Time,
     acknowledge_url: Option<String>,
@@ -45,10 +45,22 @@ struct Row {
 
 impl IncidentList {
     pub(super) fn new(visit: &Visit, incidents: &[FleetIncident]) -> IncidentList {
-        let may = visit.may(ACKNOWLEDGE);
-        IncidentList {
-            rows: incidents.iter().map(|incident| Row::new(visit, incident, may)).collect(),
+        let may_acknowledge = visit.may(ACKNOWLEDGE);
+        let rows = incidents.iter().map(|incident| Row::new(visit, incident, may_acknowledge));
+        IncidentList { rows: rows.collect() }
+    }
+
+    /// The form for all incidents that wait for an acknowledgement. None unless several wait.
+    fn acknowledge_all_url(&self, visit: &Visit) -> Option<String> {
+        let waiting = self.rows.iter().filter(|row| row.acknowledge_url.is_some());
+        let ids: Vec<String> = waiting.map(|row| row.id.to_string()).collect();
+        if ids.len() < 2 {
+            return None;
         }
+
+        let mut parameters: Vec<_> = ids.iter().map(|id| ("id", id.as_str())).collect();
+        parameters.push(("next", visit.url()));
+        Some(url("/console/incidents/acknowledge", &parameters))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -95,7 +107,7 @@ fn detail(incident: &FleetIncident, message: &str) -> String {
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ")
 }
 
-/// None if it is resolved.
+/// None if the incident is resolved.
 pub(super) fn next_step(incident: &FleetIncident) -> Option<&str> {
     if incident.resolved_at.is_some() {
         return None;
@@ -122,7 +134,7 @@ struct Incidents<'a> {
     list: IncidentList,
     summary: String,
     is_filtered: bool,
-    /// For those of this page, if several wait.
+    /// The form that acknowledges all incidents of this page, if several wait.
     acknowledge_url: Option<String>,
     first_url: Option<String>,
     next_url: Option<String>,
@@ -141,18 +153,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         ..ListIncidentsRequest::default()
     };
     let response = visit.incident().list(request).await?.into_inner();
+
     let list = IncidentList::new(visit, &response.incidents);
-    let waiting = list.rows.iter().filter(|row| row.acknowledge_url.is_some());
-    let waiting: Vec<String> = waiting.map(|row| row.id.to_string()).collect();
-    let ids = waiting.iter().map(|id| ("id", id.as_str()));
-    let parameters: Vec<_> = ids.chain([("next", visit.url())]).collect();
-    let tabs = [("Open", "", ""), ("Critical", "critical", ""), ("Open and resolved", "", "1")];
-    let tabs = tabs.map(|(name, own_severity, own_all)| Tab {
-        name,
-        url: visit.url_with(PATH, &[("severity", own_severity), ("all", own_all), ("after", "")]),
-        count: String::new(),
-        is_current: (own_severity, own_all) == (severity, all),
-    });
+    let acknowledge_url = list.acknowledge_all_url(visit);
     let command = muster(if all.is_empty() { "incident list" } else { "incident list --all" });
     let shown = count_of(&list.rows, "incident");
     let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
@@ -160,20 +163,29 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         if cluster.is_empty() { "Incidents".to_owned() } else { format!("Incidents of {cluster}") };
     Ok(visit.show(&Incidents {
         frame: visit.frame(&title, command.flag("--severity", severity).flag("--cluster", cluster)),
-        tabs: tabs.into(),
+        tabs: tabs(visit),
         summary: match response.omitted {
             0 => shown,
             more => format!("{shown}, and {} more", number(more)),
         },
         list,
         is_filtered: !severity.is_empty() || !cluster.is_empty(),
-        acknowledge_url: (waiting.len() > 1)
-            .then(|| url("/console/incidents/acknowledge", &parameters)),
+        acknowledge_url,
         first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
-        next_url: Some(&response.next_page_token)
-            .filter(|token| !token.is_empty())
-            .map(|token| page_url(token)),
+        next_url: (!response.next_page_token.is_empty())
+            .then(|| page_url(&response.next_page_token)),
     }))
+}
+
+fn tabs(visit: &Visit) -> Vec<Tab> {
+    let tabs = [("Open", "", ""), ("Critical", "critical", ""), ("Open and resolved", "", "1")];
+    let tabs = tabs.map(|(name, severity, all)| Tab {
+        name,
+        url: visit.url_with(PATH, &[("severity", severity), ("all", all), ("after", "")]),
+        count: String::new(),
+        is_current: severity == visit.get("severity") && all == visit.get("all"),
+    });
+    tabs.into()
 }
 
 #[derive(Template)]
@@ -192,16 +204,15 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let id = visit.request.match_info().query("id");
     let response = find(visit, id).await?;
     let incident = present(response.incident)?;
+
+    let is_about_cluster = incident.alert.starts_with("MusterCluster");
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
     let time = |time| or_dash(Time::exact(time).text());
     Ok(visit.show(&Incident {
         frame: visit.frame(&title(&incident), muster("incident describe").argument(id)),
         row: Row::new(visit, &incident, visit.may(ACKNOWLEDGE)),
         next_step: next_step(&incident).map(str::to_owned),
-        cluster_url: incident
-            .alert
-            .starts_with("MusterCluster")
-            .then(|| cluster_url(&incident.subject)),
+        cluster_url: is_about_cluster.then(|| cluster_url(&incident.subject)),
         facts: vec![
             ("Incident", incident.id.to_string()),
             ("Severity", incident.severity.clone()),
@@ -235,21 +246,22 @@ pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
     let incidents = count_of(&ids, "incident");
     let mut form =
         Form::new(visit, &format!("Acknowledge {incidents}"), command, own_page(visit.get("next")));
+
     let mut earlier = Vec::new();
-    for (at, id) in ids.iter().take(page_size()).enumerate() {
+    for (position, id) in ids.iter().take(page_size()).enumerate() {
         let incident = present(find(visit, id).await?.incident)?;
-        if at < DESCRIBED_MAX {
+        if position < DESCRIBED_MAX {
             form = form.effect(wording::message(&incident.message, &incident.subject));
         }
-        earlier.extend(
-            acknowledgement(&incident)
-                .map(|text| format!("{} · {text}. A new note replaces that", title(&incident))),
-        );
+        if let Some(text) = acknowledgement(&incident) {
+            earlier.push(format!("{} · {text}. A new note replaces that", title(&incident)));
+        }
     }
     form = form.with_plan(Plan::of_lines(earlier));
     if ids.len() > DESCRIBED_MAX {
         form = form.effect(format!("And {} more.", ids.len() - DESCRIBED_MAX));
     }
+
     form.effect(
         "The receivers are told that you work on it, and get no reminders unless the severity \
          increases.",
@@ -259,11 +271,8 @@ pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
         let ids = ids.iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
         let request =
             AcknowledgeIncidentsRequest { ids, note: visit.get("note").trim().to_owned() };
-        visit
-            .incident()
-            .acknowledge(request)
-            .await
-            .map(|_| format!("You have acknowledged {incidents}."))
+        visit.incident().acknowledge(request).await?;
+        Ok(format!("You have acknowledged {incidents}."))
     })
     .await
 }

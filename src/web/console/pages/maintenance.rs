@@ -63,6 +63,7 @@ struct Row {
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
     fleet.maintenance.sort_by_key(urgency::of_maintenance);
+
     let running = fleet.maintenance.partition_point(|window| !window.waiting);
     let windows = fleet
         .maintenance
@@ -70,34 +71,32 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         .map(|window| Row::new(visit, window, window_actions(visit, window)));
     let may_change = visit.may("/muster.v1.Fleet/SetAttributes");
     let single = fleet.cluster_maintenance.iter().map(|window| {
-        let mut actions = Vec::new();
-        if may_change && let Some(id) = window.clusters.first() {
-            actions.push(Link { text: "Extend", url: url(EXTEND_PATH, &[("cluster", id)]) });
-            actions.push(Link {
-                text: "End",
-                url: url("/console/maintenance/end", &[("cluster", id)]),
-            });
-        }
+        let actions = if may_change { cluster_actions(window) } else { Vec::new() };
         Row::new(visit, window, actions)
     });
+    let running_rows = windows.clone().take(running).chain(single);
+    let planned_rows = windows.skip(running);
+
     let is_cut = fleet.maintenance.len() + fleet.cluster_maintenance.len() >= ROWS_MAX;
     let cut =
         if is_cut { format!(". The first {ROWS_MAX} entries are shown.") } else { String::new() };
     Ok(visit.show(&Maintenance {
         frame: visit.frame("Maintenance", muster("fleet maintenance list")),
-        rows: windows
-            .clone()
-            .take(running)
-            .chain(single)
-            .chain(windows.skip(running))
-            .take(ROWS_MAX)
-            .collect(),
+        rows: running_rows.chain(planned_rows).take(ROWS_MAX).collect(),
         summary: format!(
             "{} of {} in maintenance{cut}",
             number(fleet.in_maintenance),
             count(fleet.total, "cluster")
         ),
     }))
+}
+
+fn cluster_actions(window: &MaintenanceWindow) -> Vec<Link> {
+    let Some(id) = window.clusters.first() else { return Vec::new() };
+    vec![
+        Link { text: "Extend", url: url(EXTEND_PATH, &[("cluster", id)]) },
+        Link { text: "End", url: url("/console/maintenance/end", &[("cluster", id)]) },
+    ]
 }
 
 fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<Link> {
@@ -154,11 +153,9 @@ impl Row {
     }
 }
 
-pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
+fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
     let cluster = visit.get("cluster");
     let selector = visit.get("selector").trim();
-    let name = visit.get("name").trim();
-    let reason = visit.get("reason").trim();
     let command = muster("fleet maintenance start --for 1h").argument("NAME");
     let name_field = Field::new("name", "Name", "").required();
     let form = if cluster.is_empty() {
@@ -178,15 +175,23 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
         Form::new(visit, &title, command.argument(cluster), &cluster_url(cluster))
             .field(name_field.hint("Such as upgrade."))
     };
-    let seconds = if visit.is_post() { visit.get("seconds") } else { "3600" };
-    let form = form
-        .effect(START_EFFECT)
+
+    form.effect(START_EFFECT)
         .field(
             Field::new("start", "Start", "")
                 .hint("Such as 2030-01-31 22:00, in UTC. Leave it empty to start now."),
         )
         .field(Field::new("seconds", "Duration", seconds).options(&DURATIONS).required())
-        .field(Field::new("reason", "Reason", "").hint("For other operators; optional."));
+        .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
+}
+
+pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
+    let cluster = visit.get("cluster");
+    let name = visit.get("name").trim();
+    let reason = visit.get("reason").trim();
+    let seconds = if visit.is_post() { visit.get("seconds") } else { "3600" };
+    let form = start_form(visit, seconds);
+
     let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
     let start_at = match entered_start(visit) {
         Ok(start_at) => start_at,
@@ -200,6 +205,7 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
         format!("The maintenance {name} covers {clusters} until {}.", until.text())
     };
     let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"));
+
     if !cluster.is_empty() && start_at.is_none() {
         let request = end.map(|end| SetAttributesRequest {
             maintenance_until: Some(end),
@@ -210,6 +216,7 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
         return change(visit, form, "Start maintenance", of_cluster(cluster, request), &notice(1))
             .await;
     }
+
     let request = end.and_then(|end| entered_window(visit, start_at, end));
     form.planned(request.clone().map(Step::StartMaintenance))
         .run("Start maintenance", async {
@@ -222,7 +229,7 @@ fn later(time: Timestamp, seconds: u32) -> Timestamp {
     Timestamp { seconds: time.seconds + i64::from(seconds), ..time }
 }
 
-/// None for now.
+/// None if the maintenance starts now.
 fn entered_start(visit: &Visit) -> Result<Option<Timestamp>, Status> {
     let text = visit.get("start").trim().replacen(' ', "T", 1);
     if text.is_empty() {
@@ -302,21 +309,25 @@ pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
         .await
 }
 
+async fn end_for_cluster(visit: &Visit, cluster: &str) -> Outcome {
+    let command = muster("fleet maintenance end").flag("--cluster", cluster);
+    let form = Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
+        .effect(END_EFFECT);
+    let request = SetAttributesRequest {
+        maintenance_until: Some(Timestamp::default()),
+        ..SetAttributesRequest::default()
+    };
+    let notice = format!("The maintenance of {cluster} has ended.");
+    change(visit, form, "End maintenance", of_cluster(cluster, Ok(request)), &notice).await
+}
+
 pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
-    let name = visit.get("name");
     let cluster = visit.get("cluster");
     if !cluster.is_empty() {
-        let command = muster("fleet maintenance end").flag("--cluster", cluster);
-        let form = Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
-            .effect(END_EFFECT);
-        let request = SetAttributesRequest {
-            maintenance_until: Some(Timestamp::default()),
-            ..SetAttributesRequest::default()
-        };
-        let notice = format!("The maintenance of {cluster} has ended.");
-        return change(visit, form, "End maintenance", of_cluster(cluster, Ok(request)), &notice)
-            .await;
+        return end_for_cluster(visit, cluster).await;
     }
+
+    let name = visit.get("name");
     let delete_schedule = !visit.get("delete").is_empty();
     let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
     let (words, schedule) = if delete_schedule {

@@ -61,32 +61,17 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 impl Row {
     fn new(visit: &Visit, status: &ReceiverStatus) -> Row {
         let receiver = status.receiver.clone().unwrap_or_default();
-        let errors = status.attempts.iter().map(|attempt| &attempt.error);
-        let error = errors
-            .chain(status.failed.iter().map(|failed| &failed.error))
-            .find(|error| !error.is_empty());
-        let (state, error) = match error {
-            _ if status.disabled => {
-                (Badge::new(Tone::Bad, "Disabled"), "It responded with status 410.")
-            }
-            _ if status.credentials.iter().any(|name| name == "unreadable") => {
-                (Badge::new(Tone::Bad, "Failing"), "This replica cannot decrypt its credentials.")
-            }
-            Some(error) => (Badge::new(Tone::Bad, "Failing"), error.as_str()),
-            None if status.attempts.is_empty() => (Badge::new(Tone::Idle, "Nothing sent"), ""),
-            None => (Badge::new(Tone::Good, "Working"), ""),
-        };
+        let (state, error) = state_and_error(status);
+
         let link = |text: &'static str| {
             let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
             visit.may(&format!("/muster.v1.Notification/{text}")).then_some(Link { text, url })
         };
         let retry = if error.is_empty() { None } else { link("Retry") };
         let actions = [link("Test"), retry, link("Remove")].into_iter().flatten();
-        let last = status
-            .attempts
-            .iter()
-            .filter_map(|attempt| attempt.time)
-            .max_by_key(|time| time.seconds);
+
+        let attempt_times = status.attempts.iter().filter_map(|attempt| attempt.time);
+        let last = attempt_times.max_by_key(|time| time.seconds);
         Row {
             name: receiver.name.clone(),
             kind: kind_name(receiver.kind()),
@@ -99,6 +84,23 @@ impl Row {
             last_attempt: visit.relative(last),
             actions: actions.collect(),
         }
+    }
+}
+
+fn state_and_error(status: &ReceiverStatus) -> (Badge, &str) {
+    if status.disabled {
+        return (Badge::new(Tone::Bad, "Disabled"), "It responded with status 410.");
+    }
+    if status.credentials.iter().any(|name| name == "unreadable") {
+        return (Badge::new(Tone::Bad, "Failing"), "This replica cannot decrypt its credentials.");
+    }
+
+    let attempt_errors = status.attempts.iter().map(|attempt| &attempt.error);
+    let mut errors = attempt_errors.chain(status.failed.iter().map(|failed| &failed.error));
+    match errors.find(|error| !error.is_empty()) {
+        Some(error) => (Badge::new(Tone::Bad, "Failing"), error.as_str()),
+        None if status.attempts.is_empty() => (Badge::new(Tone::Idle, "Nothing sent"), ""),
+        None => (Badge::new(Tone::Good, "Working"), ""),
     }
 }
 

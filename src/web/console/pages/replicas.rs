@@ -58,17 +58,20 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut group = fetch(visit).await?;
     group.replicas.sort_by_key(urgency::of_replica);
     let health = present(group.health.clone())?;
+
     let leader = group.replicas.iter().find(|report| Some(&report.id) == health.leader.as_ref());
     let leader = leader.and_then(|report| report.status.as_ref());
     let rows: Vec<_> =
         group.replicas.iter().map(|report| Row::new(visit, &health, leader, report)).collect();
-    // The rows and the verdict show the others.
+
+    // The remarks omit the problems that a row or the verdict shows already.
     let is_in_row = |text: &str| {
         rows.iter()
             .any(|row| !row.reason.is_empty() && text.split([' ', ':']).next() == Some(&row.name))
     };
     let problems = health.problems.iter().filter(|text| visit.has_quorum && !is_in_row(text));
     let change = (!group.change.is_empty()).then(|| format!("In progress: {}", group.change));
+
     let expiries = group.replicas.iter().filter_map(|report| {
         let texts: Vec<String> = report.status.as_ref()?.expiries.iter().map(expiry_text).collect();
         (!texts.is_empty()).then(|| (report.name.clone(), texts.join(" ")))
@@ -106,6 +109,7 @@ impl Row {
         let waits = if is_learner { member.map(|member| &member.waits) } else { None };
         let reason =
             status.map_or(Some(&report.silence), |status| status.problems.first().or(waits));
+
         let is_follower =
             report.voter && status.is_some_and(|status| status.role() == Role::Follower);
         let is_removable = !report.voter || health.voters > 1;

@@ -63,7 +63,7 @@ pub(super) struct Row {
 pub(super) enum Cell {
     Text(String),
     Time(Time),
-    /// With its reason.
+    /// A state and its reason.
     State(Badge, String),
     /// Text and URL.
     Action(&'static str, String),
@@ -113,7 +113,8 @@ impl Section {
         self.urgent_first(visit, after, items, |_| None, cells)
     }
 
-    /// The same, ordered by urgency first. The parameter `after` is the last key of the previous page.
+    /// Like [`Section::paged`], but ordered by urgency first. The query parameter with the name `after`
+    /// holds the last key of the previous page.
     pub(super) fn urgent_first<T>(
         mut self,
         visit: &Visit,
@@ -132,13 +133,15 @@ impl Section {
         let mut items: Vec<(String, T)> = items.collect();
         items.sort_by_cached_key(key);
         self.summary = count_of(&items, "result");
-        let mut rest = items.into_iter().skip_while(|item| key(item).as_str() <= last);
-        let shown: Vec<_> = rest.by_ref().take(page_size()).collect();
+
+        let mut remaining = items.into_iter().skip_while(|item| key(item).as_str() <= last);
+        let shown: Vec<_> = remaining.by_ref().take(page_size()).collect();
         let page_url = |key: &str| visit.url_with(visit.request.path(), &[(after, key)]);
-        self.next_url = rest.next().and(shown.last()).map(|item| page_url(&key(item)));
+        self.next_url = remaining.next().and(shown.last()).map(|item| page_url(&key(item)));
         self.rows =
             shown.into_iter().map(|(name, item)| Row { cells: cells(&name, item), name }).collect();
         self.first_url = (!last.is_empty()).then(|| page_url(""));
+
         if !text.is_empty() || !last.is_empty() {
             "Nothing matches.".clone_into(&mut self.empty);
             self.first_step = "";

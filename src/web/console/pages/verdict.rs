@@ -44,7 +44,7 @@ impl Verdict {
         self
     }
 
-    /// `None` if the visitor may not see the replicas.
+    /// `health` is `None` if the visitor may not see the replicas.
     pub(super) fn of_group(visit: &Visit, health: Option<&GroupHealth>) -> Verdict {
         let level = health.map(GroupHealth::level);
         let (tone, headline) = match level {
@@ -54,25 +54,10 @@ impl Verdict {
             Some(HealthLevel::Degraded) => (Tone::Warn, "Muster is degraded"),
             Some(HealthLevel::Unspecified) | None => (Tone::Good, "Muster is available"),
         };
-        let detail = health.map(|health| {
-            let tolerance = match health.tolerated_failures {
-                None => format!("{} are needed", health.quorum),
-                Some(0) => "none may fail".to_owned(),
-                Some(number) => format!("{number} may fail"),
-            };
-            let problem = match health.problems.first() {
-                Some(problem) if health.available == health.voters => {
-                    format!("Problem: {}.", wording::plain(problem, ""))
-                }
-                _ => String::new(),
-            };
-            format!(
-                "{} of {} voters available; {tolerance}. {problem}",
-                health.available, health.voters
-            )
-        });
-        let detail =
-            detail.unwrap_or_else(|| "The role fleetViewer shows its replicas.".to_owned());
+        let detail = match health {
+            Some(health) => group_detail(health),
+            None => "The role fleetViewer shows its replicas.".to_owned(),
+        };
         Verdict {
             subject: "Server",
             url: "/console/replicas",
@@ -82,17 +67,10 @@ impl Verdict {
         }
     }
 
-    /// Leads with the worst problem that somebody has to look at.
+    /// The headline is the worst state. Late, missing and lost clusters do not count while they are
+    /// muted or in maintenance.
     pub(super) fn of_fleet(summary: &SummaryResponse) -> Verdict {
-        let watched = |state, tier: Option<&str>| {
-            let sum = |counts: &[ClusterCount]| -> u64 {
-                let matching = counts.iter().filter(|part| {
-                    part.state() == state && tier.is_none_or(|tier| part.tier == tier)
-                });
-                matching.map(|part| part.clusters).sum()
-            };
-            sum(&summary.counts).saturating_sub(sum(&summary.silenced))
-        };
+        let watched = |state, tier: Option<&str>| count_watched(summary, state, tier);
         let text = |state| {
             format!(
                 "{} {}",
@@ -100,6 +78,7 @@ impl Verdict {
                 Badge::of_state(state).text.to_lowercase()
             )
         };
+
         let mut states = STATES.into_iter().filter(|state| watched(*state, None) > 0);
         let (tone, headline) = match states.next() {
             None if summary.total == 0 => (Tone::Idle, "No clusters yet".to_owned()),
@@ -115,6 +94,7 @@ impl Verdict {
                 ),
             },
         };
+
         let silenced: u64 = summary.silenced.iter().map(|part| part.clusters).sum();
         let silenced = (silenced > 0)
             .then(|| format!("{} muted or in maintenance and not heard", number(silenced)));
@@ -137,6 +117,7 @@ impl Verdict {
             "ACTIVE" => (Tone::Bad, "Expired, in its grace period".to_owned()),
             _ => (Tone::Bad, "Expired".to_owned()),
         };
+
         let used = license.max_clusters.map_or_else(
             || "no limit of clusters".to_owned(),
             |max| format!("{} of {} used", number(license.clusters), count(max, "cluster")),
@@ -150,6 +131,32 @@ impl Verdict {
         };
         Verdict { subject: "License", url: "/console/license", tone, headline, detail }
     }
+}
+
+fn group_detail(health: &GroupHealth) -> String {
+    let tolerance = match health.tolerated_failures {
+        None => format!("{} are needed", health.quorum),
+        Some(0) => "none may fail".to_owned(),
+        Some(number) => format!("{number} may fail"),
+    };
+    let problem = match health.problems.first() {
+        Some(problem) if health.available == health.voters => {
+            format!("Problem: {}.", wording::plain(problem, ""))
+        }
+        _ => String::new(),
+    };
+    format!("{} of {} voters available; {tolerance}. {problem}", health.available, health.voters)
+}
+
+/// Counts the clusters in a state without the silenced ones. Without a `tier`, all tiers count.
+fn count_watched(summary: &SummaryResponse, state: ClusterState, tier: Option<&str>) -> u64 {
+    let sum = |counts: &[ClusterCount]| -> u64 {
+        let matching = counts
+            .iter()
+            .filter(|part| part.state() == state && tier.is_none_or(|tier| part.tier == tier));
+        matching.map(|part| part.clusters).sum()
+    };
+    sum(&summary.counts).saturating_sub(sum(&summary.silenced))
 }
 
 pub(super) fn worst_open<'a>(

@@ -1,4 +1,5 @@
-//! The table in `docs/guides/login.md`: each way to end access, each credential, each kind of connector.
+//! The table in `docs/guides/remove-access.md`: each way to end access, each credential, each
+//! kind of connector.
 
 use serde_json::Value;
 

@@ -72,12 +72,7 @@ impl Link {
         };
         let record = serde_json::from_str(&self.0.lock().unwrap().disk).unwrap();
         let link = || Box::new(self.clone());
-        Arc::new(Manager::new(
-            credentials,
-            record,
-            (link(), link(), link()),
-            Arc::new(self.clone()),
-        ))
+        Arc::new(Manager::new(credentials, record, link(), link(), link(), Arc::new(self.clone())))
     }
 }
 

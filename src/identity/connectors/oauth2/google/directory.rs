@@ -11,7 +11,7 @@ use super::super::flag;
 use super::service_account::ServiceAccount;
 use crate::connectors::config_object::ConfigObject;
 use crate::connectors::error::invalid_setting;
-use crate::connectors::rest::{RATE_LIMITED, RestClient, RestRequest, endpoint};
+use crate::connectors::rest::{RATE_LIMITED, RestClient, RestRequest, RestResponse, endpoint};
 use crate::connectors::{
     CheckReport, ConnectorConfigError, ConnectorError, ConnectorOptions, with_timeout,
 };
@@ -49,27 +49,21 @@ impl Directory {
         token_url: &Url,
         api: &Url,
     ) -> Result<Option<Directory>, ConnectorConfigError> {
-        let admins = config.string_map("domainToAdminEmail")?.into_iter();
-        let mut admins: BTreeMap<_, _> =
-            admins.map(|(key, admin)| (key.to_lowercase(), admin)).collect();
-        let any = config.string("adminEmail")?;
-        if !any.is_empty() {
-            admins.insert(ANY_DOMAIN.to_owned(), any);
-        }
+        let admins = admins_by_domain(config)?;
         let is_transitive = flag(config, "fetchTransitiveGroupMembership")?;
         // Dex's key also takes the content. A path is not read: users who may create connectors
         // could read this machine's files.
         let from_dex = config.string("serviceAccountFilePath")?;
         let key = config.string_or("serviceAccount", &from_dex)?;
-        match (key.is_empty(), admins.is_empty()) {
-            (true, true) => return Ok(None),
-            (false, false) => {}
-            _ => {
-                return Err(invalid_setting(
-                    "serviceAccount and domainToAdminEmail must be set together",
-                ));
-            }
+        if key.is_empty() && admins.is_empty() {
+            return Ok(None);
         }
+        if key.is_empty() || admins.is_empty() {
+            return Err(invalid_setting(
+                "serviceAccount and domainToAdminEmail must be set together",
+            ));
+        }
+
         let account = ServiceAccount::parse(&key, token_url, &options.clock).ok_or_else(|| {
             invalid_setting(
                 "serviceAccount must be the content of a JSON key file or base64 of it, not a \
@@ -87,6 +81,7 @@ impl Directory {
     ) -> Result<Vec<String>, ConnectorError> {
         let foreign = ConnectorError::Denied("the user's domain is not in domainToAdminEmail");
         let admin = self.admin_of(user).ok_or(foreign)?;
+
         let mut seen = BTreeSet::new();
         let mut members = vec![user.to_owned()];
         while !members.is_empty() {
@@ -96,6 +91,7 @@ impl Directory {
             }
             let parents = in_parallel(requests).await?;
             members = parents.into_iter().flatten().filter(|it| seen.insert(it.clone())).collect();
+
             if !self.is_transitive {
                 break;
             }
@@ -119,16 +115,13 @@ impl Directory {
 
     /// Whether the settings say that the domain of `member` belongs to the organization.
     fn names_domain_of(&self, admin: &str, member: &str) -> bool {
-        let domain =
-            |address: &str| address.rsplit_once('@').map(|(_, domain)| domain.to_lowercase());
-        domain(member) == domain(admin)
-            || domain(member).is_some_and(|own| self.admins.contains_key(&own))
+        let domain = lowercase_domain(member);
+        domain == lowercase_domain(admin) || domain.is_some_and(|it| self.admins.contains_key(&it))
     }
 
     fn admin_of(&self, member: &str) -> Option<&str> {
-        let domain = member.rsplit_once('@').map(|(_, domain)| domain.to_lowercase());
-        let own = domain.and_then(|domain| self.admins.get(&domain));
-        own.or_else(|| self.admins.get(ANY_DOMAIN)).map(String::as_str)
+        let domain_admin = lowercase_domain(member).and_then(|domain| self.admins.get(&domain));
+        domain_admin.or_else(|| self.admins.get(ANY_DOMAIN)).map(String::as_str)
     }
 
     /// The groups that directly contain a user or a group.
@@ -159,17 +152,31 @@ impl Directory {
         page_token: &str,
     ) -> Result<Page, ConnectorError> {
         let mut query = vec![("userKey", member), ("maxResults", "200")];
-        query.extend(Some(("pageToken", page_token)).filter(|_| !page_token.is_empty()));
+        if !page_token.is_empty() {
+            query.push(("pageToken", page_token));
+        }
+
         let token = self.account.token(http, admin).await?;
         let request = RestRequest::get(endpoint(&self.groups_url, &[], &query)).bearer(&token);
         let response = http.send(request).await?;
         if response.is_success() {
             return response.json();
         }
+        self.handle_error(&response, admin, member)
+    }
+
+    /// Interprets an error response. A member from another organization gets an empty page.
+    fn handle_error(
+        &self,
+        response: &RestResponse,
+        admin: &str,
+        member: &str,
+    ) -> Result<Page, ConnectorError> {
         let body = response.value();
         let reason = body.pointer("/error/errors/0/reason").and_then(Value::as_str);
         let message = body.pointer("/error/message").and_then(Value::as_str).unwrap_or_default();
         let invalid = |reason: &str| Err(ConnectorError::InvalidConfig(reason.to_owned()));
+
         match (response.status, reason.unwrap_or_default()) {
             (404, "notFound")
                 if member == admin
@@ -200,4 +207,22 @@ impl Directory {
             _ => Err(response.unexpected()),
         }
     }
+}
+
+fn admins_by_domain(
+    config: &mut ConfigObject<'_>,
+) -> Result<BTreeMap<String, String>, ConnectorConfigError> {
+    let mut admins = BTreeMap::new();
+    for (domain, admin) in config.string_map("domainToAdminEmail")? {
+        admins.insert(domain.to_lowercase(), admin);
+    }
+    let default_admin = config.string("adminEmail")?;
+    if !default_admin.is_empty() {
+        admins.insert(ANY_DOMAIN.to_owned(), default_admin);
+    }
+    Ok(admins)
+}
+
+fn lowercase_domain(address: &str) -> Option<String> {
+    address.rsplit_once('@').map(|(_, domain)| domain.to_lowercase())
 }

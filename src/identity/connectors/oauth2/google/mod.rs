@@ -47,22 +47,39 @@ struct User {
     hd: Option<String>,
 }
 
+/// Google serves each of its APIs on another host.
+struct BaseUrls {
+    accounts: Url,
+    oauth: Url,
+    openid: Url,
+    admin: Url,
+}
+
+impl BaseUrls {
+    fn new(config: &mut ConfigObject<'_>) -> Result<BaseUrls, ConnectorConfigError> {
+        if let Some((accounts, api)) = custom_urls(config)? {
+            return Ok(BaseUrls { accounts, oauth: api.clone(), openid: api.clone(), admin: api });
+        }
+
+        let (accounts, oauth) =
+            urls("https://accounts.google.com", "https://oauth2.googleapis.com")?;
+        let (openid, admin) =
+            urls("https://openidconnect.googleapis.com", "https://admin.googleapis.com")?;
+        Ok(BaseUrls { accounts, oauth, openid, admin })
+    }
+}
+
 pub(in super::super) fn create(
     config: &mut ConfigObject<'_>,
     options: &ConnectorOptions,
 ) -> Result<LoginMethod, ConnectorConfigError> {
-    let ((accounts, oauth), (openid, admin)) = match custom_urls(config)? {
-        Some((base, api)) => ((base, api.clone()), (api.clone(), api)),
-        None => (
-            urls("https://accounts.google.com", "https://oauth2.googleapis.com")?,
-            urls("https://openidconnect.googleapis.com", "https://admin.googleapis.com")?,
-        ),
-    };
+    let BaseUrls { accounts, oauth, openid, admin } = BaseUrls::new(config)?;
     let token = endpoint(&oauth, &["token"], &[]);
     let mut scopes = config.strings("scopes")?;
     if scopes.is_empty() {
         scopes = vec!["profile".to_owned(), "email".to_owned()];
     }
+
     let service = Google {
         authorization: endpoint(&accounts, &["o", "oauth2", "v2", "auth"], &[]),
         userinfo: endpoint(&openid, &["v1", "userinfo"], &[]),
@@ -75,6 +92,7 @@ pub(in super::super) fn create(
             .unwrap_or_else(|| "consent".to_owned()),
         required_groups: config.strings("groups")?,
     };
+
     if !service.required_groups.is_empty() && service.directory.is_none() {
         return Err(invalid_setting("groups needs serviceAccount and domainToAdminEmail"));
     }
@@ -109,13 +127,11 @@ impl Service for Google {
             _ => "*",
         };
         let is_offline = request.requirements.offline_access;
-        let prompt = match (
-            if is_offline { self.offline_prompt.as_str() } else { "" },
-            request.select_account,
-        ) {
+        let configured_prompt = if is_offline { self.offline_prompt.as_str() } else { "" };
+        let prompt = match (configured_prompt, request.select_account) {
             ("consent", true) => "consent select_account",
             ("", true) => "select_account",
-            (configured, _) => configured,
+            _ => configured_prompt,
         };
         vec![
             ("hd", domain),
@@ -149,6 +165,7 @@ impl Service for Google {
         if !self.hosted_domains.is_empty() && !user.hd.as_ref().is_some_and(is_hosted) {
             return Err(ConnectorError::Denied("the account is in none of the hostedDomains"));
         }
+
         let mut groups = Vec::new();
         if let Some(directory) = &self.directory
             && (wants_groups || !self.required_groups.is_empty())
@@ -156,6 +173,7 @@ impl Service for Google {
             let all = directory.groups(api.http, &user.email).await?;
             groups = keep_required(all, &self.required_groups)?;
         }
+
         let identity = identity(user.sub, text_or(user.name, &user.email), user.email);
         Ok(ConnectorIdentity { groups, ..identity })
     }

@@ -132,7 +132,7 @@ fn unmatched(visit: &Visit, addresses: &[String]) -> Section {
 pub(in crate::console) async fn approve(visit: &Visit) -> Outcome {
     let directory = find(visit).await?;
     let id = directory.connector.as_str();
-    // It is that of the page with the list, so that nobody is removed unseen.
+    // The version comes from the page that showed the list, so that no user is removed unseen.
     let version = visit.get("held");
     let users = count(total(directory.held.as_ref()), "user");
 

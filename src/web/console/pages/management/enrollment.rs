@@ -67,6 +67,7 @@ async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
             break;
         }
     }
+
     let mut section = Section {
         title: "Clusters that are not managed",
         columns: vec![column("Cluster"), column("Next step"), column("Action")],

@@ -61,7 +61,10 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
         first_step: "muster fleet enrollment-token create",
         ..Section::default()
     };
-    section.columns.extend(may(visit, "RevokeEnrollmentToken").then(|| column("Action")));
+    if may(visit, "RevokeEnrollmentToken") {
+        section.columns.push(column("Action"));
+    }
+
     let tokens = found.into_inner().tokens.into_iter().map(|token| (name(&token), token));
     Ok(section.paged(visit, "after", tokens, |_, token| {
         vec![
@@ -83,6 +86,7 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
             Err(status) => failure = status,
         }
     }
+
     let cluster = Field::new("cluster", "Cluster ID", "").hint(
         "It may be registered already. Leave it empty to allow any ID that is not registered.",
     );

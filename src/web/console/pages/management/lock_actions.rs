@@ -45,6 +45,7 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
     let found = find_user(visit).await?;
     let user = found.principal.as_str();
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
+
     let command = muster("auth lock").argument(address);
     let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
         .effect(
@@ -64,14 +65,16 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
             "In clusters without an agent, the tokens stay valid. The user's roles and data \
              remain.",
         );
+
     if found.lock.is_some() {
         form = form.effect("The user is locked already. The clusters revoke and confirm again.");
     } else if found.groups_seen_at.is_none() {
         form = form.effect("Check the spelling: Muster also locks an address that no one has.");
     }
-    if visit.principal.as_ref().is_some_and(|own| muster_text::case::is_same(own, user)) {
+    if visit.principal.as_ref().is_some_and(|visitor| muster_text::case::is_same(visitor, user)) {
         form = form.effect("This is your own account. Only another administrator can unlock it.");
     }
+
     form.field(Field::new("reason", "Reason", "").hint("For other administrators; optional."))
         .confirm_name(address)
         .run_then("Lock the user", &lock_url(user), async {

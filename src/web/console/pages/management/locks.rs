@@ -39,39 +39,49 @@ struct Group {
     meaning: &'static str,
 }
 
-/// Those that need attention first.
+/// The groups that need attention come first.
 fn groups(status: &LockStatus) -> Vec<Group> {
     let is_locked = status.lock.as_ref().is_some_and(|lock| lock.unlocked_at.is_none());
-    let group = |state, badge, clusters, meaning| Group { state, badge, clusters, meaning };
-    let (unmanaged, confirmed) = if is_locked {
-        (
-            (Badge { tone: Tone::Warn, ..NOT_MANAGED }, "The user's tokens stay valid there."),
-            "They have revoked the user's tokens.",
-        )
-    } else {
-        ((NOT_MANAGED, "They have no agent."), "The user can work there again.")
-    };
     vec![
-        group(
-            LockState::Unreachable,
-            UNREACHABLE,
-            status.unreachable,
-            "The change is not in force there until the reason is gone.",
-        ),
-        group(
-            LockState::Pending,
-            PENDING,
-            status.pending,
-            "Their agents are expected to confirm soon.",
-        ),
-        group(LockState::Unmanaged, unmanaged.0, status.unmanaged, unmanaged.1),
-        group(LockState::Confirmed, CONFIRMED, status.confirmed, confirmed),
+        Group {
+            state: LockState::Unreachable,
+            badge: UNREACHABLE,
+            clusters: status.unreachable,
+            meaning: "The change is not in force there until the reason is gone.",
+        },
+        Group {
+            state: LockState::Pending,
+            badge: PENDING,
+            clusters: status.pending,
+            meaning: "Their agents are expected to confirm soon.",
+        },
+        Group {
+            state: LockState::Unmanaged,
+            badge: if is_locked { Badge { tone: Tone::Warn, ..NOT_MANAGED } } else { NOT_MANAGED },
+            clusters: status.unmanaged,
+            meaning: if is_locked {
+                "The user's tokens stay valid there."
+            } else {
+                "They have no agent."
+            },
+        },
+        Group {
+            state: LockState::Confirmed,
+            badge: CONFIRMED,
+            clusters: status.confirmed,
+            meaning: if is_locked {
+                "They have revoked the user's tokens."
+            } else {
+                "The user can work there again."
+            },
+        },
     ]
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let include_unlocked = !visit.get("all").is_empty();
     let found = list(visit, include_unlocked).await?;
+
     let (words, text, all) = if include_unlocked {
         ("auth list-locks --all", "Hide unlocked users", "")
     } else {
@@ -80,6 +90,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut page = Page::new(visit.frame("Locks", muster(words)));
     page.buttons.push(Button { text, url: url(PATH, &[("all", all)]), class: "" });
     page.offer("LockUser", "primary", "Lock a user", "/console/locks/new");
+
     if !found.lost.is_empty() {
         let text = format!(
             "A restore has lost the locks of these users, so they can sign in. Lock or unlock \
@@ -96,7 +107,13 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         );
         page.banner(Tone::Idle, text);
     }
+
     page.filters = FILTERS;
+    page.sections.push(users_section(visit, &found.locks));
+    Ok(visit.show(&page))
+}
+
+fn users_section(visit: &Visit, statuses: &[LockStatus]) -> Section {
     let section = Section {
         title: "Users",
         columns: vec![
@@ -115,11 +132,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let user = |status: &LockStatus| {
         status.lock.as_ref().map(|lock| lock.user.clone()).unwrap_or_default()
     };
-    let locks = found.locks.iter().map(|status| (user(status), status));
+    let locks = statuses.iter().map(|status| (user(status), status));
     let order = |status: &&LockStatus| Some(urgency::of_lock(status));
-    page.sections
-        .push(section.urgent_first(visit, "after", locks, order, |_, status| cells(visit, status)));
-    Ok(visit.show(&page))
+    section.urgent_first(visit, "after", locks, order, |_, status| cells(visit, status))
 }
 
 /// The first pages of the API as one.
@@ -159,10 +174,12 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let found = api(visit).describe_lock(request).await?.into_inner();
     let status = present(found.status)?;
     let lock = present(status.lock.clone())?;
+
     let user = lock.user.as_str();
     let mut page = Page::new(visit.frame(user, muster("auth describe-lock").argument(user)));
     let access = url(user_access::PATH, &[("principal", user)]);
     page.buttons.push(Button { text: "See the roles", url: access, class: "" });
+
     let exact = |time| Time::exact(time).text().to_owned();
     let mut fields = vec![
         ("locked", exact(lock.locked_at)),
@@ -184,6 +201,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
         });
     }
     page.facts = facts(fields);
+
     let groups = groups(&status);
     page.verdicts = groups.iter().map(verdict).collect();
     let groups = groups.iter().filter(|group| group.clusters > 0);

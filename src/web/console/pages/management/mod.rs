@@ -35,7 +35,7 @@ fn may(visit: &Visit, method: &str) -> bool {
     visit.may(&format!("/muster.v1.Management/{method}"))
 }
 
-/// A page with those of these parts that are not empty, in this order.
+/// A page that shows these parts in this order, and omits the empty ones.
 #[derive(Template)]
 #[template(path = "console/management.html")]
 struct Page<'a> {

@@ -34,6 +34,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let mut page = Page::new(visit.frame("Policies", muster("fleet policy list")));
     page.filters = FILTERS;
+
     let newer = total(found.newer_state.as_ref());
     if newer > 0 {
         let text = format!(
@@ -44,9 +45,15 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         page.banner(Tone::Warn, text);
         page.offer("ConfirmPolicies", "", "Confirm the policies", "/console/policies/confirm");
     }
+
     let url = user_access::PATH.to_owned();
     page.buttons.push(Button { text: "Look up a user", url, class: "" });
     page.offer("SetPolicy", "primary", "Create a policy", EDIT_PATH);
+    page.sections.push(policies_section(visit, &found.policies));
+    Ok(visit.show(&page))
+}
+
+fn policies_section(visit: &Visit, statuses: &[PolicyStatus]) -> Section {
     let section = Section {
         title: "Access policies",
         columns: vec![
@@ -66,29 +73,26 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let name = |status: &PolicyStatus| {
         status.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default()
     };
-    let policies = found.policies.iter().map(|status| (name(status), status));
+    let policies = statuses.iter().map(|status| (name(status), status));
     let order = |status: &&PolicyStatus| Some(urgency::of_policy(status));
-    page.sections.push(section.urgent_first(visit, "after", policies, order, |name, status| {
-        let policy = status.policy.clone().unwrap_or_default();
-        let principals = match policy.principals.as_slice() {
-            [first, second, rest @ ..] if rest.len() > 1 => {
-                format!("{first}, {second} and {} more", rest.len())
-            }
-            few => few.join(", "),
-        };
-        vec![
-            state(status),
-            Cell::text(selector_text(&policy)),
-            Cell::Text(principals),
-            Cell::Text(format!(
-                "{} on {}",
-                policy.roles.join(", "),
-                resource_text(&policy.project)
-            )),
-            Cell::Action("Details", policy_url(name)),
-        ]
-    }));
-    Ok(visit.show(&page))
+    section.urgent_first(visit, "after", policies, order, cells)
+}
+
+fn cells(name: &str, status: &PolicyStatus) -> Vec<Cell> {
+    let policy = status.policy.clone().unwrap_or_default();
+    let principals = match policy.principals.as_slice() {
+        [first, second, rest @ ..] if rest.len() > 1 => {
+            format!("{first}, {second} and {} more", rest.len())
+        }
+        few => few.join(", "),
+    };
+    vec![
+        state(status),
+        Cell::text(selector_text(&policy)),
+        Cell::Text(principals),
+        Cell::Text(format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project))),
+        Cell::Action("Details", policy_url(name)),
+    ]
 }
 
 fn state(status: &PolicyStatus) -> Cell {
@@ -135,7 +139,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
-/// Those that need attention first.
+/// The clusters that need attention come first.
 fn clusters(status: &PolicyStatus) -> Section {
     let samples: [(Badge, Option<&ClusterSample>); 3] = [
         (DRIFT, status.drifted.as_ref()),
@@ -152,6 +156,7 @@ fn clusters(status: &PolicyStatus) -> Section {
             }
         }
     }
+
     Section {
         title: "Clusters",
         columns: vec![column("Cluster"), column("State"), column("Action")],

@@ -33,16 +33,9 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     if !visit.is_post() {
         return form(visit, &shown(visit).await?).run("Show the plan", save(visit)).await;
     }
+
     let form = form(visit, &entered(visit));
-    let plan = match set(visit, true).await {
-        Ok(plan) if plan.previous.is_some() && visit.get("policy").is_empty() => {
-            Err(Status::already_exists(
-                "a policy with this name exists: edit it, or choose another name",
-            ))
-        }
-        other => other,
-    };
-    let plan = match plan {
+    let plan = match rehearse(visit).await {
         Ok(plan) => plan,
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,
     };
@@ -50,10 +43,15 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
         let next = policy_url(visit.get("name").trim());
         return form.run_then("Show the plan", &next, save(visit)).await;
     }
+    show_plan(visit, &plan)
+}
+
+fn show_plan(visit: &Visit, plan: &PolicyPlan) -> Outcome {
     let policy = present(plan.current.clone())?;
     let verb = if plan.previous.is_some() { "Change" } else { "Create" };
     let title = format!("{verb} the policy {}", policy.name);
-    let mut page = plan_page(visit, &title, command(&policy), &plan);
+    let mut page = plan_page(visit, &title, command(&policy), plan);
+
     let fields: Vec<_> =
         FIELDS.into_iter().map(|name| (name, visit.get(name).to_owned())).collect();
     let mut query: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -64,7 +62,7 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     ];
     page.confirmation = Some(Confirmation {
         fields,
-        plan: effects(&plan),
+        plan: effects(plan),
         button: "Save the policy",
         class: "primary",
         links,
@@ -123,6 +121,7 @@ fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
         .hint("Roles of Pachyderm, such as repoReader, projectViewer.");
     let project = Field::new("project", "Project", &policy.project)
         .hint("Leave it empty to bind the roles on the whole cluster.");
+
     Form::new(visit, &title, command(policy), &back(visit))
         .effect(
             "Agents bind the roles in the selected clusters and keep them in force. The next page \
@@ -164,30 +163,44 @@ fn command(policy: &AccessPolicy) -> Command {
         .argument(&policy.name)
 }
 
-async fn set(visit: &Visit, dry_run: bool) -> Result<PolicyPlan, Status> {
+fn entered_request(visit: &Visit) -> Result<SetPolicyRequest, Status> {
     let policy = entered(visit);
     let is_empty = policy.selector.split(',').all(|term| term.trim().is_empty());
     if is_empty != (visit.get("scope") == "all") {
         return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
     }
-    let request = SetPolicyRequest { policy: Some(policy), dry_run, keep_newer: false };
-    Ok(api(visit).set_policy(request).await?.into_inner())
+    Ok(SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false })
+}
+
+async fn rehearse(visit: &Visit) -> Result<PolicyPlan, Status> {
+    let request = SetPolicyRequest { dry_run: true, ..entered_request(visit)? };
+    let plan = api(visit).set_policy(request).await?.into_inner();
+
+    let is_creation = visit.get("policy").is_empty();
+    if is_creation && plan.previous.is_some() {
+        return Err(Status::already_exists(
+            "a policy with this name exists: edit it, or choose another name",
+        ));
+    }
+    Ok(plan)
 }
 
 async fn save(visit: &Visit) -> Result<String, Status> {
-    let is_changed = set(visit, false).await?.changed;
+    let request = entered_request(visit)?;
+    let is_changed = api(visit).set_policy(request).await?.into_inner().changed;
     Ok(if is_changed { "The policy is saved." } else { "Nothing was changed." }.to_owned())
 }
 
 pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
-    let request =
-        |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };
-    let plan = api(visit).remove_policy(request(true)).await?.into_inner();
+    let request = RemovePolicyRequest { name: name.to_owned(), dry_run: false, keep_newer: false };
+    let rehearsal = RemovePolicyRequest { dry_run: true, ..request.clone() };
+    let plan = api(visit).remove_policy(rehearsal).await?.into_inner();
     if effects(&plan).is_confirmed(visit) {
-        api(visit).remove_policy(request(false)).await?;
+        api(visit).remove_policy(request).await?;
         return Ok(visit.done(PATH, &format!("The policy {name} is removed.")));
     }
+
     let command = muster("fleet policy remove").argument(name);
     let mut page = plan_page(visit, &format!("Remove the policy {name}"), command, &plan);
     page.confirmation = Some(Confirmation {
@@ -200,7 +213,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
-/// It is no longer confirmed if someone changes the policy.
+/// The result includes the stored policy, so a change by another user needs a new confirmation.
 fn effects(plan: &PolicyPlan) -> Plan {
     let stored = plan.previous.as_ref().map(Message::encode_to_vec).unwrap_or_default();
     Plan::of(plan.effects.as_ref(), &stored)
@@ -212,8 +225,9 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
         let text = "The policy or its clusters have changed meanwhile. Check this new plan.";
         page.banner(Tone::Warn, text.to_owned());
     }
-    let [previous, current] =
-        [&plan.previous, &plan.current].map(|policy| policy.as_ref().map(policy_fields));
+
+    let previous = plan.previous.as_ref().map(policy_fields);
+    let current = plan.current.as_ref().map(policy_fields);
     page.facts = match (previous, current) {
         (Some(previous), Some(current)) => {
             facts(previous.into_iter().zip(current).map(|((name, old), (_, new))| {

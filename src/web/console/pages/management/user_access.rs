@@ -37,7 +37,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         page.banner(Tone::Idle, text.to_owned());
         return Ok(visit.show(&page));
     }
-    let ids = (!cluster.is_empty()).then(|| cluster.to_owned()).into_iter().collect();
+
+    let ids = if cluster.is_empty() { Vec::new() } else { vec![cluster.to_owned()] };
     let filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
     let request = GetAccessRequest { principal: principal.to_owned(), filter };
     match api(visit).get_access(request).await {
@@ -63,6 +64,7 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
             }
         };
         fields.push(("groups", groups));
+
         if access.lock.is_some() {
             let text = "The user is locked. The roles apply again after an unlock.";
             page.banner(Tone::Warn, text.to_owned());
@@ -72,6 +74,7 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
             page.offer("LockUser", "danger", "Lock the user", &lock);
         }
     }
+
     page.facts = facts(fields);
     add_roles(page, access);
 }
@@ -144,34 +147,43 @@ fn reasons(grants: &[AccessGrant]) -> Section {
     }
 }
 
+struct ClusterRoles {
+    is_managed: bool,
+    roles: Vec<String>,
+}
+
 /// A grant names only its first clusters, so later ones would lack some of their roles.
 fn clusters(visit: &Visit, grants: &[AccessGrant]) -> Section {
     let samples = grants.iter().filter_map(|grant| grant.clusters.as_ref());
     let cut = samples
         .filter(|sample| u64::try_from(sample.clusters.len()).is_ok_and(|len| len < sample.total));
     let last = cut.filter_map(|sample| sample.clusters.last()).map(|cluster| &cluster.id).min();
-    let mut found: BTreeMap<String, (bool, Vec<String>)> = BTreeMap::new();
+
+    let mut found: BTreeMap<String, ClusterRoles> = BTreeMap::new();
     for grant in grants {
         let clusters = grant.clusters.iter().flat_map(|sample| &sample.clusters);
         for cluster in clusters.filter(|cluster| last.is_none_or(|last| cluster.id <= *last)) {
-            let entry = found.entry(cluster.id.clone()).or_insert((cluster.managed, Vec::new()));
-            entry.1.push(format!("{} ({})", roles(grant), policy_name(grant)));
+            let empty = ClusterRoles { is_managed: cluster.managed, roles: Vec::new() };
+            let entry = found.entry(cluster.id.clone()).or_insert(empty);
+            entry.roles.push(format!("{} ({})", roles(grant), policy_name(grant)));
         }
     }
+
     let section = Section {
         title: "Clusters",
         columns: vec![column("Cluster"), column("Roles"), column("Action")],
         ..Section::default()
     };
-    let mut section = section.paged(visit, "after", found, |id, (is_managed, roles)| {
-        let roles = roles.join("; ");
-        let roles = if is_managed {
-            Cell::Text(roles)
-        } else {
-            Cell::State(NOT_MANAGED, format!("Once it has an agent: {roles}"))
-        };
-        vec![roles, Cell::Action("Details", cluster_url(id))]
-    });
+    let mut section =
+        section.paged(visit, "after", found, |id, ClusterRoles { is_managed, roles }| {
+            let roles = roles.join("; ");
+            let roles = if is_managed {
+                Cell::Text(roles)
+            } else {
+                Cell::State(NOT_MANAGED, format!("Once it has an agent: {roles}"))
+            };
+            vec![roles, Cell::Action("Details", cluster_url(id))]
+        });
     if last.is_some() {
         "Only the first clusters are listed. For another one, enter its ID above."
             .clone_into(&mut section.summary);

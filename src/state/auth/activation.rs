@@ -1,0 +1,125 @@
+//! The commands that turn auth on and off, and that configure the login to this server.
+
+use std::sync::Arc;
+
+use muster_hooks::mutant;
+use muster_log::{
+    ActivateAuth, ConfigureAuth, DeactivateAuth, LicenseState, OidcConfig, Rejection,
+    RejectionKind, reply,
+};
+use muster_pachyderm::auth_v2::Permission;
+
+use super::bindings::Resource;
+use super::principal::Principal;
+use super::unused_root_token::UnusedRoot;
+use super::{AuthState, principal, roles};
+use crate::access::AccessRule;
+use crate::command::{DONE, ReplicatedCommand, without_credentials};
+use crate::level::Feature;
+use crate::{LogTime, State, limits, rejection, secret};
+
+/// An activation can be repeated until its generated root token is used. The command checks whether
+/// auth is on before it checks the license, so that a server with an expired license can start
+/// and all callers get the same response.
+impl ReplicatedCommand for ActivateAuth {
+    /// There are no tokens before auth is on.
+    const ACCESS: AccessRule = AccessRule::Open;
+    const NEEDS_ROLE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("auth".to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let is_repeatable = state.has(Feature::RepeatedActivations);
+        let enterprise_state = state.enterprise.state(state.time);
+        let entry = state.entry();
+        let auth = &mut state.auth;
+        if auth.is_on() {
+            return auth.repeat_activation(entry, self).map(|()| DONE);
+        }
+        if enterprise_state != LicenseState::Active {
+            return Err(Rejection {
+                license_state: enterprise_state.into(),
+                ..rejection::new(RejectionKind::AuthNeedsEnterprise)
+            });
+        }
+        let digest = secret::read("root_token_digest", &self.root_token_digest)?;
+
+        let cluster = Resource::Cluster;
+        auth.bindings.create(cluster.clone());
+        auth.bindings.set(&cluster, principal::ROOT, vec![&roles::CLUSTER_ADMIN]);
+        auth.bindings.set(&cluster, principal::AUTH_SERVER, vec![&roles::CLUSTER_ADMIN]);
+        auth.bindings.set(&cluster, principal::ALL_CLUSTER_USERS, vec![&roles::PROJECT_CREATOR]);
+        if !mutant!(ActivateHalf) {
+            auth.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
+        }
+        auth.unused_root = if is_repeatable && self.root_token_generated {
+            Some(UnusedRoot::new(digest, entry.time))
+        } else {
+            None
+        };
+        Ok(DONE)
+    }
+}
+
+/// Turns auth off and deletes its state, including pending logins.
+impl ReplicatedCommand for DeactivateAuth {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthDeactivate);
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("auth".to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.auth = AuthState::default();
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for ConfigureAuth {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthSetConfig);
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("auth configuration".to_owned())
+    }
+
+    fn audited_change(&self, _: &State) -> Option<String> {
+        self.configuration.as_ref().map(|config| {
+            format!("issuer {}, client {}", without_credentials(&config.issuer), config.client_id)
+        })
+    }
+
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        before.auth.configuration() != after.auth.configuration()
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        if let Some(config) = &self.configuration {
+            check_configuration(config)?;
+        }
+
+        state.auth.configuration = self.configuration.clone().map(Arc::new);
+        Ok(DONE)
+    }
+}
+
+fn check_configuration(config: &OidcConfig) -> Result<(), Rejection> {
+    limits::check_text("issuer", &config.issuer, limits::TEXT_BYTES_MAX)?;
+    limits::check_text("client_id", &config.client_id, limits::TEXT_BYTES_MAX)?;
+    limits::check_text("redirect_uri", &config.redirect_uri, limits::TEXT_BYTES_MAX)?;
+    let host = &config.user_accessible_issuer_host;
+    limits::check_text("user_accessible_issuer_host", host, limits::TEXT_BYTES_MAX)?;
+    if config.client_secret_sealed.len() > limits::ENCRYPTED_BYTES_MAX {
+        return Err(rejection::with_subject(RejectionKind::FieldTooLong, "client_secret_sealed"));
+    }
+
+    if config.scopes.len() > limits::SCOPES_MAX {
+        return Err(rejection::too_many("scopes", limits::SCOPES_MAX));
+    }
+    for scope in &config.scopes {
+        limits::check_text("scopes", scope, limits::PRINCIPAL_BYTES_MAX)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,228 @@
+//! The commands that issue tokens to robots and root, and that revoke, delete and restore tokens.
+//! Tokens for users are issued in `user_tokens.rs`.
+
+use muster_log::{
+    DeleteExpiredTokens, ForgetRevokedTokens, IssueRobotToken, Rejection, RejectionKind,
+    RestoreToken, RevokeToken, RevokeTokensOf, RotateRootToken, TokenIssued, TokensRemoved, reply,
+};
+use muster_pachyderm::auth_v2::Permission;
+
+use super::principal;
+use super::principal::Principal;
+use crate::access::AccessRule;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::end_access::Scope;
+use crate::level::Feature;
+use crate::names::check_principal_visible;
+use crate::secret::Digest;
+use crate::{LogTime, State, limits, rejection, secret};
+
+/// Issues a token for a robot. The robot need not exist.
+impl ReplicatedCommand for IssueRobotToken {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthGetRobotToken);
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("token of {}", robot_principal(self)))
+    }
+
+    fn check_names(&self, state: &State) -> Result<(), Rejection> {
+        check_principal_visible(state, "robot", &robot_principal(self))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let entry = state.entry();
+        let auth = &mut state.auth;
+        auth.require_on()?;
+
+        let name = robot_name(self);
+        if name.is_empty() {
+            return Err(rejection::new(RejectionKind::RobotNameEmpty));
+        }
+        if name.contains(':') {
+            return Err(rejection::new(RejectionKind::RobotNameHasColon));
+        }
+        let subject = robot_principal(self);
+        principal::check(&subject)?;
+
+        let ttl = u64::try_from(self.ttl_seconds)
+            .map_err(|_| rejection::new(RejectionKind::TtlNegative))?;
+        let digest = secret::read("token_digest", &self.token_digest)?;
+        auth.tokens.check_new(&digest)?;
+
+        let expires = if ttl == 0 { LogTime::NEVER } else { entry.time.plus_seconds(ttl) };
+        auth.tokens.insert(digest, &subject, expires, entry.index);
+        Ok(reply::Kind::TokenIssued(TokenIssued { expires_us: expires.0, subject }))
+    }
+}
+
+/// The robot's name without the prefix, which callers may omit.
+fn robot_name(command: &IssueRobotToken) -> &str {
+    command.robot.strip_prefix(principal::ROBOT_PREFIX).unwrap_or(&command.robot)
+}
+
+fn robot_principal(command: &IssueRobotToken) -> String {
+    format!("{}{}", principal::ROBOT_PREFIX, robot_name(command))
+}
+
+impl ReplicatedCommand for RevokeToken {
+    /// Tokens can be revoked by any caller who has them.
+    const ACCESS: AccessRule = AccessRule::Token;
+    const GROWS_STATE: bool = false;
+    const NEEDS_ROLE: bool = false;
+
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        if let Ok(digest) = Digest::try_from(self.token_digest.as_ref())
+            && let Some(token) = state.auth.tokens.get(&digest)
+        {
+            return Some(format!("token of {}", token.subject));
+        }
+        Some("no known token".to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let entry = state.entry();
+        let auth = &mut state.auth;
+        let digest = secret::read("token_digest", &self.token_digest)?;
+
+        let number = u64::from(auth.tokens.revoke(&digest, entry.index));
+        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..TokensRemoved::default() }))
+    }
+}
+
+/// Revokes all tokens of one subject with one entry. Further entries may be needed to delete them.
+/// A user also loses everything that could be exchanged for a new token.
+impl ReplicatedCommand for RevokeTokensOf {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRevokeUserTokens);
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("token of {}", self.subject))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let entry = state.entry();
+        let auth = &mut state.auth;
+        limits::check_text("username", &self.subject, limits::PRINCIPAL_BYTES_MAX)?;
+        if principal::has_root_prefix(&self.subject) {
+            return Err(rejection::with_subject(RejectionKind::SubjectFixed, &self.subject));
+        }
+
+        let number =
+            auth.tokens.revoke_subject(&self.subject, entry.index, deleted_at_once(self.at_once));
+        let mut removed = end_logins(state, &self.subject);
+        removed.number += number;
+        Ok(reply::Kind::TokensRemoved(removed))
+    }
+}
+
+/// Ends what a user could exchange for a new token. Feature level 3 does so for this name, and from
+/// level 4 it is done for all accounts and addresses of the user.
+fn end_logins(state: &mut State, subject: &str) -> TokensRemoved {
+    if !state.has(Feature::RevokedGrants) || !subject.starts_with(principal::USER_PREFIX) {
+        return TokensRemoved::default();
+    }
+    if !state.has(Feature::Accounts) {
+        state.auth.logins.fail_finished(subject);
+        return state.identity.revoke_user(subject, state.time);
+    }
+
+    let user = state.find_user(subject);
+    let ended = state.end_access(Scope::AllSessions(&user));
+    TokensRemoved { number: ended.tokens, refresh_tokens: ended.refresh_tokens, more: false }
+}
+
+/// How many tokens the revoking entry itself deletes. 0 means all of them.
+fn deleted_at_once(requested: u32) -> usize {
+    usize::try_from(requested).unwrap_or(limits::DELETED_PER_ENTRY_MAX)
+}
+
+/// Deletes a limited number of expired tokens, including those in the revocation list.
+impl ReplicatedCommand for DeleteExpiredTokens {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthDeleteExpiredTokens);
+    const GROWS_STATE: bool = false;
+    const IS_PERIODIC: bool = true;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("expired tokens".to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let removed = state.auth.tokens.delete_expired(state.time, deletion_limit(self.max));
+        Ok(reply::Kind::TokensRemoved(removed))
+    }
+}
+
+impl ReplicatedCommand for ForgetRevokedTokens {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+    const IS_PERIODIC: bool = true;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("revoked tokens".to_owned())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let removed = state.auth.tokens.delete_revoked(deletion_limit(self.max));
+        Ok(reply::Kind::TokensRemoved(removed))
+    }
+}
+
+/// How many tokens a periodic command deletes. A request for 0 means the maximum.
+fn deletion_limit(requested: u32) -> usize {
+    match usize::try_from(requested) {
+        Ok(0) | Err(_) => limits::DELETED_PER_ENTRY_MAX,
+        Ok(max) => max.min(limits::DELETED_PER_ENTRY_MAX),
+    }
+}
+
+/// Restores a token from a backup with its original expiry. Rejects expired, revoked and existing
+/// tokens.
+impl ReplicatedCommand for RestoreToken {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRestoreToken);
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("token of {}", self.subject))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let entry = state.entry();
+        let auth = &mut state.auth;
+        auth.require_on()?;
+        let expires = LogTime(self.expires_us);
+        if expires != LogTime::NEVER && expires <= entry.time {
+            return Err(rejection::new(RejectionKind::TokenExpiryPast));
+        }
+        principal::check(&self.subject)?;
+        let digest = secret::read("token_digest", &self.token_digest)?;
+        auth.tokens.check_restored(&digest)?;
+        state.management.locks().require_unlocked(&self.subject)?;
+
+        auth.tokens.insert(digest, &self.subject, expires, entry.index);
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for RotateRootToken {
+    const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthRotateRootToken);
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("token of {}", principal::ROOT))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let entry = state.entry();
+        let auth = &mut state.auth;
+        let digest = secret::read("token_digest", &self.token_digest)?;
+        let is_root_token =
+            auth.tokens.get(&digest).is_some_and(|token| *token.subject == *principal::ROOT);
+        if !is_root_token && auth.tokens.get_stored(&digest).is_some() {
+            return Err(rejection::new(RejectionKind::TokenTaken));
+        }
+        auth.require_on()?;
+
+        auth.tokens.revoke(&digest, entry.index);
+        auth.tokens.revoke_subject(principal::ROOT, entry.index, deleted_at_once(self.at_once));
+        auth.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
+        Ok(DONE)
+    }
+}
