@@ -18,15 +18,26 @@ pub fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
+/// `N` random bytes in URL-safe base64. The text never starts with `-`, because a command would take
+/// it for a flag.
+fn argument_text<const N: usize>() -> String {
+    loop {
+        let text = URL_SAFE_NO_PAD.encode(bytes::<N>());
+        if !text.starts_with('-') {
+            return text;
+        }
+    }
+}
+
 /// A secret for a cluster, or the state of a login: 31 characters of URL-safe base64, 184 random
 /// bits.
 pub fn url_secret() -> String {
-    URL_SAFE_NO_PAD.encode(bytes::<23>())
+    argument_text::<23>()
 }
 
 /// A join token for a replica: 43 characters of URL-safe base64, 256 random bits.
 pub fn join_token() -> String {
-    URL_SAFE_NO_PAD.encode(bytes::<32>())
+    argument_text::<32>()
 }
 
 /// The secret of a browser's session: 43 characters of URL-safe base64, 256 random bits.
@@ -84,6 +95,14 @@ mod tests {
         let (one, other) = (url_secret(), url_secret());
         assert_eq!(one.len(), 31);
         assert_ne!(one, other);
+    }
+
+    #[test]
+    fn secrets_that_people_paste_into_commands_never_look_like_flags() {
+        for _ in 0..1000 {
+            assert!(!join_token().starts_with('-'));
+            assert!(!url_secret().starts_with('-'));
+        }
     }
 
     #[test]
