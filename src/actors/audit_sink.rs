@@ -187,11 +187,15 @@ impl Sink {
         let result = self.catch_up(state.audit(), replay);
         self.report(&result, state.audit(), server.now().0);
         match result {
-            // More records are available.
-            Ok(()) if self.last.sequence < state.audit().last().sequence => Duration::ZERO,
+            Ok(()) if self.has_next_batch(state.audit()) => Duration::ZERO,
             Ok(()) => POLL_INTERVAL,
             Err(_) => RETRY_DELAY,
         }
+    }
+
+    /// Whether more records can be written at once. A new stream still waits for the replay.
+    fn has_next_batch(&self, audit: &AuditLog) -> bool {
+        self.kind != SinkKind::NewStream && self.last.sequence < audit.last().sequence
     }
 
     /// Writes and syncs the next batch of records, unless the sink must wait for the replay.
@@ -451,7 +455,8 @@ fn find_end(file: &mut File, path: &Path) -> Result<FileEnd, SinkError> {
         line_end -= line.len();
     }
 
-    if file_length > 0 {
+    // A crash or a full disk can leave only a part of the first line.
+    if tail_start > 0 || !AuditLine::is_incomplete(&tail) {
         return Err(SinkError::OtherContent(path.to_owned()));
     }
     Ok(FileEnd::default())

@@ -210,9 +210,39 @@ fn a_partial_write_is_overwritten() {
 #[test]
 fn a_file_with_other_content_is_rejected_and_not_changed() {
     let test = TestSink::new();
-    fs::write(test.path(), "dear diary\n").unwrap();
-    assert!(matches!(test.try_open(), Err(SinkError::OtherContent(_))));
-    assert_eq!(fs::read_to_string(test.path()).unwrap(), "dear diary\n");
+    for content in ["dear diary\n", "dear diary", "{\"sequence\":\"ACGT\"}\n"] {
+        fs::write(test.path(), content).unwrap();
+        assert!(matches!(test.try_open(), Err(SinkError::OtherContent(_))));
+        assert_eq!(fs::read_to_string(test.path()).unwrap(), content);
+    }
+}
+
+#[test]
+fn a_start_replaces_an_incomplete_first_line() {
+    let test = TestSink::new();
+    let state = state(1, "a");
+    write_all_records(&mut test.open(), &state);
+    let line = fs::read(test.path()).unwrap();
+
+    for length in [1, 20, line.len() - 1] {
+        fs::write(test.path(), &line[..length]).unwrap();
+        write_all_records(&mut test.open(), &state);
+        assert_eq!(test.numbers(), [1]);
+    }
+}
+
+#[test]
+fn a_stream_pauses_while_it_waits_for_the_replay() {
+    let options = SinkOptions { path: "/dev/null".into(), bytes_max: 1 << 20, files_max: 2 };
+    let mut sink = Sink::open(options).unwrap();
+    let mut state = state(3, "a");
+
+    sink.catch_up(state.audit(), Replay::InProgress).unwrap();
+    assert!(!sink.has_next_batch(state.audit()));
+
+    sink.catch_up(state.audit(), Replay::Complete).unwrap();
+    add(&mut state, 1, "a");
+    assert!(sink.has_next_batch(state.audit()));
 }
 
 #[test]

@@ -78,6 +78,13 @@ impl AuditLine {
         text
     }
 
+    /// Whether these bytes can be the beginning of a line whose end was never written.
+    pub fn is_incomplete(bytes: &[u8]) -> bool {
+        const START: &[u8] = br#"{"sequence":"#;
+        let starts_like_a_line = bytes.starts_with(START) || START.starts_with(bytes);
+        starts_like_a_line && !bytes.contains(&b'\n')
+    }
+
     /// Parses a line, with or without its line break. It must be exactly as `AuditLine::text` writes
     /// it, so that every changed byte changes the record or makes the line invalid.
     pub fn read(text: &str) -> Result<AuditLine, AuditLineError> {
