@@ -119,14 +119,17 @@ impl State {
 
 impl AuthState {
     /// Whether a group makes the principal an administrator. The `claimed` groups of a login count
-    /// instead of the stored ones.
+    /// instead of the previous claim. Groups that were given by hand always count.
     pub(super) fn has_admin_group(&self, name: &str, claimed: Option<&[String]>) -> bool {
         let Some(binding) = self.bindings.get(&Resource::Cluster) else { return false };
         let is_admin = |group: &str| {
             binding.get(group).is_some_and(|roles| roles.contains(&&roles::CLUSTER_ADMIN))
         };
         match claimed {
-            Some(groups) => groups.iter().any(|group| is_admin(group)),
+            Some(groups) => {
+                groups.iter().any(|group| is_admin(group))
+                    || self.groups.given_by_hand(name).any(|group| is_admin(group))
+            }
             None => self.groups.of(name).any(|group| is_admin(group)),
         }
     }

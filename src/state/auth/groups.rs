@@ -43,6 +43,11 @@ impl GroupMemberships {
         self.by_principal.get(principal).into_iter().flat_map(OrdMap::keys)
     }
 
+    /// The groups to which an administrator has added the principal. No claim removes these.
+    pub(super) fn given_by_hand(&self, principal: &str) -> impl Iterator<Item = &Arc<str>> {
+        self.of(principal).filter(move |group| self.source(principal, group).by_hand)
+    }
+
     /// The members of a group, ordered by name; empty for an unknown group.
     pub fn members(&self, group: &str) -> impl Iterator<Item = &Arc<str>> {
         self.members.get(group).into_iter().flatten()

@@ -646,6 +646,26 @@ fn expired_license_locks_out_all_but_administrators() {
 }
 
 #[test]
+fn administrators_through_a_group_log_in_after_the_license_has_expired() {
+    check(
+        "bind group:admins clusterAdmin as=root
+         groups user:added group:admins as=root
+         user user:former token=t1 claim=group:admins as=internal
+         at=1001 user user:claimed token=t2 claim=group:admins as=internal
+         user user:added token=t3 claim=group:staff as=internal
+         user user:former token=t4 claim=group:staff as=internal",
+        &expect![[r#"
+            done
+            done
+            token of user:former until=1000
+            token of user:claimed until=2001
+            token of user:added until=2001
+            rejected: GATE_CLOSED user:former
+        "#]],
+    );
+}
+
+#[test]
 fn cached_responses_require_authorization() {
     check(
         "robot a token=t1 as=root
