@@ -81,7 +81,8 @@ fn resolve_empty_list(message: &mut DynamicMessage, field: &FieldDescriptor) -> 
 
 fn has_selector(window: &DynamicMessage) -> bool {
     let selector = window.get_field_by_name("selector");
-    selector.as_deref().and_then(Value::as_str).is_some_and(|text| !text.trim().is_empty())
+    let Some(text) = selector.as_deref().and_then(Value::as_str) else { return false };
+    text.split(',').any(|requirement| !requirement.trim().is_empty())
 }
 
 impl<'de> Deserialize<'de> for Shape {

@@ -260,6 +260,7 @@ async fn empty_lists_select_nothing_and_repetitions_do_no_more() {
         server.call("muster.v1.Fleet/StartMaintenance", ROOT_TOKEN, &body)
     };
     start(r#", "clusters": []"#, "").fails(400, "JSON_INVALID");
+    start(r#", "clusters": [], "selector": " , ""#, "").fails(400, "JSON_INVALID");
     start(r#", "name": "n""#, "").fails(400, "JSON_INVALID");
     start("", r#", "dryRun": true, "dry_run": false"#).fails(400, "JSON_INVALID");
     assert_eq!(start(r#", "clusters": [], "selector": "team""#, "").json(200)["clusters"], "0");
