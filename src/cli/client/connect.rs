@@ -15,6 +15,7 @@ use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_proto::v1::audit_client::AuditClient;
+use muster_proto::v1::backup_client::BackupClient;
 use muster_proto::v1::console_client::ConsoleClient;
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::incident_client::IncidentClient;
@@ -299,6 +300,10 @@ impl Server {
     pub fn replica(&self) -> ReplicaClient<AuthorizedChannel> {
         ReplicaClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub fn backup(&self) -> BackupClient<AuthorizedChannel> {
+        BackupClient::with_interceptor(self.channel.clone(), self.metadata.clone())
     }
 
     pub(crate) fn membership(&self) -> MembershipClient<AuthorizedChannel> {

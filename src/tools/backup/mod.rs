@@ -21,7 +21,7 @@ use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
-use muster_proto::v1::SaveSnapshotRequest;
+use muster_proto::v1::{ListBackupsRequest, SaveSnapshotRequest};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -126,6 +126,7 @@ impl Run {
         let cannot_write =
             |error| backup_failure(format!("cannot write a backup to {destination}"), &error);
         let keys = self.keys.read()?;
+        let is_encrypted = keys.id().is_some();
         let store = BackupStore::create(&destination).map_err(cannot_write)?.with_keys(keys);
 
         let server = self.remote.connect(invocation).await?;
@@ -143,6 +144,13 @@ impl Run {
         upload.write(name, content).await.map_err(cannot_write)?;
         drop(progress);
 
+        if !is_encrypted && encrypts_backups(&server).await {
+            output::write_stderr_line(&format!(
+                "warning: {name} is not encrypted, unlike the scheduled backups: to encrypt it, \
+                 delete it and repeat the command with --backup-key-file"
+            ));
+        }
+
         let verified = load(&store, name, "verifying the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
         output::data(&match self.remote.output {
@@ -150,6 +158,12 @@ impl Run {
             Format::Json => format!("{:#}\n", verification_json(name, &Ok(summary(&verified)))),
         })
     }
+}
+
+/// Whether the server encrypts its scheduled backups. Returns false if the server does not say.
+async fn encrypts_backups(server: &Server) -> bool {
+    let response = server.call(server.backup().list(ListBackupsRequest {})).await;
+    response.is_ok_and(|list| !list.key_id.is_empty())
 }
 
 async fn fetch_snapshot(server: &Server, progress: &Progress) -> Result<Bytes, Failure> {

@@ -57,7 +57,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         rows: rows.collect(),
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
         facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
-        run: muster("backup run").flag("--to", destination),
+        run: muster("backup run").flag("--to", destination).flag("--backup-key-file", backup_key),
         test: command("backup test")
             .flag("--data-key-file", "DATA_KEY")
             .flag("--backup-key-file", backup_key),
