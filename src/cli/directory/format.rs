@@ -67,11 +67,21 @@ fn listed(removals: Option<&Removals>) -> &[Removal] {
 pub(crate) fn removals_table(removals: Option<&Removals>, now: Option<&Timestamp>) -> String {
     let row = |it: &Removal| [or_dash(&it.address), ago(it.time.as_ref(), now), it.reason.clone()];
     let rows: Vec<_> = listed(removals).iter().map(row).collect();
-    let text = table(["ADDRESS", "TIME", "REASON"], &rows);
+    table(["ADDRESS", "TIME", "REASON"], &rows) + &unlisted_line(removals)
+}
 
-    match total(removals).saturating_sub(rows.len().try_into().unwrap_or(u64::MAX)) {
-        0 => text,
-        further => format!("{text}and {further} more\n"),
+/// Removals that have not happened, and so have no time.
+pub(crate) fn planned_removals_table(removals: &Removals) -> String {
+    let row = |removal: &Removal| [or_dash(&removal.address), removal.reason.clone()];
+    let rows: Vec<_> = removals.listed.iter().map(row).collect();
+    table(["ADDRESS", "REASON"], &rows) + &unlisted_line(Some(removals))
+}
+
+fn unlisted_line(removals: Option<&Removals>) -> String {
+    let listed_count = u64::try_from(listed(removals).len()).unwrap_or(u64::MAX);
+    match total(removals).saturating_sub(listed_count) {
+        0 => String::new(),
+        further => format!("and {further} more\n"),
     }
 }
 

@@ -180,7 +180,7 @@ impl Add {
                  expires: {expires}\n\
                  start:   {command}\n\
                  Add the settings of the other replicas: certificates, data key, addresses.\n\
-                 The replica joins as an observer. It becomes a voter when it is up to date and\n\
+                 The replica joins as a learner. It becomes a voter when it is up to date and\n\
                  the number of voters stays odd: see muster replica list\n",
                 token.token
             ),

@@ -11,7 +11,7 @@ use super::{DocumentArgs, connectors, parse_failure};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::directory::format::{removals_json, removals_table};
+use crate::directory::format::{planned_removals_table, removals_json};
 use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
@@ -78,8 +78,7 @@ fn removals_text(removals: &Removals) -> String {
     if removals.total == 0 {
         return "\nfollowDirectory would remove nobody.\n".to_owned();
     }
-    let now = removals.listed.first().and_then(|removal| removal.time.as_ref());
-    format!("\nfollowDirectory would remove this access:\n{}", removals_table(Some(removals), now))
+    format!("\nfollowDirectory would remove this access:\n{}", planned_removals_table(removals))
 }
 
 fn report_lines(report: &CheckConnectorResponse) -> Vec<String> {
