@@ -138,7 +138,9 @@ async fn check_access(
     let users_dn = &settings.users.search.base_dn;
     let groups_dn = settings.groups.as_ref().map(|groups| &groups.search.base_dn);
     for dn in [Some(users_dn), groups_dn].into_iter().flatten() {
-        report.record(format!("read {dn}"), connection.read(dn, "objectClass").await)?;
+        let base = LdapSearch::at(dn.clone());
+        let found = connection.search(&base, "(objectClass=*)", &["objectClass".into()], 1).await;
+        report.record(format!("read {dn}"), found)?;
     }
     report.record(format!("read a user in {users_dn}"), read_any_user(connection, settings).await)
 }

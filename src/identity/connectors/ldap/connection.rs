@@ -11,7 +11,9 @@ use ldap3::{
 
 use super::super::error::ConnectorError;
 use super::entry::LdapEntry;
-use super::results::{self, BindKind, PASSWORD_POLICY_CONTROL, SIZE_LIMIT_EXCEEDED};
+use super::results::{
+    self, BindKind, NO_SUCH_OBJECT, PASSWORD_POLICY_CONTROL, SIZE_LIMIT_EXCEEDED,
+};
 use super::servers::Server;
 use super::settings::{LdapSearch, LdapSettings, presence_condition};
 use super::transport::{self, CloseReason, Transport};
@@ -23,6 +25,11 @@ const SEARCH_BIND_TIMEOUT: Duration = Duration::from_secs(5);
 const SEARCH_SECONDS_MAX: i32 = 10;
 /// Entries per page: LDAP servers limit the size of a result.
 const PAGE_SIZE: i32 = 100;
+
+const TOO_MANY_ENTRIES: ConnectorError = ConnectorError::InvalidResponse("too many entries found");
+/// An entry that a search has just found is no longer at its DN.
+pub(super) const ENTRY_GONE: ConnectorError =
+    ConnectorError::InvalidResponse("an entry was moved or deleted while it was read: try again");
 
 pub(super) struct LdapConnection {
     ldap: Ldap,
@@ -99,15 +106,13 @@ impl LdapConnection {
         result.map_err(|error| ldap_error(&self.close_reason, error))
     }
 
-    /// Reads one attribute of an entry.
+    /// Reads one attribute of an entry that is known to exist. Fails with [`ENTRY_GONE`] otherwise.
     pub(super) async fn read(
         &mut self,
         dn: &str,
         attribute: &str,
     ) -> Result<Option<LdapEntry>, ConnectorError> {
-        let place = LdapSearch::at(dn.to_owned());
-        let attributes = [attribute.to_owned()];
-        Ok(self.search(&place, "(objectClass=*)", &attributes, 1).await?.pop())
+        self.read_matching(dn, "(objectClass=*)", attribute).await
     }
 
     /// Whether an entry has an attribute that the search account may read.
@@ -116,9 +121,28 @@ impl LdapConnection {
         dn: &str,
         attribute: &str,
     ) -> Result<bool, ConnectorError> {
-        let place = LdapSearch::at(dn.to_owned());
         let filter = presence_condition(attribute);
-        Ok(!self.search(&place, &filter, &["objectClass".to_owned()], 1).await?.is_empty())
+        Ok(self.read_matching(dn, &filter, "objectClass").await?.is_some())
+    }
+
+    /// Reads one attribute of an entry, if the entry matches the filter.
+    async fn read_matching(
+        &mut self,
+        dn: &str,
+        filter: &str,
+        attribute: &str,
+    ) -> Result<Option<LdapEntry>, ConnectorError> {
+        let place = LdapSearch::at(dn.to_owned());
+        let attributes = [attribute.to_owned()];
+        let (mut entries, result) = self.first_entries(&place, filter, &attributes, 2).await?;
+        let result = result.ok_or(TOO_MANY_ENTRIES)?;
+
+        // The DN is not from the settings, so the usual advice about `baseDN` would mislead.
+        if result.rc == NO_SUCH_OBJECT {
+            return Err(ENTRY_GONE);
+        }
+        results::check(&result, self.search_bind)?;
+        Ok(entries.pop())
     }
 
     /// Adds the values of an attribute that the server has left out of `entry`. The limit on the
@@ -146,7 +170,7 @@ impl LdapConnection {
         max: usize,
     ) -> Result<Vec<LdapEntry>, ConnectorError> {
         let found = self.search_up_to(place, filter, attributes, max).await?;
-        found.ok_or(ConnectorError::InvalidResponse("too many entries found"))
+        found.ok_or(TOO_MANY_ENTRIES)
     }
 
     /// Searches entries. None if there are more than `max`.

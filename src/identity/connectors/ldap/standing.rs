@@ -1,6 +1,7 @@
 //! Asks whether known accounts are still in the directory. It never lists all users or the members
 //! of a group, so no limit of the server can make anybody seem absent.
 
+use std::slice;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -11,7 +12,7 @@ use muster_text::case;
 use super::super::directory::{KnownAccount, Question, SearchableDirectory, Standing};
 use super::super::error::ConnectorError;
 use super::active_directory::{SID, escape_bytes};
-use super::connection::LdapConnection;
+use super::connection::{ENTRY_GONE, LdapConnection};
 use super::entry::LdapEntry;
 use super::settings::{GroupSearch, LdapSearch, LdapSettings, UserSearch, presence_condition};
 use super::{LdapConnector, account, groups, run_with_timeout, servers};
@@ -66,7 +67,13 @@ impl Lookup<'_> {
         for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
             let entries = self.find_entries(some).await?;
             for account in some {
-                standings.push(self.standing(account, &entries).await?);
+                let mut standing = self.standing(account, &entries).await?;
+                // Moving or deleting a user is routine work, and must not fail the round.
+                if standing == Standing::Unknown(ENTRY_GONE) {
+                    let current = self.find_entries(slice::from_ref(account)).await?;
+                    standing = self.standing(account, &current).await?;
+                }
+                standings.push(standing);
             }
         }
 

@@ -1,6 +1,8 @@
 //! The LDAP connector with Active Directory: Samba, and a mock for what only Windows does.
 
 mod domain_controller;
+mod mock;
+mod moved_user;
 mod ranges;
 
 use std::fmt::Write as _;

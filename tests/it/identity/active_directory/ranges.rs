@@ -1,52 +1,10 @@
 //! Windows returns at most 1,500 values of an attribute at a time, and Samba all of them.
 
-use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-
 use muster_identity::connectors::ConnectorError;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::super::ldap_connector::check_password;
-
-const BIND_REQUEST: u8 = 0x60;
-const BIND_RESPONSE: u8 = 0x61;
-const SEARCH_REQUEST: u8 = 0x63;
-const SEARCH_ENTRY: u8 = 0x64;
-const SEARCH_DONE: u8 = 0x65;
-
-fn element(tag: u8, parts: &[Vec<u8>]) -> Vec<u8> {
-    let content = parts.concat();
-    [&[tag, 0x84][..], &u32::try_from(content.len()).unwrap().to_be_bytes(), &content].concat()
-}
-
-fn text(text: &str) -> Vec<u8> {
-    element(4, &[text.into()])
-}
-
-fn success(tag: u8) -> Vec<u8> {
-    element(tag, &[vec![10, 1, 0], text(""), text("")])
-}
-
-fn entry(dn: &str, attributes: &[(&str, &[String])]) -> Vec<u8> {
-    let attributes = attributes.iter().map(|(name, values)| {
-        let values: Vec<_> = values.iter().map(|value| text(value)).collect();
-        element(0x30, &[text(name), element(0x31, &values)])
-    });
-    element(SEARCH_ENTRY, &[text(dn), element(0x30, &attributes.collect::<Vec<_>>())])
-}
-
-/// The content of the next message.
-fn read_message(stream: &mut TcpStream) -> Option<Vec<u8>> {
-    let mut read = |count: usize| {
-        let mut bytes = vec![0; count];
-        stream.read_exact(&mut bytes).ok().map(|()| bytes)
-    };
-    let length = match usize::from(read(2)?[1]) {
-        short @ ..0x80 => short,
-        long => read(long - 0x80)?.iter().fold(0, |sum, byte| sum * 256 + usize::from(*byte)),
-    };
-    read(length)
-}
+use super::mock::{self, entry};
 
 /// `ann` is in 3,100 groups, of which a search finds three. `last_range` describes the last values.
 fn search(request: &str, last_range: &str) -> Vec<Vec<u8>> {
@@ -66,38 +24,8 @@ fn search(request: &str, last_range: &str) -> Vec<Vec<u8>> {
     }
 }
 
-fn serve(mut stream: TcpStream, last_range: &str) -> Option<()> {
-    loop {
-        let message = read_message(&mut stream)?;
-        let (id, request) = message.split_at(2 + usize::from(message[1]));
-        let responses = match request[0] {
-            BIND_REQUEST => vec![success(BIND_RESPONSE)],
-            SEARCH_REQUEST => {
-                let entries = search(&String::from_utf8_lossy(request), last_range);
-                [entries, vec![success(SEARCH_DONE)]].concat()
-            }
-            _ => return None,
-        };
-        let messages = responses.into_iter().flat_map(|it| element(0x30, &[id.to_vec(), it]));
-        stream.write_all(&messages.collect::<Vec<u8>>()).ok()?;
-    }
-}
-
-/// The configuration of a connector for a new server.
 fn start(last_range: &'static str) -> Value {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let host = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || serve(listener.accept().unwrap().0, last_range));
-    json!({
-        "host": host,
-        "insecureNoSSL": true,
-        "userSearch": {"baseDN": "dc=example", "username": "uid"},
-        "groupSearch": {
-            "baseDN": "dc=example",
-            "userMatchers": [{"userAttr": "memberOf", "groupAttr": "distinguishedName"}],
-            "nameAttr": "cn",
-        },
-    })
+    mock::start(move |request| Some(search(request, last_range)))
 }
 
 #[tokio::test]
