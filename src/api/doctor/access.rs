@@ -3,11 +3,23 @@
 use muster_proto::v1::DoctorFinding;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_views::group_health::expired_license_problem;
 use muster_views::shell::quote;
 
 use super::{Facts, advice, clusters};
 
-pub(super) fn license(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+pub(super) fn license(Facts { state, group, .. }: &Facts) -> Vec<DoctorFinding> {
+    if let Some(health) = &group.health
+        && health.problems.contains(&expired_license_problem())
+    {
+        let finding = advice(
+            "The license has expired.",
+            "Enter a new activation code.",
+            "muster license activate --no-register",
+        );
+        return vec![DoctorFinding { severity: "critical".to_owned(), ..finding }];
+    }
+
     if state.licensing().record().is_some() || state.enterprise().registration().is_some() {
         return Vec::new();
     }

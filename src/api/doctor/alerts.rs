@@ -12,6 +12,7 @@ use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::evaluation::resembles_production;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::Route;
+use muster_views::group_health::expired_license_problem;
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
 
@@ -68,7 +69,9 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
 }
 
 pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFinding> {
-    let health = group.health.clone().unwrap_or_default();
+    let mut health = group.health.clone().unwrap_or_default();
+    // The incident of an expired license has the right severity and remedy.
+    health.problems.retain(|problem| *problem != expired_license_problem());
     let severity = if health.level() == HealthLevel::Down { "critical" } else { "warning" };
     let of_group = health.problems.iter().map(|problem| DoctorFinding {
         severity: severity.to_owned(),
@@ -76,7 +79,11 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
     });
 
     // The health of the group has these already, and sooner.
-    let repeated = [FleetEventKind::ReplicaProblem, FleetEventKind::MemberUnreachable];
+    let repeated = [
+        FleetEventKind::ReplicaProblem,
+        FleetEventKind::MemberUnreachable,
+        FleetEventKind::RestoreQuarantined,
+    ];
     let mut incidents: Vec<_> =
         state.open_incidents().filter(|open| !repeated.contains(&open.problem().kind())).collect();
     incidents.sort_by_key(|incident| Reverse(incident.severity()));

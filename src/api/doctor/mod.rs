@@ -35,7 +35,7 @@ struct Check {
 
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
-    Check { name: "license", goal: "There is a license", find: access::license },
+    Check { name: "license", goal: "There is a valid license", find: access::license },
     Check { name: "auth", goal: "Auth is active", find: access::auth },
     Check { name: "tls", goal: "Connections are encrypted", find: access::tls },
     Check { name: "login", goal: "Users can log in", find: access::login },

@@ -30,6 +30,15 @@ const DESCRIBED_HERE: [&str; 6] = [
 /// The license in [`Expiry`].
 const LICENSE: &str = "the license";
 
+/// The problem that an expired license adds to the health of the group.
+pub fn expired_license_problem() -> String {
+    expiry_problem(LICENSE)
+}
+
+fn expiry_problem(subject: &str) -> String {
+    format!("{subject} has expired: renew it")
+}
+
 /// The value of `group.health`. It depends only on the other fields, so a client can also evaluate
 /// the response of an older release.
 pub fn evaluate(group: &GroupStatus) -> GroupHealth {
@@ -179,7 +188,7 @@ fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
             let notice =
                 if *warning_seconds == 0 { EXPIRY_NOTICE_SECONDS } else { *warning_seconds };
             if *seconds_left <= 0 {
-                expired.insert(format!("{subject} has expired: renew it"));
+                expired.insert(expiry_problem(&subject));
             } else if *seconds_left <= notice {
                 let left = format_duration(seconds_left.unsigned_abs().saturating_mul(1000));
                 soon.insert(format!("{subject} expires in {left}: renew it"));

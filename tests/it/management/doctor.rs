@@ -192,3 +192,21 @@ async fn a_cluster_moves_from_one_replica_to_a_balancer() {
     );
     admin.wait_passed("addresses");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_license_fails_its_check_and_is_one_problem() {
+    let mut admin = bare(1);
+    admin.relaunch(0, "");
+    let client = admin.replicas.client(0);
+    client.wait_newest_level().await;
+    admin.apply_remedy("license", &[], "");
+    client.activate_until(&code(), Some(1000)).await.unwrap();
+
+    assert_eq!(admin.wait_finding("license", "has expired")["severity"], "critical");
+    admin.wait_finding("problems", "Activate a new license");
+    assert_eq!(admin.findings("problems").len(), 1);
+
+    admin.apply_remedy("license", &[], "");
+    admin.wait_passed("license");
+    admin.wait_passed("problems");
+}
