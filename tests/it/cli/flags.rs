@@ -1,6 +1,6 @@
 //! Invalid values for every flag: an error message, but no panic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -18,28 +18,32 @@ const CONCURRENCY: usize = 8;
 #[test]
 fn invalid_flag_values_do_not_cause_panics() {
     let cli = Cli::new();
+    let mut definitions = muster_tools::program::definitions();
     let mut flags = BTreeMap::new();
-    collect_flags(&muster_tools::program::definitions(), &[], &mut flags);
+    collect_flags(&definitions, &[], &mut flags);
     assert!(flags.len() > 150, "{flags:?}");
+
+    // The parser gets every call in this process. All commands report its errors with the same
+    // code, so a real process is started only once for each value and kind of error.
     let huge = vec![b'x'; 100_000];
     let values: [&[u8]; 5] = [b"", b"\x01\n\x7f", b"\xff\xfe", &huge, b"-1"];
-    let calls: Vec<Vec<OsString>> = flags
-        .values()
-        .flat_map(|Flag { command, name, takes_host }| {
-            values.iter().map(move |value| {
-                let mut words: Vec<OsString> = command.iter().map(OsString::from).collect();
-                let mut joined = OsString::from(name);
-                joined.push("=");
-                // Alone, it is a valid host name, which the command would resolve.
-                if *takes_host && *value == b"-1" {
-                    joined.push("127.0.0.1:");
-                }
-                joined.push(OsStr::from_bytes(value));
-                words.push(joined);
-                words
-            })
-        })
-        .collect();
+    let mut calls = Vec::new();
+    for value in values {
+        let mut seen_errors = BTreeSet::new();
+        for flag in flags.values() {
+            let words = flag.call_with(value);
+            let arguments = [&[OsString::from("muster")], words.as_slice()].concat();
+            let needs_process = match definitions.try_get_matches_from_mut(arguments) {
+                Ok(_) => true,
+                Err(error) => seen_errors.insert(format!("{:?}", error.kind())),
+            };
+            if needs_process {
+                calls.push(words);
+            }
+        }
+    }
+    assert!(calls.len() > 150, "only {} calls reach a command", calls.len());
+
     std::thread::scope(|scope| {
         for share in 0..CONCURRENCY {
             let (cli, calls) = (&cli, &calls);
@@ -57,6 +61,22 @@ struct Flag {
     command: Vec<String>,
     name: String,
     takes_host: bool,
+}
+
+impl Flag {
+    fn call_with(&self, value: &[u8]) -> Vec<OsString> {
+        let mut argument = OsString::from(&self.name);
+        argument.push("=");
+        // Alone, `-1` is a valid host name, which the command would resolve.
+        if self.takes_host && value == b"-1" {
+            argument.push("127.0.0.1:");
+        }
+        argument.push(OsStr::from_bytes(value));
+
+        let mut words: Vec<OsString> = self.command.iter().map(OsString::from).collect();
+        words.push(argument);
+        words
+    }
 }
 
 /// Collects the flags with a value, by their name and description. So a flag that many commands share
