@@ -7,7 +7,8 @@ use clap::{ArgAction, Command};
 /// Replaces `--flag=true` with `--flag` and removes `--flag=false`. Invalid values stay, so that
 /// the parser rejects them. `words` starts with the program's name.
 pub(crate) fn normalize(program: impl FnOnce() -> Command, words: Vec<OsString>) -> Vec<OsString> {
-    if !words.iter().any(|word| word.to_string_lossy().contains('=')) {
+    // Building all commands takes longer than the rest of the parsing.
+    if !words.iter().filter_map(|word| word.to_str()).any(has_bool_value) {
         return words;
     }
 
@@ -34,6 +35,10 @@ pub(crate) fn normalize(program: impl FnOnce() -> Command, words: Vec<OsString>)
     }
     plain.extend(words);
     plain
+}
+
+fn has_bool_value(word: &str) -> bool {
+    word.split_once('=').is_some_and(|(_, value)| parse_bool(value).is_some())
 }
 
 /// The boolean flag of `command` that `word` sets, and its value.
