@@ -12,8 +12,8 @@
 set -euo pipefail
 etcd=${ETCD:-$(command -v etcd || true)}
 [[ -n $etcd ]] || { echo "no etcd found: install etcd-server or set ETCD" >&2; exit 2; }
-# shellcheck source=tests/bench/common.sh
-source "$(dirname "$0")/common.sh"
+# shellcheck source=tests/bench/measure.sh
+source "$(dirname "$0")/measure.sh"
 
 kill=
 if [[ ${1:-} == --kill ]]; then kill=yes && shift; fi
@@ -38,17 +38,13 @@ start_etcd() {
   pids[e$1]=$!
 }
 
-muster_targets=("${targets[@]}")
 start_muster() { start_replica "$1"; }
 
 for n in 0 1 2; do start_etcd "$n" && start_muster "$n"; done
 wait_ready
 activate_license
 
-field() { sed -n "s/.*\"$1\":\([0-9.]*\).*/\1/p"; }
-median() { sort -g | awk '{v[NR]=$1} END {print NR % 2 ? v[(NR+1)/2] : (v[NR/2]+v[NR/2+1])/2}'; }
-
-# Print the number of the leader.
+# Prints the number of the leader.
 etcd_leader() {
   local n status
   for n in 0 1 2; do
@@ -59,23 +55,6 @@ etcd_leader() {
     fi
   done
   return 1
-}
-muster_leader() {
-  local n
-  for n in 0 1 2; do
-    if curl -sf -m 2 -o "$work/leaderz" "http://127.0.0.1:$((port + 10 + n))/leaderz"; then
-      echo "$n" && return
-    fi
-  done
-  return 1
-}
-
-# The targets with the leader first.
-leader_first() {
-  local -n of_name=${1}_targets
-  local leader
-  until leader=$("${1}_leader"); do sleep 0.1; done
-  echo "${of_name[@]:leader}" "${of_name[@]:0:leader}"
 }
 
 # kill_round NAME COMMAND…: runs a load, kills the leader, and prints the longest time without a
@@ -112,39 +91,6 @@ if [[ $kill ]]; then
   exit
 fi
 
-# cpu_sample NAME: the time, and the CPU times of the three servers and of the load, in seconds.
-cpu_sample() {
-  local prefix=${1:0:1}
-  awk -v now="$(date +%s.%N)" -v hz="$(getconf CLK_TCK)" '
-    {ticks[NR > 3] += $14 + $15}
-    END {print now, ticks[0] / hz, ticks[1] / hz}' \
-    "/proc/${pids[${prefix}0]}/stat" "/proc/${pids[${prefix}1]}/stat" "/proc/${pids[${prefix}2]}/stat" \
-    "/proc/${pids[load]}/stat"
-}
-
-# measure NAME SUBCOMMAND CLIENTS: writes to $work/NAME.round the rate, p50 and p99 in ms, the CPU microseconds per
-# request of the servers and of the client, and the errors. The CPU time is from within the measured seconds.
-measure() {
-  local name=$1 ordered first last report
-  read -r -a ordered <<<"$(leader_first "$name")"
-  rm -f "$work/load.log"
-  "$muster" bench "$2" --json --clients "$3" --seconds "$seconds" --warm-up 1 --target "${ordered[@]}" \
-    >"$work/load.log" 2>&1 &
-  pids[load]=$!
-  [[ $name == etcd ]] || wait_for load grep -qs '^registered' "$work/load.log"
-  sleep 1
-  first=$(cpu_sample "$name")
-  sleep "$((seconds - 1)).6"
-  last=$(cpu_sample "$name")
-  wait "${pids[load]}" || { cat "$work/load.log" >&2; exit 1; }
-  unset 'pids[load]'
-  report=$(for key in rate p50_ms p99_ms errors; do field "$key" <"$work/load.log"; done | xargs)
-  awk '{
-    requests = $1 * ($8 - $5)
-    print $1, $2, $3, 1e6 * ($9 - $6) / requests, 1e6 * ($10 - $7) / requests, $4
-  }' <<<"$report $first $last" >"$work/$name.round"
-}
-
 # print_row CLIENTS ROUND: prints a line with six figures of each system and three ratios.
 print_row() {
   awk -v clients="$1" -v round="$2" '{
@@ -161,8 +107,8 @@ printf '%-7s %-6s | %s | %s | %5s %5s %5s\n' clients round "$columns" "$columns"
 for c in "${clients[@]}"; do
   : >"$work/rounds"
   for round in $(seq "$rounds"); do
-    measure etcd etcd "$c"
-    measure muster heartbeat "$c"
+    measure etcd etcd "$c" "$seconds"
+    measure muster heartbeat "$c" "$seconds"
     paste -d ' ' "$work/etcd.round" "$work/muster.round" | awk '{print $0, $7 / $1, $8 / $2, $9 / $3}' |
       tee -a "$work/rounds" | print_row "$c" "$round"
   done
