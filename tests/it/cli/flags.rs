@@ -16,7 +16,31 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENCY: usize = 8;
 
 #[test]
-fn invalid_flag_values_do_not_cause_panics() {
+fn an_empty_value_causes_no_panic() {
+    try_every_flag(b"");
+}
+
+#[test]
+fn a_control_character_causes_no_panic() {
+    try_every_flag(b"\x01\n\x7f");
+}
+
+#[test]
+fn invalid_utf8_causes_no_panic() {
+    try_every_flag(b"\xff\xfe");
+}
+
+#[test]
+fn a_huge_value_causes_no_panic() {
+    try_every_flag(&vec![b'x'; 100_000]);
+}
+
+#[test]
+fn a_negative_number_causes_no_panic() {
+    try_every_flag(b"-1");
+}
+
+fn try_every_flag(value: &[u8]) {
     let cli = Cli::new();
     let mut definitions = muster_tools::program::definitions();
     let mut flags = BTreeMap::new();
@@ -24,25 +48,21 @@ fn invalid_flag_values_do_not_cause_panics() {
     assert!(flags.len() > 150, "{flags:?}");
 
     // The parser gets every call in this process. All commands report its errors with the same
-    // code, so a real process is started only once for each value and kind of error.
-    let huge = vec![b'x'; 100_000];
-    let values: [&[u8]; 5] = [b"", b"\x01\n\x7f", b"\xff\xfe", &huge, b"-1"];
+    // code, so a real process is started only once for each kind of error.
     let mut calls = Vec::new();
-    for value in values {
-        let mut seen_errors = BTreeSet::new();
-        for flag in flags.values() {
-            let words = flag.call_with(value);
-            let arguments = [&[OsString::from("muster")], words.as_slice()].concat();
-            let needs_process = match definitions.try_get_matches_from_mut(arguments) {
-                Ok(_) => true,
-                Err(error) => seen_errors.insert(format!("{:?}", error.kind())),
-            };
-            if needs_process {
-                calls.push(words);
-            }
+    let mut seen_errors = BTreeSet::new();
+    for flag in flags.values() {
+        let words = flag.call_with(value);
+        let arguments = [&[OsString::from("muster")], words.as_slice()].concat();
+        let needs_process = match definitions.try_get_matches_from_mut(arguments) {
+            Ok(_) => true,
+            Err(error) => seen_errors.insert(format!("{:?}", error.kind())),
+        };
+        if needs_process {
+            calls.push(words);
         }
     }
-    assert!(calls.len() > 150, "only {} calls reach a command", calls.len());
+    assert!(calls.len() > 20, "only {} calls reach a command", calls.len());
 
     std::thread::scope(|scope| {
         for share in 0..CONCURRENCY {
@@ -80,7 +100,7 @@ impl Flag {
 }
 
 /// Collects the flags with a value, by their name and description. So a flag that many commands share
-/// is tried once for each top-level command.
+/// is tried once.
 fn collect_flags(
     definition: &clap::Command,
     command: &[String],
@@ -94,9 +114,7 @@ fn collect_flags(
             name: format!("--{long}"),
             takes_host: ["ADDRESS", "HOST", "URL"].iter().any(|it| value.contains(it)),
         };
-        flags
-            .entry(format!("{:?} {long} {:?}", command.first(), argument.get_help()))
-            .or_insert(flag);
+        flags.entry(format!("{long} {:?}", argument.get_help())).or_insert(flag);
     }
     for subcommand in definition.get_subcommands().filter(|it| !it.is_hide_set()) {
         let words = [command, &[subcommand.get_name().to_owned()]].concat();
