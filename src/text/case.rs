@@ -25,6 +25,18 @@ pub fn is_same(one: &str, other: &str) -> bool {
 mod tests {
     use super::*;
 
+    /// The tables of `to_lowercase`, `to_uppercase` and `is_whitespace` come with the compiler. With
+    /// other tables, replicas of two releases would store different names for one log entry.
+    #[test]
+    fn the_compiler_has_the_unicode_version_of_the_stored_names() {
+        assert_eq!(
+            char::UNICODE_VERSION,
+            (17, 0, 0),
+            "fold the letters that the new version adds or changes as before, and only then change \
+             this test"
+        );
+    }
+
     #[test]
     fn only_the_case_is_ignored() {
         for (one, other) in [

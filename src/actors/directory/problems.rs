@@ -93,17 +93,17 @@ impl Report {
     }
 
     fn set_gauges(&self) {
-        let labels = [("connector", self.connector.clone())];
+        let connector = self.connector.clone();
         let seconds = |micros: u64| to_f64(micros / 1_000_000);
 
         let held = u32::try_from(self.held).unwrap_or(u32::MAX);
-        gauge!("muster_directory_held_removals", &labels).set(held);
+        gauge!("muster_directory_held_removals", "connector" => connector.clone()).set(held);
         if self.is_polled {
             let all_checked_us = self.status.users_checked_us.min(self.status.groups_checked_us);
-            gauge!("muster_directory_last_check_timestamp_seconds", &labels)
+            gauge!("muster_directory_last_check_timestamp_seconds", "connector" => connector)
                 .set(seconds(all_checked_us));
         } else {
-            gauge!("muster_scim_last_request_timestamp_seconds", &labels)
+            gauge!("muster_scim_last_request_timestamp_seconds", "connector" => connector)
                 .set(seconds(self.status.scim_request_us));
         }
     }

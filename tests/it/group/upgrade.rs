@@ -34,10 +34,16 @@ const THIRD: Release = Release {
     feature_level: 3,
     refusal: "but this release supports only up to 3",
 };
-const PREVIOUS: Release = Release {
+const FOURTH: Release = Release {
     commit: "8638f01",
     feature_level: 4,
     refusal: "but this release supports only up to 4",
+};
+/// Version 0.5.0.
+const PREVIOUS: Release = Release {
+    commit: "7696487",
+    feature_level: 5,
+    refusal: "but this release supports only up to 5",
 };
 
 impl Release {
@@ -237,7 +243,7 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 }
 
 mod older_releases {
-    use super::{FIRST, SECOND, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
+    use super::{FIRST, FOURTH, SECOND, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
@@ -252,6 +258,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_third_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&THIRD).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_fourth_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&FOURTH).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,7 @@ use serde_json::{Deserializer, Value};
 use super::command_line::commands;
 use super::list::{List, is_new_release};
 use crate::support::auth::{ROOT_TOKEN, activate_auth, root_cli};
+use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::operator::join_command;
 use crate::support::process::Process;
@@ -16,7 +17,15 @@ use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
 /// Objects whose keys are data, such as the names of replicas.
-const MAPS: [&str; 4] = ["labels", "round_trips_us", "errors_by_code", "errors_by_cause"];
+const MAPS: [&str; 7] = [
+    "labels",
+    "round_trips_us",
+    "errors_by_code",
+    "errors_by_cause",
+    "bindings",
+    "role_bindings",
+    "Config",
+];
 
 /// Commands that need other servers or a stuck group, each with a command whose format it shares.
 const NOT_RUN: [(&str, &str); 4] = [
@@ -26,12 +35,23 @@ const NOT_RUN: [(&str, &str); 4] = [
     ("replica abandon", "replica promote"),
 ];
 
+/// Commands that need a held removal, a reused address, or a project or repo of a cluster.
+const NOT_RECORDED: [&str; 5] = [
+    "directory approve",
+    "directory discard",
+    "user release",
+    "auth check project",
+    "auth check repo",
+];
+
 const SMALL_LOAD: &str = "--json --clients=1 --connections=1 --seconds=1 --warm-up=0 --clusters=1";
 
 /// Runs commands, and lists the keys of their output.
 struct Recorder {
     cli: Cli,
     list: List,
+    /// Names the file with the group's data key.
+    key_flag: String,
 }
 
 impl Recorder {
@@ -100,11 +120,14 @@ async fn keys_of_json_output_stay() {
         [&key, "--region=eu", "--zone=a", "--heartbeat-grace=1s", "--allow-mock-connectors"];
     let mut replicas = Replicas::start_first(3, Setup::with_flags(&flags));
     activate_auth(&replicas.client(0)).await;
-    let mut recorder = Recorder { cli: root_cli(&replicas, 0), list: List::default() };
+    let cli = root_cli(&replicas, 0);
+    let mut recorder = Recorder { cli, list: List::default(), key_flag: key.clone() };
     fs::write(recorder.cli.home().join("root"), ROOT_TOKEN).unwrap();
 
     record_fleet(&mut recorder, &replicas).await;
     record_administration(&mut recorder, &replicas);
+    record_lists(&mut recorder);
+    record_users(&mut recorder);
     record_management(&mut recorder).await;
     record_membership(&mut recorder, &mut replicas);
     record_recovery(&mut recorder, &mut replicas).await;
@@ -227,6 +250,57 @@ fn record_administration(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record("auth session revoke", "--user=kilgore@kilgore.trout");
 }
 
+fn record_lists(recorder: &mut Recorder) {
+    for command in [
+        "auth get cluster",
+        "auth get enterprise",
+        "auth get-groups",
+        "config get active-context",
+        "config get active-enterprise-context",
+        "config get metrics",
+        "config list context",
+        "doctor",
+        "enterprise get-state",
+        "enterprise pause-status",
+        "export",
+        "idp get-config",
+        "idp list-connector",
+        "license get-state",
+        "license list-clusters",
+        "whoami",
+    ] {
+        recorder.record(command, "");
+    }
+    recorder.record("auth get project", "default");
+    recorder.record("auth get repo", "images");
+    recorder.record("auth get-robot-token", "ci");
+    recorder.record("auth roles-for-permission", "REPO_READ");
+    fs::write(recorder.cli.home().join("license"), code()).unwrap();
+    recorder.record("license inspect", "license");
+
+    let client = "{id: app, name: App, redirect_uris: ['http://app.example/callback']}";
+    recorder.cli.ok_with(&["idp", "create-client"], client);
+    recorder.record("idp list-client", "");
+    recorder.record("idp get-client", "app");
+    recorder.record("idp get-connector", "m");
+    recorder.record("idp check-connector", "m");
+}
+
+/// The benchmark of logins has left an account of the connector `m`.
+fn record_users(recorder: &mut Recorder) {
+    recorder.record_with("user list", "", &["/accounts/0"]);
+    recorder.record("user describe", "kilgore@kilgore.trout");
+    recorder.run("idp delete-connector m");
+    recorder.record("user forget", "--connector=m --yes");
+
+    let token = "a-token-for-scim-of-more-than-32-characters";
+    let connector =
+        format!("{{id: s, name: s, type: mockCallback, config: {{scimToken: {token}}}}}");
+    recorder.cli.ok_with(&["idp", "create-connector"], &connector);
+    recorder.record_with("directory list", "", &["/directories/0"]);
+    recorder.record("directory describe", "s");
+}
+
 /// A managed cluster has a policy for a project that it lacks.
 async fn record_management(recorder: &mut Recorder) {
     recorder.record("fleet enrollment-token create", "");
@@ -256,6 +330,7 @@ async fn record_management(recorder: &mut Recorder) {
     fs::write(home.join("f.yaml"), file).unwrap();
     recorder.record("diff", "-f f.yaml");
     recorder.record("apply", "-f f.yaml");
+    recorder.record("fleet delete", "edge --yes");
 }
 
 fn record_membership(recorder: &mut Recorder, replicas: &mut Replicas) {
@@ -290,6 +365,8 @@ async fn record_recovery(recorder: &mut Recorder, replicas: &mut Replicas) {
     recorder.record("backup list", "--from=backups");
     recorder.record("backup restore", "latest --from=backups --data=from-backup");
     recorder.record("backup verify", "--from=backups");
+    let key = recorder.key_flag.clone();
+    recorder.record("backup test", &format!("--from=backups {key}"));
     let backup = fs::read_dir(recorder.cli.home().join("backups")).unwrap().next().unwrap();
     fs::write(backup.unwrap().path(), "damaged").unwrap();
     recorder.record("backup verify", "--from=backups --all");
@@ -322,10 +399,14 @@ fn assert_all_commands_are_recorded(list: &List) {
         matches!(flag.get_long(), Some("output-format" | "json"))
             || flag.get_possible_values().iter().any(|value| value.matches("json", false))
     };
+    let mut missing = Vec::new();
     for (name, _) in commands().iter().filter(|(_, it)| it.get_arguments().any(is_json_flag)) {
         let name = name.trim_start_matches("muster ");
         let name = NOT_RUN.iter().find(|(it, _)| *it == name).map_or(name, |(_, other)| other);
         let is_recorded = list.items().any(|item| item.starts_with(&format!("{name} ")));
-        assert!(is_recorded, "add the command `{name}` to this test");
+        if !is_recorded && !NOT_RECORDED.contains(&name) {
+            missing.push(name.to_owned());
+        }
     }
+    assert!(missing.is_empty(), "add these commands to this test: {missing:?}");
 }
