@@ -9,32 +9,52 @@ if [ -z "${MUSTER_TEST_REPORT:-}" ]; then
 fi
 export MUSTER_TEST_REPORT MUSTER_TEST_SKIPPED=$MUSTER_TEST_REPORT/skipped
 
+slowest_tests_shown=20
+
 # step NAME COMMAND…
 step() {
   local name=$1 start=$SECONDS
   shift
   printf '\n== %s\n' "$name"
-  "$@"
-  printf -- '-- %s: %d s\n' "$name" $((SECONDS - start)) | tee -a "$MUSTER_TEST_REPORT/times"
+  # In a subshell, so that the processor time does not include steps in the background that end meanwhile.
+  (
+    TIMEFORMAT='%0U %0S'
+    usage=$MUSTER_TEST_REPORT/usage-$BASHPID
+    { time "$@" 2>&3 3>&-; } 3>&2 2>"$usage"
+    read -r user system <"$usage"
+    printf -- '-- %s: %d s, and %d s of CPU time\n' "$name" $((SECONDS - start)) $((user + system)) |
+      tee -a "$MUSTER_TEST_REPORT/times"
+  )
 }
 
-# The process groups of the steps whose output and result follow in finish_background.
-background=()
+# The process groups of the steps whose output and result follow in finish_background, by name.
+declare -A background=()
 
+output_of() {
+  printf '%s\n' "$MUSTER_TEST_REPORT/background-$$-${1//\//-}"
+}
+
+# in_background NAME COMMAND…
 in_background() {
   set -m
-  step "$@" >"$MUSTER_TEST_REPORT/background-$$-${#background[@]}" 2>&1 </dev/null &
+  step "$@" >"$(output_of "$1")" 2>&1 </dev/null &
   set +m
-  background+=($!)
+  background[$1]=$!
 }
 
+# finish_background [NAME…] waits for those of these steps that were started; without a name, for all.
 finish_background() {
-  local at result=0
-  for at in "${!background[@]}"; do
-    wait "${background[at]}" || result=$?
-    cat "$MUSTER_TEST_REPORT/background-$$-$at"
+  local name result=0
+  if [ $# = 0 ]; then
+    set -- "${!background[@]}"
+  fi
+  for name; do
+    if [ -n "${background[$name]:-}" ]; then
+      wait "${background[$name]}" || result=$?
+      cat "$(output_of "$name")"
+      unset 'background[$name]'
+    fi
   done
-  background=()
   return "$result"
 }
 
@@ -45,6 +65,23 @@ print_section() {
   fi
 }
 
+print_times() {
+  if [ -s "$MUSTER_TEST_REPORT/durations" ]; then
+    sort -rn "$MUSTER_TEST_REPORT/durations" | sed -n "1,${slowest_tests_shown}p" >"$MUSTER_TEST_REPORT/slowest"
+  fi
+  print_section times "time of each step; those in the background overlap with others"
+  print_section slowest "the slowest tests in Rust"
+}
+
+print_findings() {
+  if [ -s "$MUSTER_TEST_SKIPPED" ]; then
+    sort -u -o "$MUSTER_TEST_SKIPPED" "$MUSTER_TEST_SKIPPED"
+  fi
+  print_section skipped "skipped tests, and how to enable them"
+  print_section flaky "flaky tests, which passed when they were repeated"
+  print_section failed "failed tests"
+}
+
 finish() {
   local result=$?
   if [ ${#background[@]} != 0 ]; then
@@ -52,16 +89,9 @@ finish() {
   fi
   "$owns_report" || return 0
 
-  # After a failure, the times would push its message out of sight.
-  if [ "$result" = 0 ]; then
-    print_section times "time of each step; those in the background overlap with others"
-  fi
-  if [ -s "$MUSTER_TEST_SKIPPED" ]; then
-    sort -u -o "$MUSTER_TEST_SKIPPED" "$MUSTER_TEST_SKIPPED"
-  fi
-  print_section skipped "skipped tests, and how to enable them"
-  print_section flaky "flaky tests, which passed when they were repeated"
-  print_section failed "failed tests"
+  print_times
+  # Skipped, flaky and failed tests come last, so that the times never push them out of sight.
+  print_findings
   rm -rf "$MUSTER_TEST_REPORT"
 }
 trap finish EXIT

@@ -44,3 +44,8 @@ shutil.copy("Cargo.lock", source)
 generator = source / "proto/generate/Cargo.toml"
 if generator.exists():
     generator.write_text(generator.read_text().replace("muster-proto-support.workspace = true\n", ""))
+
+# Release 7696487 enables macros of actix-web that it does not use, for which cargo would compile that crate again.
+if (source / "src/api/doctor").exists():
+    unused = 'actix-web = { version = "4", default-features = false, features = ["macros"] }'
+    manifest.write_text(manifest.read_text().replace(unused, 'actix-web = { version = "4", default-features = false }'))

@@ -6,6 +6,7 @@ import re
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from pathlib import Path
 
 import report
 import rust
@@ -32,6 +33,7 @@ def run_rust_tests(executor: Executor, tests: list[Test]) -> bool:
             test = running[done]
             attempts = done.result()
             report.record(test, attempts)
+            report.record_duration(test, attempts)
             for attempt in attempts:
                 if attempt.has_passed:
                     print(f"ok {attempt.seconds:6.1f} s  {test.name}", flush=True)
@@ -59,6 +61,7 @@ def parse_arguments() -> argparse.Namespace:
 
     rust_mode = modes.add_parser("rust", help="the Rust tests of suites")
     rust_mode.add_argument("--only", default="", metavar="REGEX", help="select tests by their names")
+    rust_mode.add_argument("--built", type=Path, metavar="FILE", help="the messages of a build, instead of building")
     rust_mode.add_argument("suites", nargs="+")
 
     script_mode = modes.add_parser("script", help="a suite that is one command")
@@ -76,7 +79,9 @@ def main() -> int:
         signal.signal(number, lambda *_: executor.stopping.set())
 
     if arguments.mode == "rust":
-        tests = [test for test in rust.find(arguments.suites) if re.search(arguments.only, test.name)]
+        messages = arguments.built.read_text() if arguments.built else rust.build()
+        tests = rust.find(rust.test_binaries(messages), arguments.suites)
+        tests = [test for test in tests if re.search(arguments.only, test.name)]
         has_passed = run_rust_tests(executor, tests)
     else:
         test = Test(arguments.name, arguments.command, arguments.limit, arguments.may_repeat)

@@ -59,7 +59,8 @@ class Executor:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                start_new_session=True,
+                # Not a session: Linux shares the processors equally among sessions, whatever `nice` says.
+                process_group=0,
             )
             code = self.wait(process, begun + test.limit_seconds)
             stop_group(process)

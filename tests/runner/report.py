@@ -1,4 +1,4 @@
-"""Adds failed and flaky tests to the report that tests/steps.sh prints at the end."""
+"""Adds failed and flaky tests, and the durations of tests, to the report that tests/steps.sh prints at the end."""
 
 import os
 import re
@@ -31,13 +31,23 @@ def message(output: str) -> list[str]:
     return panic
 
 
+def add(section: str, text: str) -> None:
+    folder = os.environ.get("MUSTER_TEST_REPORT")
+    if folder:
+        with Path(folder, section).open("a") as file:
+            file.write(text)
+
+
 def record(test: Test, attempts: list[Attempt]) -> None:
     failures = [attempt for attempt in attempts if not attempt.has_passed]
-    folder = os.environ.get("MUSTER_TEST_REPORT")
-    if not failures or not folder:
+    if not failures:
         return
 
     section = "flaky" if attempts[-1].has_passed else "failed"
     details = "".join(f"    {line}\n" for line in message(failures[-1].output))
-    with Path(folder, section).open("a") as file:
-        file.write(f"{test.name}\n{details}")
+    add(section, f"{test.name}\n{details}")
+
+
+def record_duration(test: Test, attempts: list[Attempt]) -> None:
+    seconds = sum(attempt.seconds for attempt in attempts)
+    add("durations", f"{seconds:6.1f} s  {test.name}\n")

@@ -25,10 +25,15 @@ class Binary:
         return {line.removesuffix(": test") for line in lines if line.endswith(": test")}
 
 
-def build() -> list[Binary]:
+def build() -> str:
+    """Returns cargo's messages, which name the files that it has built."""
     command = ["cargo", "build", "--workspace", "--all-targets", "--message-format=json-render-diagnostics"]
+    return subprocess.check_output(command, cwd=ROOT, text=True)
+
+
+def test_binaries(messages: str) -> list[Binary]:
     binaries = []
-    for line in subprocess.check_output(command, cwd=ROOT, text=True).splitlines():
+    for line in messages.splitlines():
         built = json.loads(line)
         if built.get("executable") and built["profile"]["test"]:
             binaries.append(Binary(built["target"]["name"], built["executable"], Path(built["manifest_path"]).parent))
@@ -46,11 +51,11 @@ def suite_of(binary: Binary, name: str) -> str:
     return "integration"
 
 
-def find(suites: list[str]) -> list[Test]:
+def find(binaries: list[Binary], suites: list[str]) -> list[Test]:
     """The tests of these suites. The short ones come last, so that no processor waits at the end."""
     short: list[Test] = []
     long: list[Test] = []
-    for binary in build():
+    for binary in binaries:
         for name in sorted(binary.listed() - binary.listed("--ignored")):
             suite = suite_of(binary, name)
             if suite not in suites:

@@ -5,7 +5,14 @@ use std::time::{Duration, Instant};
 
 /// Long enough for a busy machine with two cores.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Many probes start a process. A pause in proportion to their cost leaves the processors to the
+/// other tests, and a cheap probe still sees a state that lasts only for a moment.
+fn pause_after(probe_started: Instant) -> Duration {
+    (probe_started.elapsed() * 5).clamp(PAUSE_MIN, PAUSE_MAX)
+}
 
 /// Waits until `probe` returns a value.
 pub(crate) fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
@@ -16,12 +23,13 @@ pub(crate) fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
 pub(crate) fn within<T>(timeout: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + timeout;
     loop {
+        let started = Instant::now();
         if let Some(found) = probe() {
             return found;
         }
         assert!(Instant::now() < deadline, "timeout after {timeout:?}, waiting for {what}");
         #[expect(clippy::disallowed_methods, reason = "polls with a timeout")]
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(pause_after(started));
     }
 }
 
@@ -33,6 +41,7 @@ where
 {
     let deadline = Instant::now() + TIMEOUT;
     loop {
+        let started = Instant::now();
         match probe().await {
             Ok(found) => return found,
             Err(error) => assert!(
@@ -40,6 +49,6 @@ where
                 "timeout after {TIMEOUT:?}, waiting for {what}; last error: {error}"
             ),
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(pause_after(started)).await;
     }
 }
