@@ -23,7 +23,7 @@ use muster_replica::{Call, CallError, Command};
 use muster_state::LogTime;
 use muster_state::auth::AuthState;
 use muster_state::level::Feature;
-use muster_state::secret::token_digest;
+use muster_state::secret::{Digest, token_digest};
 
 use super::own_call;
 use crate::context::ServerContext;
@@ -47,9 +47,13 @@ pub struct SessionActor {
 /// reply is the root token.
 pub struct ActivateWithRootToken(pub String);
 
-/// Replaces all root tokens by the given token, or by a generated one if the string is empty. The
-/// reply is the new root token.
-pub struct ReplaceRootToken(pub String);
+/// Replaces all root tokens. The reply is the new root token.
+pub struct ReplaceRootToken {
+    /// If it is empty, a token is generated.
+    pub token: String,
+    /// The token in this replica's file, which no later start may apply.
+    pub configured: Option<Digest>,
+}
 
 /// Generates a token for a robot. The reply is the token.
 pub struct CreateRobotToken {
@@ -129,9 +133,17 @@ impl Handler<Request<ReplaceRootToken, String>> for SessionActor {
         request: Request<ReplaceRootToken, String>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        self.issue(request.call, request.message.0, |token_digest| RotateRootToken {
+        let ReplaceRootToken { token, configured } = request.message;
+        let mut configured_digest = Vec::new();
+        if let Some(digest) = configured
+            && self.server.reader.with_local(|state| state.has(Feature::RetiredRootToken))
+        {
+            configured_digest = digest.to_vec();
+        }
+        self.issue(request.call, token, |token_digest| RotateRootToken {
             token_digest,
             at_once: TOKENS_PER_BATCH,
+            configured_digest: configured_digest.into(),
         })
     }
 }

@@ -37,7 +37,7 @@ impl Settings {
         !self.values(SETTING).is_empty()
     }
 
-    pub(super) fn has_file_for(&self, variable: &str) -> bool {
+    pub fn has_file_for(&self, variable: &str) -> bool {
         self.variable_files().iter().any(|file| file.name == variable)
     }
 

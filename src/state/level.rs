@@ -10,7 +10,7 @@ use crate::{State, rejection};
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;
 
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -83,6 +83,8 @@ pub enum Feature {
     ComposedEmoji,
     /// Access follows the directories of connectors, through LDAP and SCIM.
     Directories,
+    /// A rotation of the root token also revokes the token in the replicas' file.
+    RetiredRootToken,
 }
 
 impl Feature {
@@ -120,6 +122,7 @@ impl Feature {
             | Self::PolicyTakeover
             | Self::ComposedEmoji
             | Self::Directories => 5,
+            Self::RetiredRootToken => 6,
         }
     }
 }

@@ -191,9 +191,11 @@ fn random_auth_command(rng: &mut SeededRng, id: String) -> Kind {
             let token_digest = random_token(rng);
             Kind::RestoreToken(RestoreToken { subject: robot, token_digest, expires_us })
         }
-        80..83 => {
-            Kind::RotateRootToken(RotateRootToken { token_digest: digest_of_token(0), at_once: 1 })
-        }
+        80..83 => Kind::RotateRootToken(RotateRootToken {
+            token_digest: digest_of_token(0),
+            at_once: 1,
+            ..RotateRootToken::default()
+        }),
         83..97 => Kind::ModifyRoleBinding(ModifyRoleBinding {
             resource: Some(Resource { r#type: ResourceType::Cluster.into(), name: String::new() }),
             principal: if rng.permille(200) { "pach:root".into() } else { robot },

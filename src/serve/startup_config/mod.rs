@@ -20,6 +20,7 @@ use muster_config::{PachydermEnvironment, Settings};
 use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
+use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
 use self::plan::{Mistake, Plan, Planner};
@@ -63,7 +64,7 @@ impl StartupConfig {
             // Unchanged parts stay as they are, because a newer replica may have written others.
             let changes = match &self.applied {
                 Some(applied) => self.wanted.changes_since(applied),
-                None => self.wanted.clone(),
+                None => self.first_changes().await,
             };
             let plan = self.plan(&changes).await;
             if !plan.mistakes.is_empty() {
@@ -104,6 +105,27 @@ impl StartupConfig {
             // The first scheduled backup may have been written before there was anything to keep.
             self.server.backup.notify(BackUpSoon);
         }
+    }
+
+    /// Everything that is wanted, except for a replaced root token in a file that has not changed
+    /// since the start. Otherwise each restart would undo a rotation.
+    async fn first_changes(&self) -> PachydermEnvironment {
+        let mut changes = self.wanted.clone();
+        let Some(token) = &self.wanted.root_token else { return changes };
+        let is_unchanged = self.wanted.root_token == self.server.config.environment.root_token;
+        if !is_unchanged || !self.settings.has_file_for("AUTH_ROOT_TOKEN") {
+            return changes;
+        }
+
+        let state = self.current_state().await;
+        if state.auth().tokens().is_revoked(&token_digest(token.expose())) {
+            tracing::warn!(
+                "ignoring the root token in the file, which was replaced: store the current token \
+                 there, or a new one"
+            );
+            changes.root_token = None;
+        }
+        changes
     }
 
     /// A leaked token must end even while another file has a mistake.

@@ -202,8 +202,9 @@ async fn apply_root_token(server: &'static ServerContext, token: &Secret) -> Res
         Err(CallError::Rejected(rejection))
             if rejection.kind() == RejectionKind::AuthAlreadyActivated =>
         {
-            let token = ReplaceRootToken(token.expose().to_owned());
-            server.session.send(call_as(Internal::AuthServer), token).await.map(drop)
+            let replacement =
+                ReplaceRootToken { token: token.expose().to_owned(), configured: None };
+            server.session.send(call_as(Internal::AuthServer), replacement).await.map(drop)
         }
         activated => activated.map(drop),
     }

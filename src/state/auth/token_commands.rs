@@ -211,6 +211,10 @@ impl ReplicatedCommand for RotateRootToken {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let entry = state.entry();
+        let mut configured = None;
+        if state.has(Feature::RetiredRootToken) && !self.configured_digest.is_empty() {
+            configured = Some(secret::read("configured_digest", &self.configured_digest)?);
+        }
         let auth = &mut state.auth;
         let digest = secret::read("token_digest", &self.token_digest)?;
         let is_root_token =
@@ -222,6 +226,9 @@ impl ReplicatedCommand for RotateRootToken {
 
         auth.tokens.revoke(&digest, entry.index);
         auth.tokens.revoke_subject(principal::ROOT, entry.index, deleted_at_once(self.at_once));
+        if let Some(configured) = configured {
+            auth.tokens.revoke_unissued(configured, entry.index);
+        }
         auth.tokens.insert(digest, principal::ROOT, LogTime::NEVER, entry.index);
         Ok(DONE)
     }

@@ -65,6 +65,13 @@ impl AuthTokens {
         self.by_digest.get(digest)
     }
 
+    /// Whether the token with this digest was revoked, whether or not it is deleted yet.
+    pub fn is_revoked(&self, digest: &Digest) -> bool {
+        let awaits_deletion =
+            self.get_stored(digest).is_some_and(|token| self.subject_revocations.covers(token));
+        awaits_deletion || self.revocation_list.contains(digest)
+    }
+
     /// Number of stored tokens, including revoked ones that are not deleted yet.
     pub fn len(&self) -> usize {
         self.by_digest.len()
@@ -186,9 +193,7 @@ impl AuthTokens {
     /// As [`AuthTokens::check_new`], but also rejects revoked tokens: a backup may be older than
     /// the revocation.
     pub(super) fn check_restored(&self, digest: &Digest) -> Result<(), Rejection> {
-        let is_revoked =
-            self.get_stored(digest).is_some_and(|token| self.subject_revocations.covers(token));
-        if (is_revoked || self.revocation_list.contains(digest)) && !mutant!(RevokedRestored) {
+        if self.is_revoked(digest) && !mutant!(RevokedRestored) {
             return Err(rejection::new(RejectionKind::TokenRevoked));
         }
         self.check_new(digest)
@@ -231,6 +236,14 @@ impl AuthTokens {
     /// expired, but not revoked.
     pub(crate) fn revoke(&mut self, digest: &Digest, index: u64) -> bool {
         self.get(digest).is_some() && self.remove_revoked(digest, index)
+    }
+
+    /// Adds a digest to the revocation list, unless it belongs to a stored token.
+    pub(super) fn revoke_unissued(&mut self, digest: Digest, revoked_index: u64) {
+        if self.get_stored(&digest).is_none() {
+            let token = RevokedToken { expires: LogTime::NEVER, revoked_index };
+            self.revocation_list.insert(digest, token);
+        }
     }
 
     /// As [`AuthTokens::remove`], and adds the token to the revocation list.

@@ -69,6 +69,11 @@ impl ScriptLine<'_> {
             "rotate" => Kind::RotateRootToken(RotateRootToken {
                 token_digest: token_digest(&self.word(1)),
                 at_once: self.count_or_zero("once"),
+                configured_digest: self
+                    .values
+                    .get("file")
+                    .map(|it| token_digest(it))
+                    .unwrap_or_default(),
             }),
             "bind" => Kind::ModifyRoleBinding(ModifyRoleBinding {
                 resource: Some(self.resource()),

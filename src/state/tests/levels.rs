@@ -1,7 +1,7 @@
 //! Behaviour that depends on the feature level, tested at both levels.
 
 use expect_test::{Expect, expect};
-use muster_state::{LogTime, State, level, limits};
+use muster_state::{LogTime, State, level, limits, secret};
 
 use super::{ScriptReplica, command};
 
@@ -366,4 +366,18 @@ fn the_role_for_viewers_needs_level_3() {
     let bind = |level| replica_after(level, SECURED).run_line("bind robot:r fleetViewer as=root");
     assert!(bind(2).starts_with("rejected: ROLE_UNKNOWN"), "{}", bind(2));
     assert_eq!(bind(3), "done");
+}
+
+#[test]
+fn a_rotation_revokes_the_configured_root_token_from_level_6() {
+    let is_revoked = |level, rotation: &str, token: &str| {
+        let replica = replica_after(level, &format!("{SECURED}\n{rotation} as=root"));
+        let loaded = State::from_records(replica.state.records()).unwrap();
+        loaded.auth().tokens().is_revoked(&secret::token_digest(token))
+    };
+    assert!(is_revoked(5, "rotate new file=root", "root"));
+    assert!(!is_revoked(5, "rotate new file=unused", "unused"));
+    assert!(is_revoked(6, "rotate new file=unused", "unused"));
+    assert!(!is_revoked(6, "rotate new file=new", "new"));
+    assert!(!is_revoked(6, "rotate new file=r", "r"), "the file has the token of a robot");
 }

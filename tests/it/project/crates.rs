@@ -23,6 +23,26 @@ fn the_tests_of_one_crate_reuse_all_dependencies_of_the_workspace() {
     assert!(missing.is_empty(), "add to tests/features/Cargo.toml: {missing:#?}");
 }
 
+/// Cargo compiles a crate twice if build scripts and the program need it with different features.
+#[test]
+fn build_scripts_and_the_program_share_their_dependencies() {
+    let all = packages(&["--workspace"]);
+    let mut seen = BTreeSet::new();
+    let mut compiled_twice = Vec::new();
+    for line in &all {
+        let (package, _features) = line.split_once(" [").unwrap();
+        if !seen.insert(package) {
+            compiled_twice.push(package.split(' ').next().unwrap());
+        }
+    }
+    // Nothing large depends on the second copies of these two.
+    let accepted = ["lazy_static", "winnow"];
+    assert_eq!(
+        compiled_twice, accepted,
+        "give both the same features in tests/features/Cargo.toml"
+    );
+}
+
 #[test]
 fn crates_do_not_depend_on_what_they_need_not_be_compiled_for() {
     for (package, other) in [

@@ -1,7 +1,10 @@
 //! Mistakes in the configuration that the group stores, and files that change while replicas run.
 
 use std::fs;
+use std::path::Path;
 
+use muster_base::net::metadata::WARNINGS;
+use muster_pachyderm::auth_v2::RotateRootTokenRequest;
 use muster_pachyderm::license_v2::GetActivationCodeRequest;
 use tempfile::TempDir;
 
@@ -155,16 +158,53 @@ async fn changed_files_apply_without_a_restart() {
     who_am_i(&client, ROOT_TOKEN).await.unwrap_err();
 }
 
+/// A server as the Helm chart starts it without a license: auth is activated by hand.
+async fn activated_by_hand(file: &Path) -> Replicas {
+    let flag = format!("--variable-file=AUTH_ROOT_TOKEN={}", file.display());
+    let replicas = Replicas::start_with(1, Setup::with_flags(&[&flag]));
+    activate_auth(&replicas.client(0)).await;
+    replicas
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_replaces_the_root_token_of_a_group_that_was_activated_by_hand() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, ROOT_TOKEN).unwrap();
-    let flag = format!("--variable-file=AUTH_ROOT_TOKEN={}", file.path().display());
-    let replicas = Replicas::start_with(1, Setup::with_flags(&[&flag]));
+    let mut replicas = activated_by_hand(file.path()).await;
     let client = replicas.client(0);
-    activate_auth(&client).await;
 
     fs::write(&file, NEW_TOKEN).unwrap();
     wait::until_ok("the new root token", || who_am_i(&client, NEW_TOKEN)).await;
     who_am_i(&client, ROOT_TOKEN).await.unwrap_err();
+
+    let while_stopped = "a-token-that-was-stored-while-the-server-was-stopped";
+    replicas.terminate(0);
+    fs::write(&file, while_stopped).unwrap();
+    replicas.launch(0);
+    replicas.wait_replica_ready(0);
+    let client = replicas.client(0);
+    wait::until_ok("the third root token", || who_am_i(&client, while_stopped)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_does_not_undo_a_rotation_of_the_root_token() {
+    for in_file in [ROOT_TOKEN, "a-token-that-the-group-has-never-accepted"] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, in_file).unwrap();
+        let mut replicas = activated_by_hand(file.path()).await;
+        let mut auth = replicas.client(0).auth.clone();
+
+        let request = RotateRootTokenRequest { root_token: NEW_TOKEN.to_owned() };
+        let rotated = auth.rotate_root_token(with_token(request, ROOT_TOKEN)).await.unwrap();
+        let warning = rotated.metadata().get_bin(WARNINGS).unwrap().to_bytes().unwrap();
+        assert!(String::from_utf8_lossy(&warning).contains("store the new one there"));
+
+        replicas.restart(0);
+        wait::until("the warning", || {
+            replicas.log_text(0).contains("ignoring the root token in the file").then_some(())
+        });
+        let client = replicas.client(0);
+        who_am_i(&client, NEW_TOKEN).await.unwrap();
+        who_am_i(&client, in_file).await.unwrap_err();
+    }
 }

@@ -28,6 +28,8 @@ use crate::warnings::with_warnings;
 
 /// Shorter root tokens may be guessed.
 const ROOT_TOKEN_BYTES_SAFE: usize = 22;
+const STORE_ROTATED_TOKEN: &str = "the replicas also have a root token in a file: store the new one there. With the Helm chart, \
+     that is root-token in its Secret, which helm upgrade, helm test and kubectl exec use";
 
 impl AuthService {
     pub(super) async fn activate_auth(
@@ -56,9 +58,11 @@ impl AuthService {
         &self,
         call: Call,
         request: Request<RotateRootTokenRequest>,
-    ) -> Result<RotateRootTokenResponse, Status> {
+    ) -> Result<Response<RotateRootTokenResponse>, Status> {
         let given = request.into_inner().root_token;
-        if self.server.config.environment.root_token.is_some() {
+        let environment = &self.server.config.environment;
+        // Pachyderm's rule. A token in a file without `ACTIVATE_AUTH` applies only when it changes.
+        if environment.activates_auth && environment.root_token.is_some() {
             let wrong = Status::failed_precondition(
                 "RotateRootToken() is disabled when the root token is configured in the \
                  environment",
@@ -68,13 +72,13 @@ impl AuthService {
         if let Err(wrong) = check_root_token(&given) {
             return self.reject_if_authorized(&call, wrong).await;
         }
-        let root_token = self
-            .server
-            .session
-            .send(call, ReplaceRootToken(given))
-            .await
-            .map_err(rotation_error)?;
-        Ok(RotateRootTokenResponse { root_token })
+
+        let configured = environment.root_token.as_ref().map(|token| token_digest(token.expose()));
+        let replacement = ReplaceRootToken { token: given, configured };
+        let replaced = self.server.session.send(call, replacement).await;
+        let root_token = replaced.map_err(rotation_error)?;
+        let warning = configured.map(|_| STORE_ROTATED_TOKEN.to_owned());
+        Ok(with_warnings(RotateRootTokenResponse { root_token }, warning))
     }
 
     pub(super) async fn issue_robot_token(
