@@ -8,6 +8,7 @@ use crate::fleet::FleetArgs;
 use crate::real::{DelayArgs, RealArgs};
 use crate::runner::mutants;
 use crate::simulation::plan::PlanOverrides;
+use crate::volumes::VolumesArgs;
 
 /// Runs Muster's consensus core and state in deterministic simulations with injected faults, and
 /// checks the invariants in chaos/README.md.
@@ -78,6 +79,7 @@ pub(crate) enum Command {
     Real(RealArgs),
     Fleet(FleetArgs),
     Alerts(AlertsArgs),
+    Volumes(VolumesArgs),
     #[command(hide = true)]
     Delay(DelayArgs),
 }

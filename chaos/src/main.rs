@@ -21,6 +21,7 @@ mod real;
 mod report;
 mod runner;
 mod simulation;
+mod volumes;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -53,6 +54,7 @@ fn main() -> ExitCode {
             Command::Real(args) => real::run(args),
             Command::Fleet(args) => fleet::run(args),
             Command::Alerts(args) => alerts::run(args),
+            Command::Volumes(args) => volumes::run(args),
             Command::Delay(args) => real::run_packet_delay(args).into(),
         };
         return judgement.exit_code();

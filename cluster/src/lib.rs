@@ -11,6 +11,7 @@
 
 pub mod bootstrap;
 pub mod client_sessions;
+pub mod copies;
 pub mod core;
 pub mod disk;
 mod driver;

@@ -18,6 +18,6 @@ pub mod v1 {
 }
 
 muster_proto_support::masked! {
-    v1::SyncRequest { id, received, report, wait } hides { secret }
+    v1::SyncRequest { id, received, report, wait, group, state_time } hides { secret }
     v1::SubmitSecretsRequest { id, rotation, client_id } hides { secret, cluster_secret, client_secret }
 }

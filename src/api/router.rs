@@ -22,7 +22,7 @@ use super::middleware::body::Bodies;
 use super::middleware::metadata_size;
 use super::middleware::rate_limit::{self, ClientAddress};
 use super::middleware::request_metrics::MethodMetrics;
-use crate::middleware::drill;
+use crate::middleware::{drill, expected_auth};
 
 /// The metadata key of the log index at which the response was produced.
 const LOG_INDEX: &str = "muster-log-index";
@@ -144,8 +144,12 @@ impl Router {
             Some(rpc) => self.bodies.receive(rpc, &mut request).await,
             None => Ok(()),
         };
-        let response = match received.and_then(|()| drill::check(self.server, request.uri().path()))
-        {
+        let mut admitted = received.and_then(|()| drill::check(self.server, request.uri().path()));
+        if let (Ok(()), Some(rpc)) = (&admitted, rpc) {
+            admitted = expected_auth::check(self.server, rpc.path).await;
+        }
+
+        let response = match admitted {
             Ok(()) => self.services.call(request).await,
             Err(status) => status.into_http(),
         };

@@ -100,11 +100,16 @@ async fn confirm_unknown_clusters(
     confirm::require_same(fetch_status(server), is_same).await
 }
 
-fn origin_text(status: &RestoreStatus) -> &'static str {
+fn origin_text(status: &RestoreStatus) -> String {
     match status.origin() {
-        RestoreOrigin::Unspecified => "nothing: it was created empty although there are backups",
-        RestoreOrigin::Snapshot => "a snapshot",
-        RestoreOrigin::Survivor => "the surviving replica of a lost group",
+        RestoreOrigin::Unspecified => {
+            "nothing: it was created empty although there are backups".to_owned()
+        }
+        RestoreOrigin::Snapshot => "a snapshot".to_owned(),
+        RestoreOrigin::Survivor => "the surviving replica of a lost group".to_owned(),
+        RestoreOrigin::Rollback => {
+            format!("older volumes: {} has a later state", status.witness)
+        }
     }
 }
 
@@ -115,7 +120,7 @@ fn format_status(status: &RestoreStatus) -> String {
 
     let mut text = properties(&[
         ("quarantine", "unknown clusters have to retry their heartbeats".to_owned()),
-        ("restored from", origin_text(status).to_owned()),
+        ("restored from", origin_text(status)),
         ("since", go_format::rfc3339_or_nil(status.since.as_ref())),
         ("unknown clusters", status.strays.len().to_string()),
         ("other heartbeats", status.untold_beats.to_string()),
@@ -151,6 +156,7 @@ fn status_json(status: &RestoreStatus) -> Value {
         "since": time(status.since.as_ref()),
         "strays": strays.collect::<Vec<_>>(),
         "untold_beats": status.untold_beats,
+        "witness": status.witness,
     })
 }
 
@@ -175,7 +181,7 @@ mod tests {
             origin: RestoreOrigin::Snapshot.into(),
             since: at,
             strays: vec![stray("payroll", false), stray("lab", true)],
-            untold_beats: 0,
+            ..RestoreStatus::default()
         };
         expect![[r#"
             quarantine:       unknown clusters have to retry their heartbeats

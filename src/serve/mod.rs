@@ -188,7 +188,9 @@ async fn start(
     let mut first = FirstStart::new(&config, &peer, peer_tls.clone(), &ops);
     let joined = Box::pin(startup::start_or_join_group(&mut first, &mut folder)).await?;
     systemd.enter(Phase::Loading);
-    let (group, group_end) = startup::start_group(&config, folder, &joined, peer, peer_tls).await?;
+    let on_excluded = report_exclusion(ops.clone(), systemd.clone());
+    let (group, group_end) =
+        startup::start_group(&config, folder, &joined, peer, peer_tls, on_excluded).await?;
 
     let clients = clients.open(&config)?;
     let reader = Reader::new(group.clone(), config.max_staleness);
@@ -198,6 +200,10 @@ async fn start(
     let replica =
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
     replica.report(Check::Drill, config.drill.then(drill::notice));
+    let settings = live.active().settings().clone();
+    if let Some(expected) = startup_config::expected_auth(&config, &settings) {
+        replica.expect_auth(expected);
+    }
     resources.expiry.report(&replica);
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
@@ -241,12 +247,19 @@ async fn start(
     let servers = listeners::serve(server, clients, &listeners, diagnostics)?;
 
     let certificates = resources.certificates.run(signal(SignalKind::hangup())?);
-    let settings = live.active().settings().clone();
     let startup_config = StartupConfig::new(server, resources.trust_roots, settings);
     let mut tasks = start_tasks(server, resources.expiry);
     tasks.push(supervisor.once("startup-config", startup_config.run()));
     tasks.push(supervisor.essential("certificate-reload", certificates));
     Ok(Running { server, live, group_end, tasks, servers, audit_sink, ops_server })
+}
+
+/// Shows in the probes and in systemd's status why a process stays out of its group.
+fn report_exclusion(ops: Ops, systemd: SystemdNotifier) -> Box<dyn Fn(&str) + Send + Sync> {
+    Box::new(move |reason| {
+        ops.set_start_status(reason.to_owned());
+        systemd.enter(Phase::Excluded(reason.to_owned()));
+    })
 }
 
 fn start_audit_sink(

@@ -85,6 +85,8 @@ impl<'a> FirstStart<'a> {
             return self.complete_bootstrap(folder).await;
         }
         let starts_empty = match self.config.restore {
+            // The installation of `muster init` cannot tell its first start from the loss of its disk.
+            None if self.config.setup.is_some() => false,
             None => !self.finds_backups().await,
             Some(choice) => choice == RestoreChoice::Nothing,
         };
@@ -132,7 +134,7 @@ impl<'a> FirstStart<'a> {
         }
     }
 
-    /// A destination that cannot be read does not prevent a first installation.
+    /// A destination that cannot be read does not prevent a first installation by hand.
     async fn finds_backups(&self) -> bool {
         let reason = match timeout(SEARCH_TIMEOUT, restore::require_no_backups(self.config)).await {
             Ok(Ok(())) => return false,

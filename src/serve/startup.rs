@@ -380,6 +380,7 @@ pub(super) async fn start_group(
     started: &BootstrappedReplica,
     listener: TcpListener,
     tls: Option<PeerTls>,
+    on_excluded: Box<dyn Fn(&str) + Send + Sync>,
 ) -> Result<(Group<Machine>, GroupExit), ServeError> {
     let options = GroupOptions {
         data: folder,
@@ -398,6 +399,7 @@ pub(super) async fn start_group(
         membership_timers: membership_timers(config),
         seed: entropy::seed(),
         clock: Arc::new(|| SystemClock.now()),
+        on_excluded,
     };
     Ok(Group::start(options).await?)
 }

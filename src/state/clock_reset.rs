@@ -87,6 +87,9 @@ impl ClockReset {
             self.adjust_expiry(&mut counters.id_tokens_until_us);
         }
 
+        // The log will have commands at these times after all.
+        records.gaps.retain(|gap| gap.until_us <= self.now);
+
         for cluster in &mut records.clusters {
             let requested = cluster.rotation.as_mut().map(|it| &mut it.requested_us);
             let times = [

@@ -250,6 +250,7 @@ commands![
     SetAccessPolicy,
     RemoveAccessPolicy,
     ConfirmPolicies,
+    RecordRollback,
     LockUser,
     UnlockUser,
     ReleaseFromLock,

@@ -85,6 +85,8 @@ pub enum Feature {
     Directories,
     /// A rotation of the root token also revokes the token in the replicas' file.
     RetiredRootToken,
+    /// Volumes that have gone back in time count as a restore.
+    Rollbacks,
 }
 
 impl Feature {
@@ -122,7 +124,7 @@ impl Feature {
             | Self::PolicyTakeover
             | Self::ComposedEmoji
             | Self::Directories => 5,
-            Self::RetiredRootToken => 6,
+            Self::RetiredRootToken | Self::Rollbacks => 6,
         }
     }
 }

@@ -111,6 +111,7 @@ impl State {
     /// Applies a committed command. `time` is the leader's timestamp; if it is earlier than the
     /// last one, the last one is used instead.
     pub fn apply(&mut self, command: &Command, index: u64, time: LogTime) -> Reply {
+        self.note_gap(index, time);
         self.index = index;
         self.time = self.time.max(time);
         self.release_compared_state();

@@ -436,6 +436,10 @@ pub const SYNC_REPORT_BYTES_MAX: usize = 64 << 10;
 /// span is merged with the last one.
 pub const DISCARDED_SPANS_MAX: usize = 16;
 
+/// Gaps in the log's time, one for each recent election. A witness of a rollback must call before so
+/// many further elections have passed.
+pub const LOG_GAPS_MAX: usize = 64;
+
 /// Checks the length of a caller's text in bytes, and that it has no control characters, which
 /// could forge lines in logs and terminals. An empty text is valid.
 pub fn check_text(field: &'static str, text: &str, bytes_max: usize) -> Result<(), Rejection> {

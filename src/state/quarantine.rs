@@ -28,6 +28,8 @@ pub struct Quarantine {
 #[derive(Clone, Debug)]
 struct ActiveQuarantine {
     cause: RestoreCause,
+    /// Empty unless the cause is a rollback.
+    witness: String,
     since: LogTime,
     unknown_clusters: OrdMap<Arc<str>, UnknownCluster>,
     unlisted_heartbeats: u64,
@@ -49,6 +51,11 @@ impl Quarantine {
     /// Source of the restored state; none without a quarantine.
     pub fn cause(&self) -> Option<RestoreCause> {
         self.active.as_ref().map(|watch| watch.cause)
+    }
+
+    /// What has shown that the volumes went back in time; empty for any other restore.
+    pub fn witness(&self) -> &str {
+        self.active.as_ref().map_or("", |watch| &watch.witness)
     }
 
     /// Time of the restore; none without a quarantine.
@@ -78,10 +85,18 @@ impl Quarantine {
     pub(super) fn start(&mut self, cause: RestoreCause, since: LogTime) {
         self.active = Some(ActiveQuarantine {
             cause,
+            witness: String::new(),
             since,
             unknown_clusters: OrdMap::new(),
             unlisted_heartbeats: 0,
         });
+    }
+
+    pub(super) fn start_after_rollback(&mut self, witness: String, since: LogTime) {
+        self.start(RestoreCause::Rollback, since);
+        if let Some(active) = &mut self.active {
+            active.witness = witness;
+        }
     }
 
     /// Records a heartbeat with an unknown ID or secret. Returns false without a quarantine.
@@ -118,6 +133,7 @@ impl Quarantine {
                 cause: watch.cause.into(),
                 since_us: watch.since.0,
                 untold: watch.unlisted_heartbeats,
+                witness: watch.witness.clone(),
             })
         });
         let strays = self.active.iter().flat_map(|watch| watch.unknown_clusters.iter());
@@ -133,6 +149,7 @@ impl Quarantine {
     pub(super) fn load(&mut self, record: &QuarantineRecord) {
         self.active = Some(ActiveQuarantine {
             cause: record.cause(),
+            witness: record.witness.clone(),
             since: LogTime(record.since_us),
             unknown_clusters: OrdMap::new(),
             unlisted_heartbeats: record.untold,

@@ -39,12 +39,17 @@ impl State {
             self.identity.delete_sessions();
             self.management.enrollment_tokens.retain(|_| false);
         }
+        self.note_lost_id_tokens();
+        self.record_discarded_time(backup);
+        self.quarantine.start(options.cause, self.time);
+    }
+
+    /// The accounts do not know the ID tokens that were issued in the lost time.
+    pub(crate) fn note_lost_id_tokens(&mut self) {
         if self.has(Feature::ClusterKeys) {
             self.identity.cluster_keys.note_unrecorded_tokens(self.time);
         } else if self.has(Feature::Accounts) {
             self.identity.keys.note_unrecorded_tokens(self.time);
         }
-        self.record_discarded_time(backup);
-        self.quarantine.start(options.cause, self.time);
     }
 }

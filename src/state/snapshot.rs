@@ -256,7 +256,8 @@ fn restorable_content(mut record: Record) -> Option<Record> {
     if let Some(Kind::Receivers(records)) = &mut record.kind {
         records.receivers.iter_mut().for_each(notifications::clear_deliveries);
     }
-    if matches!(&record.kind, Some(Kind::Management(it)) if !it.lost.is_empty()) {
+    if matches!(&record.kind, Some(Kind::Management(it)) if !it.lost.is_empty() || !it.gaps.is_empty())
+    {
         return None;
     }
 

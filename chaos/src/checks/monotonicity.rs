@@ -1,6 +1,8 @@
 //! MON-1: the term, commit index and incarnation of a replica never decrease, nor the commit and
 //! applied index of a process. MON-2: log time never decreases. CLK-1: a single wrong clock does
-//! not change log time.
+//! not change log time. MON-3: no start finds a shorter log than a process has reported as stored.
+
+use muster_cluster::copies::LogExtent;
 
 use super::{Violation, require};
 use crate::checks::log_model::LogModel;
@@ -17,6 +19,8 @@ pub(crate) struct HighestValues {
     /// On the disk, and in the current process.
     durable_commit: u64,
     commit: u64,
+    /// What peers may have been told.
+    stored: u64,
     applied: u64,
     time: u64,
 }
@@ -54,6 +58,20 @@ impl HighestValues {
             )
         })?;
         self.durable_commit = now;
+        Ok(())
+    }
+
+    /// Peers would take a log that ends too early for an old disk, and keep the replica out.
+    pub(crate) fn check_log_extent(
+        &mut self,
+        node: NodeIndex,
+        log: LogExtent,
+    ) -> Result<(), Violation> {
+        let stored = self.stored;
+        require(log.end >= stored, "MON-3", || {
+            format!("the log of replica {node} ends at {}, but has stored {stored}", log.end)
+        })?;
+        self.stored = stored.max(log.stored);
         Ok(())
     }
 

@@ -7,10 +7,10 @@ use tokio::time::sleep;
 
 use super::capabilities::Capability;
 use super::environment::{PORTS, path_text};
-use super::membership;
 use super::replicas::{Replicas, set_clock};
 use super::restore::check_restore;
 use super::subprocess::{run_ignoring_errors, run_program};
+use super::{membership, volumes};
 use crate::random::SeededRng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -41,13 +41,14 @@ pub(super) enum FaultKind {
     GrowAndShrink,
     Replace,
     WipeReplica,
+    CopyBesideOriginal,
 }
 
 /// Time limit for an election, a restart or a membership change.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
 
 impl FaultKind {
-    pub(super) const ALL: [FaultKind; 26] = [
+    pub(super) const ALL: [FaultKind; 27] = [
         FaultKind::KillLeader,
         FaultKind::KillFollower,
         FaultKind::KillAll,
@@ -74,6 +75,7 @@ impl FaultKind {
         FaultKind::GrowAndShrink,
         FaultKind::Replace,
         FaultKind::WipeReplica,
+        FaultKind::CopyBesideOriginal,
     ];
 
     pub(super) fn description(self) -> &'static str {
@@ -104,6 +106,7 @@ impl FaultKind {
             FaultKind::GrowAndShrink => "two replicas added and removed, with another fault",
             FaultKind::Replace => "voter replaced twice, with another fault",
             FaultKind::WipeReplica => "replica with a wiped disk replaced, with packet loss",
+            FaultKind::CopyBesideOriginal => "copies of two replicas started, one original killed",
         }
     }
 
@@ -134,7 +137,8 @@ impl FaultKind {
             | FaultKind::StopFollower
             | FaultKind::HandOver
             | FaultKind::RollingRestart
-            | FaultKind::SnapshotWhileDown => Capability::Signals,
+            | FaultKind::SnapshotWhileDown
+            | FaultKind::CopyBesideOriginal => Capability::Signals,
         }
     }
 
@@ -152,6 +156,7 @@ impl FaultKind {
                 | FaultKind::ReadOnlyLeader
                 | FaultKind::SlowDiskLeader
                 | FaultKind::HandOver
+                | FaultKind::CopyBesideOriginal
         )
     }
 
@@ -254,6 +259,7 @@ impl ActiveFault {
                 let at = rng.index(replicas.len());
                 membership::wipe_and_replace(rng, replicas, at).await?;
             }
+            FaultKind::CopyBesideOriginal => volumes::start_copies(replicas, victim).await?,
         }
         Ok(())
     }
@@ -319,6 +325,7 @@ impl ActiveFault {
                     set_clock(&replicas.environment, at, 0)?;
                 }
             }
+            FaultKind::CopyBesideOriginal => volumes::remove_copies(replicas)?,
             FaultKind::KillLeader
             | FaultKind::KillFollower
             | FaultKind::KillAll

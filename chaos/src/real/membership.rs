@@ -325,7 +325,7 @@ async fn await_removal(replicas: &mut Replicas, at: usize) -> Result<(), String>
     delete_data(replicas, at)
 }
 
-fn delete_data(replicas: &Replicas, at: usize) -> Result<(), String> {
+pub(super) fn delete_data(replicas: &Replicas, at: usize) -> Result<(), String> {
     let data = replicas.environment.data(at);
     fs::remove_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
     fs::create_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))

@@ -17,6 +17,7 @@ mod requests;
 mod restore;
 mod subprocess;
 mod test_run;
+mod volumes;
 
 use std::fs;
 use std::path::{Path, PathBuf};

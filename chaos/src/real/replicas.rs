@@ -46,6 +46,8 @@ struct ReplicaProcess {
     binary: Option<PathBuf>,
     /// Further environment variables.
     variables: Vec<(&'static str, String)>,
+    /// The replica whose name, certificate and settings it has.
+    copy_of: Option<usize>,
 }
 
 /// An unexpected exit.
@@ -88,6 +90,7 @@ impl Replicas {
                 joined_with: None,
                 binary: None,
                 variables: Vec::new(),
+                copy_of: None,
             });
         }
         let faketime = abilities.faketime.clone();
@@ -156,6 +159,13 @@ impl Replicas {
         }
     }
 
+    /// Lets the next starts in a spare slot pass for another replica.
+    pub(super) fn set_original(&mut self, at: usize, original: Option<usize>) {
+        if let Some(process) = self.processes.get_mut(at) {
+            process.copy_of = original;
+        }
+    }
+
     /// Starts a replica unless it is running.
     pub(super) fn start(&mut self, at: usize) -> Result<(), String> {
         let log = OpenOptions::new()
@@ -217,12 +227,14 @@ impl Replicas {
         let peers: Vec<_> = (0..stage.initial_replicas)
             .map(|at| format!("r{at}={}", stage.address(at, 2)))
             .collect();
-        let tls = folder.join("tls").join(format!("r{at}"));
+        let original = process.and_then(|it| it.copy_of).unwrap_or(at);
+        let name = format!("r{original}");
+        let tls = folder.join("tls").join(&name);
         command
             .arg("serve")
             .arg("--data")
             .arg(stage.data(at))
-            .args(["--name", &format!("r{at}"), "--insecure", "--log-level", "info"])
+            .args(["--name", &name, "--insecure", "--log-level", "info"])
             .args(["--grpc-listen", &stage.address(at, 0)])
             .args(["--ops-listen", &stage.address(at, 1)])
             .args(["--peer-listen", &stage.address(at, 2)])
@@ -237,7 +249,7 @@ impl Replicas {
             .arg("--peer-key")
             .arg(tls.join("peer.key"));
 
-        match process.and_then(|member| member.joined_with.as_ref()) {
+        match self.processes.get(original).and_then(|member| member.joined_with.as_ref()) {
             Some((token, through)) => {
                 command.args(["--join", through, "--join-token-file"]).arg(token)
             }

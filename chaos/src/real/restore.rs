@@ -138,9 +138,9 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
     let begin = chunks.iter().position(is_summary).ok_or("the snapshot contains no state")?;
 
     let own = |record: &Record| {
-        // A restore records the time whose changes it has lost.
+        // A restore records the time whose changes it has lost, and a start adds a gap.
         if let Some(Kind::Management(records)) = &record.kind {
-            return !records.lost.is_empty();
+            return !records.lost.is_empty() || !records.gaps.is_empty();
         }
         matches!(
             record.kind,

@@ -16,6 +16,7 @@ use super::recorder::Recorder;
 use super::replicas::Replicas;
 use super::restore::{check_recovery, check_restore};
 use super::subprocess::run_program;
+use super::volumes::check_disks_set_back;
 use super::{RealArgs, auth, report};
 use crate::history::{self, HistoryReport, TestResult};
 use crate::random::SeededRng;
@@ -249,6 +250,7 @@ async fn compare_states(
                 return Ok(());
             }
             check_restore(replicas, 0).await?;
+            check_disks_set_back(replicas).await.map_err(|why| format!("disks set back: {why}"))?;
             return check_recovery(replicas, 0).await;
         }
     }

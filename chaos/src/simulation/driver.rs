@@ -134,7 +134,8 @@ impl Simulation {
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &replica.process else { return Ok(()) };
         bounds::check_queues(node, process)?;
-        replica.highest_values.check_commit(node, process.core.commit_index())
+        replica.highest_values.check_commit(node, process.core.commit_index())?;
+        replica.highest_values.check_log_extent(node, process.core.log_extent())
     }
 
     fn execute_output(&mut self, node: NodeIndex, output: Output) -> Result<(), Violation> {

@@ -22,6 +22,8 @@ macro_rules! mutants {
         $($(#[doc = $alert_doc:literal])+ $alert:ident,)+
         ;
         $($(#[doc = $management_doc:literal])+ $management:ident,)+
+        ;
+        $($(#[doc = $volume_doc:literal])+ $volume:ident,)+
     ) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +31,7 @@ macro_rules! mutants {
             $($(#[doc = $doc])+ $name,)+
             $($(#[doc = $alert_doc])+ $alert,)+
             $($(#[doc = $management_doc])+ $management,)+
+            $($(#[doc = $volume_doc])+ $volume,)+
         }
 
         impl Mutant {
@@ -39,6 +42,8 @@ macro_rules! mutants {
 
             /// Those that the simulation of a managed cluster must detect.
             pub const MANAGEMENT: &[Mutant] = &[$(Mutant::$management,)+];
+            /// Those that the simulation of copied volumes must detect.
+            pub const VOLUMES: &[Mutant] = &[$(Mutant::$volume,)+];
         }
     };
 }
@@ -170,4 +175,10 @@ mutants! {
     FailureTolerated,
     /// A change of the policies empties the list of lost locks.
     LostLocksForgotten,
+    ;
+    // Copied volumes.
+    /// Of two processes of one replica, peers accept the one that has started later.
+    LaterProcessWins,
+    /// Only a new group ID counts as a restore.
+    RollbackUnnoticed,
 }

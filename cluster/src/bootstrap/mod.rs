@@ -228,8 +228,12 @@ async fn query_peers(
         let address = address.to_owned();
         let tls = tls.cloned();
         let resolver = resolver.clone();
-        let request =
-            hello::InfoRequest { requester: plan.me.clone(), report: false, member: None };
+        let request = hello::InfoRequest {
+            requester: plan.me.clone(),
+            report: false,
+            member: None,
+            process: None,
+        };
         requests.spawn(async move {
             let response = connection::request_info(
                 &address,

@@ -29,6 +29,10 @@ pub enum Input {
     PeerUp(ReplicaId),
     /// The connection to a peer broke, or its queue overflowed: sent messages may be lost.
     PeerDown(ReplicaId),
+    /// A peer has the committed entries up to this index on its disk.
+    PeerStored {
+        index: u64,
+    },
     /// Commands of this replica's clients, each to be committed exactly once.
     Propose(Vec<Proposal>),
     /// A command that is appended only if this replica leads and `after` is the last index of its

@@ -17,7 +17,7 @@ pub(super) enum FilterResult {
     Accept,
     /// Raft tolerates message loss.
     Drop,
-    /// The message proves that this replica lost data that it had acknowledged.
+    /// The message proves that this replica or a majority has lost acknowledged data.
     Stop(CoreError),
 }
 
@@ -53,7 +53,8 @@ pub(super) fn filter(
     }
     match message.get_msg_type() {
         MessageType::MsgAppend if facts.is_overloaded => FilterResult::Drop,
-        MessageType::MsgAppend => accept_if(append(message)),
+        MessageType::MsgAppend if !is_contiguous(message) => FilterResult::Drop,
+        MessageType::MsgAppend => append(raft, message),
         MessageType::MsgHeartbeat => heartbeat(raft, message),
         MessageType::MsgSnapshot => accept_if(snapshot(message)),
         MessageType::MsgAppendResponse => accept_if(append_response(raft, message)),
@@ -101,7 +102,7 @@ fn accept_if(fine: bool) -> FilterResult {
 }
 
 /// Entries must be contiguous and follow the index and term in the message.
-fn append(message: &Message) -> bool {
+fn is_contiguous(message: &Message) -> bool {
     let rooted = if message.index == 0 { message.log_term == 0 } else { message.log_term > 0 };
     let mut term = message.log_term;
     let ordered = (message.index + 1..).zip(message.entries.iter()).all(|(index, entry)| {
@@ -113,6 +114,25 @@ fn append(message: &Message) -> bool {
         fine
     });
     message.term > 0 && rooted && ordered && term <= message.term
+}
+
+/// A leader has every committed entry. raft-rs relies on that without a check, so this replica would
+/// continue with another history than its group.
+fn append(raft: &Raft<RaftStorage>, message: &Message) -> FilterResult {
+    if message.term < raft.term {
+        return FilterResult::Accept;
+    }
+
+    let log = &raft.raft_log;
+    let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+    let of_leader = [(message.index, message.log_term)].into_iter().chain(entries);
+    for (index, term) in of_leader.take_while(|(index, _)| *index <= log.committed) {
+        // The term of a compacted entry is 0.
+        if log.term(index).is_ok_and(|own| own != 0 && own != term) {
+            return FilterResult::Stop(CoreError::AheadOfGroup { index });
+        }
+    }
+    FilterResult::Accept
 }
 
 /// A leader must not commit more than this replica acknowledged.

@@ -25,6 +25,7 @@ mod io;
 mod leadership_transfer;
 mod log_time;
 mod logger;
+mod longer_log;
 mod membership;
 mod membership_controller;
 pub mod message;
@@ -54,6 +55,7 @@ use bytes::Bytes;
 use clock::GroupClock;
 pub use config::{CoreConfig, MembershipPolicy, SnapshotPolicy};
 pub use io::{Input, Leadership, Output, Proposal, RaftRole};
+use longer_log::LongerLog;
 use membership::MembershipState;
 pub use membership::last_conf;
 use membership_controller::MembershipController;
@@ -103,6 +105,15 @@ pub enum CoreError {
         /// The index that the leader knows to be acknowledged.
         acknowledged: u64,
         last: u64,
+    },
+    #[error(
+        "the leader lacks the entry {index}, which this replica has seen committed: the disks of a \
+         majority have gone back in time, and this data folder is newer; follow the runbook \
+         \"Restored volumes\""
+    )]
+    AheadOfGroup {
+        /// The first index at which the logs are known to differ.
+        index: u64,
     },
     #[error("the data folder has the voters {stored:?}, but the settings have {given:?}")]
     VoterMismatch {
@@ -160,6 +171,7 @@ pub struct Core {
     impairment: Impairment,
     /// A leader that has stepped down does not campaign before this tick.
     abstains_until: u64,
+    longer_log: LongerLog,
     dropped_messages: u64,
     clock: GroupClock,
     now: ClockReading,
@@ -213,6 +225,7 @@ impl Core {
             disk: DiskHealth::Healthy,
             impairment: Impairment::NONE,
             abstains_until: 0,
+            longer_log: LongerLog::default(),
             dropped_messages: 0,
             clock: GroupClock::default(),
             now: ClockReading::default(),
@@ -276,6 +289,7 @@ impl Core {
             Input::Received { from, payload } => self.handle_payload(from, payload, out)?,
             Input::PeerUp(peer) => self.handle_peer_up(peer, out),
             Input::PeerDown(peer) => self.handle_peer_down(peer),
+            Input::PeerStored { index } => self.note_longer_log(index),
             Input::Propose(batch) => self.proposals.add(batch),
             Input::ProposeConditional { after, proposal } => {
                 self.proposals.add_conditional(after, proposal);
@@ -385,11 +399,13 @@ impl Core {
     ///    reads every entry after the applied index, which would fail.
     /// 4. It is the only voter and has pending writes. A single voter wins in the same call, for
     ///    which raft-rs requires an empty write queue.
+    /// 5. It lets a peer with a longer log go first.
     fn cannot_campaign(&self) -> bool {
         self.snapshots.installing()
             || self.ticks < self.abstains_until
             || self.node.raft.raft_log.applied() + 1 < self.node.store().first()
             || (self.is_only_voter() && !self.writes.is_empty())
+            || self.yields_to_longer_log()
     }
 
     fn handle_payload(

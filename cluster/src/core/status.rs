@@ -3,6 +3,7 @@ use raft::StateRole;
 use super::io::Leadership;
 use super::promotion::PromotionBlocker;
 use super::{Core, TimeoutTicks};
+use crate::copies::LogExtent;
 use crate::disk::DiskHealth;
 use crate::members::Formats;
 use crate::types::{ReplicaId, Timestamp};
@@ -14,6 +15,8 @@ pub struct CoreStatus {
     pub applied: u64,
     pub first_index: u64,
     pub last_index: u64,
+    /// See [`LogExtent::stored`].
+    pub stored_index: u64,
     pub log_bytes: u64,
     /// Ticks since the start.
     pub ticks: u64,
@@ -61,6 +64,11 @@ impl Core {
         self.node.raft.raft_log.committed
     }
 
+    pub fn log_extent(&self) -> LogExtent {
+        let log = &self.node.raft.raft_log;
+        LogExtent { end: log.last_index(), stored: log.committed.min(log.persisted) }
+    }
+
     pub fn status(&self) -> CoreStatus {
         let raft = &self.node.raft;
         let leads = raft.state == StateRole::Leader;
@@ -86,6 +94,7 @@ impl Core {
             applied: self.snapshots.applied_index(),
             first_index: self.node.store().first(),
             last_index: raft.raft_log.last_index(),
+            stored_index: self.log_extent().stored,
             log_bytes: self.node.store().bytes(),
             ticks: self.ticks,
             disk: self.disk,

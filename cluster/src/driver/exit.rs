@@ -9,11 +9,13 @@ use crate::group::StartError;
 /// Exit code of a replica that was removed from its group. A restart fails again until the data
 /// folder is emptied and the replica joins again.
 pub const EXIT_REMOVED: u8 = 79;
+/// Exit code of a process that a peer rejects as a copy. A restart finds out whether that is right.
+pub(super) const EXIT_EXCLUDED: u8 = 75;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaExit {
-    /// The exit code of the process: 0 requested, 70 I/O or internal error, 71 damaged data, 78
-    /// invalid settings or replaced group, and [`EXIT_REMOVED`].
+    /// The exit code of the process: 0 requested, 70 I/O or internal error, 71 damaged data, 75
+    /// rejected as a copy, 78 invalid settings or replaced group, and [`EXIT_REMOVED`].
     pub exit_code: u8,
     pub reason: String,
 }

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::applier::{Applier, ApplyJobs};
-use super::exit::{ExitNotifier, ReplicaExit, run_thread};
+use super::exit::{EXIT_EXCLUDED, ExitNotifier, ReplicaExit, run_thread};
 use super::inbox::Inbox;
 use super::runner::Runner;
 use super::scheduling::CoreLock;
+use crate::copies::LogExtent;
 use crate::core::{CoreStatus, Input, Leadership};
 use crate::group::health::Bulletins;
 use crate::group::{PublishedState, SaveError, SavedSnapshot, StartError, leaving};
@@ -68,8 +69,8 @@ pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) exit: ExitNotifier,
     /// Returns the status of this replica, for peers that request it.
     pub(crate) status_report: OnceLock<StatusReport>,
-    /// Peers that reject this process because they have seen a later incarnation of the same data
-    /// folder.
+    /// Peers of a release before 0.6.0 that have accepted a later incarnation of the same data
+    /// folder instead of this process.
     pub(crate) rejected_by: Mutex<BTreeSet<ReplicaId>>,
     /// No clients should be routed to this replica until then, as it will be removed.
     pub(crate) leaving_until: Mutex<Option<Instant>>,
@@ -173,6 +174,25 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
 
     fn report(&self) -> Bytes {
         self.0.status_report.get().map_or_else(Bytes::new, |report| report())
+    }
+
+    fn log_extent(&self) -> LogExtent {
+        let core = &self.0.status.load().core;
+        LogExtent { end: core.last_index, stored: core.stored_index }
+    }
+
+    fn peer_stored(&self, index: u64) {
+        if index > self.log_extent().end {
+            self.0.inbox.push(Input::PeerStored { index });
+        }
+    }
+
+    fn excluded(&self, witness: &str) {
+        let reason = format!(
+            "{witness} rejects this process, because its data folder is a copy or has gone back in \
+             time: the next start checks that again, and stays out of service if so"
+        );
+        self.0.stop(ReplicaExit { exit_code: EXIT_EXCLUDED, reason });
     }
 
     fn newer_incarnation_seen(&self, peer: ReplicaId) {

@@ -1,4 +1,5 @@
-//! Starts a replica: opens its data, then connects to peers, then starts its threads.
+//! Starts a replica: opens its data, makes sure that it is no copy, connects to peers, and starts its
+//! threads.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -64,6 +65,7 @@ pub(crate) async fn start<M: StateMachine>(
         membership_timers,
         seed,
         clock,
+        on_excluded,
     } = options;
     let identity = data.identity().cloned().ok_or(StartError::NoIdentity)?;
     let group = identity.group;
@@ -144,6 +146,8 @@ pub(crate) async fn start<M: StateMachine>(
         Arc::new(PeerEventHandler(Arc::clone(&shared))),
     );
     peers.set_members(member_list);
+    peers.pass_start_check(&opened.data, on_excluded.as_ref()).await?;
+    peers.connect();
     shorten_first_election_timeout(&shared.inbox, timers);
 
     let inner = GroupInner { shared, peers, timers, threads: Mutex::default() };

@@ -19,15 +19,17 @@ const IDENTITY: &str = "identity";
 const BOOTSTRAP: &str = "promise";
 const INCARNATION: &str = "incarnation";
 const JOIN_INFO: &str = "admission";
+const COPY_MARK: &str = "copy";
 /// Subfolder with the new content during a recovery.
 pub(crate) const RECOVERY_SUBFOLDER: &str = "next";
 
-const OWN_FILES: [&str; 9] = [
+const OWN_FILES: [&str; 10] = [
     LOCK,
     IDENTITY,
     BOOTSTRAP,
     INCARNATION,
     JOIN_INFO,
+    COPY_MARK,
     RECOVERY_SUBFOLDER,
     "log.wal",
     "log.fence",
@@ -366,6 +368,28 @@ impl DataFolder {
         self.path.join("snapshots")
     }
 
+    pub(crate) fn copy_mark_path(&self) -> PathBuf {
+        self.path.join(COPY_MARK)
+    }
+
+    /// Remembers that the original of this folder has answered at this address.
+    pub(crate) fn mark_as_copy(&self, original: &str) -> Result<(), FolderError> {
+        let original = original.to_owned();
+        let mark = CopyMark { format: RECORD_FORMAT, group: self.group_text(), original };
+        write(&self.copy_mark_path(), &mark)
+    }
+
+    /// The address of the original, if this folder is a copy. A new group that was recovered from a
+    /// copy is none.
+    pub(crate) fn original(&self) -> Result<Option<String>, FolderError> {
+        let mark = read::<CopyMark>(&self.copy_mark_path(), &self.path)?;
+        Ok(mark.filter(|mark| mark.group == self.group_text()).map(|mark| mark.original))
+    }
+
+    fn group_text(&self) -> String {
+        self.identity.as_ref().map(|identity| identity.group.to_string()).unwrap_or_default()
+    }
+
     /// The identity; `None` for a new folder.
     pub fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
@@ -439,6 +463,13 @@ struct IdentityRecord {
     epoch: u64,
     #[serde(default)]
     groups_before: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct CopyMark {
+    format: u32,
+    group: String,
+    original: String,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::EXIT_REMOVED;
 use crate::client_sessions::EntryError;
 use crate::core::CoreError;
+use crate::folder::FolderError;
 use crate::log::LogError;
 use crate::snapshot::SnapshotError;
 use crate::state_machine::LoadError;
@@ -24,6 +25,8 @@ pub enum StartError {
         "the data folder does not contain the addresses of the members {0} yet: start again with the --initial-cluster of the first start"
     )]
     NoAddresses(String),
+    #[error(transparent)]
+    Folder(#[from] FolderError),
     #[error(transparent)]
     Log(#[from] LogError),
     #[error(transparent)]
@@ -63,10 +66,12 @@ impl StartError {
             | Self::Core(
                 CoreError::Corrupt(_)
                 | CoreError::LostLog { .. }
+                | CoreError::AheadOfGroup { .. }
                 | CoreError::InvalidStoredConf(_)
                 | CoreError::UnknownEntry { .. },
             ) => 71,
-            Self::Log(_)
+            Self::Folder(_)
+            | Self::Log(_)
             | Self::Snapshot(_)
             | Self::Core(_)
             | Self::Thread(_)

@@ -21,7 +21,7 @@ use crate::disk::DiskHealth;
 use crate::driver::ReplicaShared;
 use crate::folder::DataFolder;
 use crate::members::{Formats, MemberRole, Placement};
-use crate::net::{PeerTls, Peers};
+use crate::net::{ExcludedProcess, PeerTls, Peers};
 use crate::pending::AddRequestError;
 use crate::snapshot::SnapshotMeta;
 use crate::state_machine::StateMachine;
@@ -81,6 +81,8 @@ pub struct GroupOptions {
     /// Seed of the random election timeouts.
     pub seed: u64,
     pub clock: Clock,
+    /// Learns why [`Group::start`] does not return: the folder is a copy, or has gone back in time.
+    pub on_excluded: Box<dyn Fn(&str) + Send + Sync>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,7 +143,7 @@ pub struct GroupStatus {
     pub time_since_leader_contact: Duration,
     /// Number of entries that this replica lacks, as reported by the leader.
     pub missing_entries: u64,
-    /// Peers reject this process: a later one uses a copy of the data folder.
+    /// Peers of a release before 0.6.0 have accepted a copy of the data folder instead.
     pub superseded: bool,
     pub formats: Formats,
     /// The timeouts in use.
@@ -433,6 +435,11 @@ impl<M: StateMachine> Group<M> {
             election_timeout: self.inner.timers.tick * status.core.timeouts.election,
             heartbeat_interval: self.inner.timers.tick * status.core.timeouts.heartbeat,
         }
+    }
+
+    /// The processes with a copied or old data folder that have called this replica lately.
+    pub fn excluded_processes(&self) -> Vec<ExcludedProcess> {
+        self.inner.peers.excluded()
     }
 
     /// The longest round trip that a write of this replica waits for; zero within a local network.

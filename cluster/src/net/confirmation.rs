@@ -24,6 +24,7 @@ impl PeerConnections {
             requester: self.local.name.clone(),
             report: false,
             member: Some(hello.replica),
+            process: None,
         };
         let request = &request;
         let tls = self.local.tls.as_ref();

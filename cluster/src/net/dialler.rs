@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Lane;
 use super::connection::{self, ByteStream, Channel, ConnectionError};
 use super::frame::FrameKind;
 use super::hello::{PROTOCOL, Reason, Welcome};
 use super::peer_addresses::PeerAddresses;
 use super::peer_connections::PeerConnections;
 use super::send_queue::{ConnectionWriter, SendQueue};
+use super::{Lane, progress};
 use crate::types::GroupMember;
 use muster_system::tcp::ResolvedAddress;
 
@@ -28,6 +28,10 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The dial timeout doubles up to this while attempts time out: a connection takes three round
 /// trips, and the peer may be far away.
 const DIAL_TIMEOUT_MAX: Duration = Duration::from_secs(3);
+/// A hello can arrive after a newer report of its sender, so one rejection proves nothing.
+const OLD_DATA_PATIENCE: Duration = Duration::from_secs(1);
+/// Far longer than a peer needs to notice that the previous process is gone.
+const OTHER_PROCESS_PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) struct Dialler {
     pub(super) connections: Arc<PeerConnections>,
@@ -43,8 +47,13 @@ pub(super) struct Dialler {
 
 impl Dialler {
     pub(super) async fn run(self) {
+        if self.stop.run_until_cancelled(self.connections.is_running()).await.is_none() {
+            return;
+        }
+
         let mut pause = RETRY_DELAY_MIN;
         let mut logged = BTreeSet::new();
+        let mut excluded_since = None;
         let least_timeout = self.connections.local.dial_timeout;
         let mut timeout = least_timeout;
         let sent = metrics::counter!("muster_peer_sent_bytes_total", "lane" => self.lane.label());
@@ -64,15 +73,17 @@ impl Dialler {
                 Ok((channel, welcome)) => {
                     pause = RETRY_DELAY_MIN;
                     logged.clear();
+                    excluded_since = None;
                     let (from_peer, to_peer) = tokio::io::split(channel.into_inner());
                     let writer = ConnectionWriter::new(to_peer, sent.clone(), welcome.decompresses);
-                    self.use_connection(from_peer, writer).await
+                    self.use_connection(from_peer, writer, &welcome).await
                 }
                 Err(error) => Err(error),
             };
             match end {
                 Err(error) if !self.stop.is_cancelled() => {
                     self.handle_error(&error, &address, &mut logged);
+                    self.leave_if_excluded(&error, &mut excluded_since);
                 }
                 _ => return,
             }
@@ -123,11 +134,15 @@ impl Dialler {
         &self,
         from_peer: ReadHalf<Box<dyn ByteStream>>,
         writer: ConnectionWriter,
+        welcome: &Welcome,
     ) -> Result<(), ConnectionError> {
         self.connected(writer);
+        let events = self.connections.local.events.as_ref();
+        let sends_progress = welcome.reads_progress && self.lane == Lane::Control;
         let end = tokio::select! {
             end = self.write_until_closed(from_peer) => end,
             () = self.flush_timeout() => Ok(()),
+            never = progress::send_regularly(&self.queue, events), if sends_progress => never,
         };
         self.disconnected();
         end
@@ -183,6 +198,26 @@ impl Dialler {
         drop(self.queue.close());
         if self.lane == Lane::Control {
             self.connections.local.events.down(self.peer.id);
+        }
+    }
+
+    /// A process that reached nobody in its start check learns here that it must stay out. `since` has
+    /// the reason and the time of the first of the peer's rejections.
+    fn leave_if_excluded(&self, error: &ConnectionError, since: &mut Option<(Reason, Instant)>) {
+        let ConnectionError::Rejected(reason @ (Reason::OldData | Reason::OtherProcess)) = *error
+        else {
+            return;
+        };
+        let patience =
+            if reason == Reason::OldData { OLD_DATA_PATIENCE } else { OTHER_PROCESS_PATIENCE };
+
+        match *since {
+            Some((first_reason, at)) if first_reason == reason => {
+                if at.elapsed() >= patience {
+                    self.connections.local.events.excluded(&self.peer.name);
+                }
+            }
+            _ => *since = Some((reason, Instant::now())),
         }
     }
 

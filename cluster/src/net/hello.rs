@@ -2,6 +2,8 @@
 
 use prost::{Enumeration, Message};
 
+use crate::copies::Phase;
+
 pub(crate) const PROTOCOL: std::ops::RangeInclusive<u32> = 1..=1;
 
 /// Maximum frame size before the peer is authenticated, in bytes.
@@ -35,6 +37,15 @@ pub(crate) struct Hello {
     /// Index of the latest membership change that the dialler knows.
     #[prost(uint64, tag = "10")]
     pub(crate) revision: u64,
+    /// Releases before 0.6.0 do not set the further fields.
+    #[prost(fixed64, tag = "11")]
+    pub(crate) process: u64,
+    /// The index of the dialler's last log entry.
+    #[prost(uint64, optional, tag = "12")]
+    pub(crate) log_end: Option<u64>,
+    /// The address of the dialler's socket. Unlike `address`, it tells a copy from its original.
+    #[prost(string, tag = "13")]
+    pub(crate) listener: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -48,6 +59,9 @@ pub(crate) struct Welcome {
     /// The sender accepts compressed messages. Not set by older releases.
     #[prost(bool, tag = "4")]
     pub(crate) decompresses: bool,
+    /// The sender reads the messages of `progress.rs`. Not set by older releases.
+    #[prost(bool, tag = "5")]
+    pub(crate) reads_progress: bool,
 }
 
 /// Rejects a [`Hello`]; the connection is closed after it.
@@ -72,6 +86,8 @@ pub(crate) enum Reason {
     NotBootstrapped = 8,
     Removed = 9,
     OldEpoch = 20,
+    OtherProcess = 21,
+    OldData = 22,
 }
 
 impl Reason {
@@ -88,6 +104,8 @@ impl Reason {
             Reason::NotBootstrapped => "not_begun",
             Reason::Removed => "removed",
             Reason::OldEpoch => "old_epoch",
+            Reason::OtherProcess => "other_process",
+            Reason::OldData => "old_data",
         }
     }
 
@@ -108,6 +126,8 @@ impl Reason {
             Reason::OldEpoch => {
                 "the dialler's group was replaced by another one: its data is obsolete"
             }
+            Reason::OtherProcess => "another process of the dialler's replica is connected",
+            Reason::OldData => "the dialler's log lacks entries that its replica has stored before",
         }
     }
 }
@@ -123,6 +143,40 @@ pub(crate) struct InfoRequest {
     /// Whether the replica with this ID is a member.
     #[prost(fixed64, optional, tag = "3")]
     pub(crate) member: Option<u64>,
+    /// Present if the requester is in its start check, or has failed it.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) process: Option<ProcessInfo>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ProcessInfo {
+    /// The group ID, 16 bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) group: Vec<u8>,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) replica: u64,
+    #[prost(fixed64, tag = "3")]
+    pub(crate) id: u64,
+    #[prost(enumeration = "Phase", tag = "4")]
+    pub(crate) phase: i32,
+    /// As in [`Hello`].
+    #[prost(string, tag = "5")]
+    pub(crate) listener: String,
+}
+
+/// A [`crate::copies::Testimony`].
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct TestimonyInfo {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) replica: u64,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) process: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) incarnation: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_present: bool,
+    #[prost(uint64, tag = "5")]
+    pub(crate) stored: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -150,4 +204,12 @@ pub(crate) struct InfoResponse {
     /// Whether the requested replica is a member. Not set by older releases.
     #[prost(bool, optional, tag = "8")]
     pub(crate) is_member: Option<bool>,
+    /// The further fields answer a request with a `process`, from release 0.6.0 on.
+    #[prost(message, optional, tag = "9")]
+    pub(crate) process: Option<ProcessInfo>,
+    #[prost(message, repeated, tag = "10")]
+    pub(crate) testimonies: Vec<TestimonyInfo>,
+    /// Where this replica reaches the replica of the requester.
+    #[prost(string, repeated, tag = "11")]
+    pub(crate) requester_addresses: Vec<String>,
 }

@@ -1,6 +1,6 @@
 //! Accepts connections of peers, authenticates them and reads their messages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,9 +16,14 @@ use tokio_util::task::TaskTracker;
 
 use super::connection::{self, Channel, ConnectionError};
 use super::frame::{Frame, FrameKind};
-use super::hello::{Hello, HelloRejection, InfoRequest, InfoResponse, PROTOCOL, Reason, Welcome};
+use super::hello::{
+    Hello, HelloRejection, InfoRequest, InfoResponse, PROTOCOL, ProcessInfo, Reason, TestimonyInfo,
+    Welcome,
+};
+use super::inbound::{self, ExcludedProcess, Exclusion, InboundConnections};
 use super::peer_connections::PeerConnections;
-use super::{Lane, MAX_PAYLOAD, tls};
+use super::{Lane, MAX_PAYLOAD, progress, tls};
+use crate::copies::{Caller, Objection, Phase, ProcessId};
 use crate::types::{GroupId, ReplicaId};
 
 /// Maximum number of unauthenticated connections. A new one replaces the oldest, so that idle
@@ -30,6 +35,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 /// Minimum interval between two equal log messages.
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_mins(1);
+/// A busy connection takes the lock of the known processes only this often.
+const PRESENCE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct PeerListener {
     pub(super) connections: Arc<PeerConnections>,
@@ -74,10 +81,18 @@ impl Drop for OpenConnection {
     }
 }
 
+/// Counts as a connection of its process until it is dropped.
 struct InboundConnection {
-    id: ReplicaId,
+    all: Arc<InboundConnections>,
+    process: Caller,
     lane: Lane,
     replaced: CancellationToken,
+}
+
+impl Drop for InboundConnection {
+    fn drop(&mut self) {
+        self.all.note_closed(self.process);
+    }
 }
 
 impl PeerListener {
@@ -153,14 +168,15 @@ impl PeerListener {
                     end = self.read(&caller, channel) => end,
                 };
                 tracing::debug!(
-                    peer = %caller.id,
+                    peer = %caller.process.replica,
                     lane = caller.lane.label(),
                     reason = %end,
                     "peer connection closed"
                 );
                 end
             }
-            Ok(None) => return,
+            // Peers call at every start, before the start check has ended.
+            Ok(None) | Err(ConnectionError::Rejected(Reason::NotBootstrapped)) => return,
             Err(error) => {
                 if self.log_throttle.should_log(&error.to_string(), Instant::now()) {
                     tracing::warn!(address, %error, "connection to the peer port failed");
@@ -190,7 +206,7 @@ impl PeerListener {
         let authorized = match first.kind {
             FrameKind::InfoRequest => {
                 let request = InfoRequest::decode(first.payload)?;
-                let response = self.info_response(&request);
+                let response = self.info_response(&request, source);
                 connection::send(&mut channel, FrameKind::InfoResponse, &response).await?;
                 return Ok(None);
             }
@@ -214,6 +230,7 @@ impl PeerListener {
                     replica: self.connections.local.me.0,
                     incarnation: self.connections.local.incarnation,
                     decompresses: true,
+                    reads_progress: true,
                 };
                 connection::send(&mut channel, FrameKind::Welcome, &welcome).await?;
                 Ok(Some((caller, channel)))
@@ -226,15 +243,39 @@ impl PeerListener {
         }
     }
 
-    fn info_response(&self, request: &InfoRequest) -> InfoResponse {
+    fn info_response(&self, request: &InfoRequest, source: Option<IpAddr>) -> InfoResponse {
         let local = &self.connections.local;
-        InfoResponse {
+        let mut response = InfoResponse {
             name: local.name.clone(),
             group: local.group.0.to_be_bytes().to_vec(),
             report: if request.report { local.events.report() } else { Bytes::new() },
             is_member: request.member.map(|id| self.connections.is_member(ReplicaId(id))),
             ..InfoResponse::default()
+        };
+
+        if let Some(requester) = &request.process
+            && requester.group == response.group
+        {
+            self.note_requester(requester, source);
+            let mut testimonies = self.inbound.testimonies();
+            testimonies.retain(|testimony| self.connections.is_member(testimony.replica));
+            response.process = Some(self.connections.process_info());
+            response.testimonies = testimonies.into_iter().map(TestimonyInfo::from).collect();
+            response.requester_addresses =
+                self.connections.addresses_of(ReplicaId(requester.replica));
         }
+        response
+    }
+
+    fn note_requester(&self, requester: &ProcessInfo, source: Option<IpAddr>) {
+        let exclusion = match requester.phase() {
+            Phase::Starting | Phase::Running => return,
+            Phase::Copy => Exclusion::Copy,
+            Phase::OldData => Exclusion::OldData,
+        };
+        let address = inbound::address_of(source, &requester.listener);
+        let replica = ReplicaId(requester.replica);
+        self.inbound.note_excluded(ExcludedProcess { replica, address, exclusion });
     }
 
     async fn authorize(
@@ -254,6 +295,9 @@ impl PeerListener {
         if hello.expects != self.connections.local.me.0 {
             return Err(Reason::WrongReplica);
         }
+        if self.connections.phase() != Phase::Running {
+            return Err(Reason::NotBootstrapped);
+        }
 
         let id = ReplicaId(hello.replica);
         let name = self.connections.expected_name(hello)?;
@@ -267,15 +311,47 @@ impl PeerListener {
             return Err(Reason::NotAMember);
         }
 
-        let replaced =
-            self.inbound.register(id, lane, hello.incarnation).ok_or(Reason::OldIncarnation)?;
+        let connection = self.register(hello, lane, source)?;
         self.connections.hello_accepted(hello, source);
-        Ok(InboundConnection { id, lane, replaced })
+        Ok(connection)
+    }
+
+    fn register(
+        &self,
+        hello: &Hello,
+        lane: Lane,
+        source: Option<IpAddr>,
+    ) -> Result<InboundConnection, Reason> {
+        let process = Caller {
+            replica: ReplicaId(hello.replica),
+            process: ProcessId(hello.process),
+            incarnation: hello.incarnation,
+            log_end: hello.log_end,
+        };
+        let (reason, exclusion) = match self.inbound.register(process, lane) {
+            Ok(replaced) => {
+                let all = Arc::clone(&self.inbound);
+                return Ok(InboundConnection { all, process, lane, replaced });
+            }
+            Err(Objection::OldData) => (Reason::OldData, Exclusion::OldData),
+            Err(Objection::OldIncarnation) => (Reason::OldIncarnation, Exclusion::Copy),
+            Err(Objection::OtherProcess) => (Reason::OtherProcess, Exclusion::Copy),
+        };
+
+        let address = inbound::address_of(source, &hello.listener);
+        self.inbound.note_excluded(ExcludedProcess {
+            replica: process.replica,
+            address,
+            exclusion,
+        });
+        Err(reason)
     }
 
     async fn read(&self, caller: &InboundConnection, mut channel: Channel) -> ConnectionError {
         let events = &self.connections.local.events;
         channel.codec_mut().set_limit(MAX_PAYLOAD);
+        let process = caller.process;
+        let mut noted = Instant::now();
         loop {
             // Pass on all available messages before `received_all`.
             let received = if let Some(received) = connection::receive(&mut channel).now_or_never()
@@ -285,12 +361,24 @@ impl PeerListener {
                 events.received_all();
                 connection::receive(&mut channel).await
             };
-            match received.and_then(message_of) {
-                Ok(payload) => events.received(caller.id, caller.lane, payload),
+            let payload = match received.and_then(message_of) {
+                Ok(payload) => payload,
                 Err(error) => {
                     events.received_all();
                     return error;
                 }
+            };
+
+            if noted.elapsed() >= PRESENCE_INTERVAL {
+                noted = Instant::now();
+                self.inbound.note_message(process);
+            }
+            match progress::decode(&payload) {
+                Some(stored) => {
+                    self.inbound.note_stored(process, stored);
+                    events.peer_stored(stored);
+                }
+                None => events.received(process.replica, caller.lane, payload),
             }
         }
     }
@@ -330,43 +418,6 @@ impl UnauthenticatedConnections {
         // The queue has no keys: the cancelled state marks the connection to remove.
         token.cancel();
         lock(&self.waiting).retain(|waiting| !waiting.is_cancelled());
-    }
-}
-
-#[derive(Default)]
-pub(super) struct InboundConnections {
-    peers: Mutex<BTreeMap<ReplicaId, InboundPeer>>,
-}
-
-#[derive(Default)]
-struct InboundPeer {
-    incarnation: u64,
-    current: BTreeMap<Lane, CancellationToken>,
-}
-
-impl InboundConnections {
-    /// Closes the connections of a replica that is no longer a peer.
-    pub(super) fn disconnect(&self, id: ReplicaId) {
-        let seen = lock(&self.peers).remove(&id);
-        for (_, token) in seen.into_iter().flat_map(|seen| seen.current) {
-            token.cancel();
-        }
-    }
-
-    /// Registers a connection and closes the previous one; `None` if the peer has a later
-    /// incarnation.
-    fn register(&self, id: ReplicaId, lane: Lane, incarnation: u64) -> Option<CancellationToken> {
-        let mut seen = lock(&self.peers);
-        let seen = seen.entry(id).or_default();
-        if incarnation < seen.incarnation {
-            return None;
-        }
-        seen.incarnation = incarnation;
-        let token = CancellationToken::new();
-        if let Some(previous) = seen.current.insert(lane, token.clone()) {
-            previous.cancel();
-        }
-        Some(token)
     }
 }
 

@@ -14,9 +14,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use self::connection::ConnectionError;
-use self::listener::{InboundConnections, LogThrottle, PeerListener, UnauthenticatedConnections};
+use self::inbound::InboundConnections;
+use self::listener::{LogThrottle, PeerListener, UnauthenticatedConnections};
 use self::peer_connections::PeerConnections;
 use self::send_queue::PushError;
+use crate::copies::{LogExtent, Phase, ProcessId};
 use crate::types::{GroupId, GroupMember, ReplicaId};
 use muster_system::tcp::CachingResolver;
 
@@ -26,15 +28,19 @@ pub(crate) mod connection;
 mod dialler;
 pub mod frame;
 pub(crate) mod hello;
+mod inbound;
 mod listener;
 mod peer_addresses;
 mod peer_connections;
+mod progress;
 mod remedies;
 mod send_queue;
+mod start_check;
 #[cfg(test)]
 mod tests;
 mod tls;
 
+pub use inbound::{ExcludedProcess, Exclusion};
 pub use peer_connections::MemberList;
 pub use send_queue::{QUEUED_BYTES_MAX, QUEUED_MESSAGES_MAX};
 pub use tls::{PeerTls, PeerTlsError};
@@ -85,7 +91,14 @@ pub trait PeerEvents: Send + Sync + 'static {
     fn report(&self) -> Bytes {
         Bytes::new()
     }
-    /// `peer` rejects this process because it has seen a later incarnation of this replica.
+    fn log_extent(&self) -> LogExtent {
+        LogExtent::default()
+    }
+    /// A peer has reported this [`LogExtent::stored`].
+    fn peer_stored(&self, _index: u64) {}
+    /// By what `witness` says, this process is a copy or has old data.
+    fn excluded(&self, _witness: &str) {}
+    /// `peer`, a release before 0.6.0, has accepted a later incarnation of this replica instead.
     fn newer_incarnation_seen(&self, _peer: ReplicaId) {}
     /// `peer` reports that its group has replaced the group of this replica.
     fn superseded(&self, _peer: &GroupMember) {}
@@ -146,6 +159,9 @@ struct LocalReplica {
     me: ReplicaId,
     name: String,
     incarnation: u64,
+    process: ProcessId,
+    /// The address of the socket for peers.
+    listener: String,
     tls: Option<PeerTls>,
     dial_timeout: Duration,
     resolver: CachingResolver,
@@ -153,7 +169,8 @@ struct LocalReplica {
 }
 
 impl Peers {
-    /// Starts to accept and open connections on the current tokio runtime; returns immediately.
+    /// Starts to answer questions on the current tokio runtime; returns immediately. Connections to
+    /// peers wait for [`Peers::connect`].
     pub fn start(options: PeerOptions, events: Arc<dyn PeerEvents>) -> Peers {
         let me = options.members.iter().find(|member| member.id == options.me).cloned();
         let me = me.unwrap_or_else(|| GroupMember {
@@ -167,6 +184,8 @@ impl Peers {
             me: options.me,
             name: me.name.clone(),
             incarnation: options.incarnation,
+            process: ProcessId(rand::random::<u64>().max(1)),
+            listener: options.listener.local_addr().map(|it| it.to_string()).unwrap_or_default(),
             tls: options.tls,
             dial_timeout: options.election_timeout / 2,
             resolver: CachingResolver::default(),
@@ -179,7 +198,7 @@ impl Peers {
             PeerConnections::new(local, me, options.addresses, tasks.clone(), stop.clone());
         connections.set_members(MemberList { members: options.members, ..MemberList::default() });
 
-        let inbound = Arc::new(InboundConnections::default());
+        let inbound = Arc::new(InboundConnections::new());
         let listener = PeerListener {
             connections: Arc::clone(&connections),
             tasks: tasks.clone(),
@@ -200,6 +219,15 @@ impl Peers {
                 _stop_guard: stop_guard,
             }),
         }
+    }
+
+    /// Starts to accept and open connections.
+    pub fn connect(&self) {
+        self.shared.connections.set_phase(Phase::Running);
+    }
+
+    pub(crate) fn excluded(&self) -> Vec<ExcludedProcess> {
+        self.shared.inbound.excluded()
     }
 
     /// Connects to new and moved members, and disconnects replicas that are not members.
@@ -247,8 +275,12 @@ impl Peers {
         limit: Duration,
     ) -> Result<Bytes, String> {
         let local = &self.shared.connections.local;
-        let request =
-            hello::InfoRequest { requester: local.name.clone(), report: true, member: None };
+        let request = hello::InfoRequest {
+            requester: local.name.clone(),
+            report: true,
+            member: None,
+            process: None,
+        };
         let tls = local.tls.as_ref();
         let resolver = &local.resolver;
         let exchange = async {

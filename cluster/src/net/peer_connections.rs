@@ -6,15 +6,17 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use futures::FutureExt as _;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::dialler::Dialler;
-use super::hello::{Hello, PROTOCOL, Reason};
+use super::hello::{Hello, PROTOCOL, ProcessInfo, Reason};
 use super::peer_addresses::PeerAddresses;
 use super::send_queue::{Route, SendQueue};
+use super::start_check::Place;
 use super::{Lane, LocalReplica};
+use crate::copies::Phase;
 use crate::types::{GroupMember, ReplicaId};
 
 /// Maximum number of connected members that are not in the local member list yet.
@@ -42,6 +44,8 @@ pub(super) struct PeerConnections {
     /// Configured addresses by member name, used if the recorded address does not respond.
     configured_addresses: BTreeMap<String, Vec<String>>,
     peers_added: Notify,
+    /// Only a running process dials, and accepts connections.
+    phase: watch::Sender<Phase>,
 }
 
 struct PeerTable {
@@ -111,7 +115,31 @@ impl PeerConnections {
             stop,
             configured_addresses,
             peers_added,
+            phase: watch::Sender::new(Phase::Starting),
         })
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    pub(super) fn set_phase(&self, phase: Phase) {
+        self.phase.send_replace(phase);
+    }
+
+    pub(super) async fn is_running(&self) {
+        // The sender lives as long as `self`, so this cannot fail.
+        drop(self.phase.subscribe().wait_for(|phase| *phase == Phase::Running).await);
+    }
+
+    pub(super) fn process_info(&self) -> ProcessInfo {
+        ProcessInfo {
+            group: self.local.group.0.to_be_bytes().to_vec(),
+            replica: self.local.me.0,
+            id: self.local.process.0,
+            phase: self.phase().into(),
+            listener: self.local.listener.clone(),
+        }
     }
 
     /// Starts a long-lived task, and reports its panic.
@@ -231,6 +259,32 @@ impl PeerConnections {
         known.map_or_else(|| vec![member.address.clone()], |addresses| addresses.all())
     }
 
+    /// Empty unless it is a peer.
+    pub(super) fn addresses_of(&self, id: ReplicaId) -> Vec<String> {
+        self.read().peers.get(&id).map(|peer| peer.addresses.all()).unwrap_or_default()
+    }
+
+    /// The ID stands in for the name of an unknown replica.
+    pub(super) fn name_of(&self, id: ReplicaId) -> String {
+        self.read().peers.get(&id).map_or_else(|| id.to_string(), |peer| peer.member.name.clone())
+    }
+
+    /// Every recorded or configured address of a member, including this replica.
+    pub(super) fn all_places(&self) -> BTreeSet<Place> {
+        let table = self.read();
+        let mut places = BTreeSet::new();
+        for member in table.peers.values().map(|peer| &peer.member).chain([&table.me]) {
+            places.insert(Place { name: member.name.clone(), address: member.address.clone() });
+        }
+        for (name, addresses) in &self.configured_addresses {
+            for address in addresses {
+                places.insert(Place { name: name.clone(), address: address.clone() });
+            }
+        }
+        places.retain(|place| !place.address.is_empty());
+        places
+    }
+
     pub(super) fn hello(&self, peer: ReplicaId, lane: Lane) -> Hello {
         let table = self.read();
         let configured = self
@@ -248,6 +302,9 @@ impl PeerConnections {
             name: table.me.name.clone(),
             address: configured.unwrap_or(&table.me.address).clone(),
             revision: table.revision,
+            process: self.local.process.0,
+            log_end: Some(self.local.events.log_extent().end),
+            listener: self.local.listener.clone(),
         }
     }
 

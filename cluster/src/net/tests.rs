@@ -18,6 +18,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 #[derive(Default)]
 struct Recorder {
     events: Mutex<Vec<RecordedEvent>>,
+    log: Mutex<LogExtent>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -27,6 +28,7 @@ enum RecordedEvent {
     Down(ReplicaId),
     Superseded(ReplicaId),
     Removed(ReplicaId),
+    Excluded(String),
     Panicked(&'static str),
 }
 
@@ -61,6 +63,12 @@ impl PeerEvents for Recorder {
     }
     fn superseded(&self, peer: &GroupMember) {
         self.push(RecordedEvent::Superseded(peer.id));
+    }
+    fn excluded(&self, witness: &str) {
+        self.push(RecordedEvent::Excluded(witness.to_owned()));
+    }
+    fn log_extent(&self) -> LogExtent {
+        *self.log.lock().unwrap()
     }
     fn task_panicked(&self, name: &'static str) {
         self.push(RecordedEvent::Panicked(name));
@@ -155,7 +163,9 @@ impl ReplicaOptions {
             addresses: self.addresses,
             election_timeout: Duration::from_secs(10),
         };
-        PeerFixture { peers: Peers::start(options, Arc::<Recorder>::clone(&seen)), events: seen }
+        let peers = Peers::start(options, Arc::<Recorder>::clone(&seen));
+        peers.connect();
+        PeerFixture { peers, events: seen }
     }
 }
 
@@ -365,13 +375,12 @@ async fn members_with_a_new_recorded_address_are_connected() {
 
 #[tokio::test]
 async fn invalid_hellos_are_rejected_with_a_reason() {
-    let (_a, b, members) = start_two(
+    let (a, b, members) = start_two(
         ReplicaOptions { incarnation: 5, ..ReplicaOptions::new(1, None) },
         ReplicaOptions::new(2, None),
     )
     .await;
-    send(&b, 1, Lane::Control, Bytes::new()).await;
-    until("a connected", || b.events.count(|e| *e == RecordedEvent::Up(ReplicaId(1))) == 1).await;
+    until("a connected", || a.events.count(|e| *e == RecordedEvent::Up(ReplicaId(2))) == 1).await;
     let sound = Hello { incarnation: 6, ..hello_of_a() };
     let other_group = Hello { group: vec![1; 16], ..sound.clone() };
     let cut_group = Hello { group: vec![0; 3], ..sound.clone() };
@@ -388,18 +397,49 @@ async fn invalid_hellos_are_rejected_with_a_reason() {
         (myself, Reason::NotAMember),
         (future, Reason::Version),
         (no_lane, Reason::BadHello),
+        (sound.clone(), Reason::OtherProcess),
     ] {
         assert_eq!(rejection_reason(&members[1], &hello, None).await, reason, "{hello:?}");
     }
 
+    a.peers.close().await;
+    until("a is gone", || !b.peers.shared.inbound.testimonies()[0].is_present).await;
     let mut channel = dial(&members[1], None).await;
     let welcome: Welcome =
         connection::request(&mut channel, FrameKind::Hello, &sound, FrameKind::Welcome)
             .await
             .unwrap();
-    assert_eq!(welcome, Welcome { protocol: 1, replica: 2, incarnation: 1, decompresses: true });
+    let expected = Welcome {
+        protocol: 1,
+        replica: 2,
+        incarnation: 1,
+        decompresses: true,
+        reads_progress: true,
+    };
+    assert_eq!(welcome, expected);
     let older = Hello { incarnation: 4, ..sound };
     assert_eq!(rejection_reason(&members[1], &older, None).await, Reason::OldIncarnation);
+}
+
+#[tokio::test]
+async fn a_copy_that_has_passed_its_start_check_is_rejected_and_reported() {
+    let (a, b, members) =
+        start_two(ReplicaOptions::new(1, None), ReplicaOptions::new(2, None)).await;
+    *a.events.log.lock().unwrap() = LogExtent { end: 9, stored: 9 };
+    let inbound = &b.peers.shared.inbound;
+    until("the report", || inbound.testimonies().iter().any(|known| known.stored == 9)).await;
+
+    let elsewhere = listener().await;
+    let address = elsewhere.local_addr().unwrap().to_string();
+    let copy = ReplicaOptions { incarnation: 2, ..ReplicaOptions::new(1, None) }
+        .start(elsewhere, &members);
+    until("told", || copy.events.count(|e| *e == RecordedEvent::Excluded("b".into())) > 0).await;
+    let reported =
+        ExcludedProcess { replica: ReplicaId(1), address, exclusion: Exclusion::OldData };
+    until("reported", || b.peers.excluded() == [reported.clone()]).await;
+
+    assert_eq!(copy.events.count(|e| matches!(e, RecordedEvent::Up(_))), 0);
+    assert_eq!(a.events.count(|e| matches!(e, RecordedEvent::Down(_))), 0);
 }
 
 #[tokio::test]
@@ -530,7 +570,8 @@ async fn members_report_their_group_to_bootstrapping_replicas() {
         ReplicaOptions::new(2, Some(authority.tls("b"))),
     )
     .await;
-    let question = InfoRequest { requester: "c".into(), report: false, member: None };
+    let question =
+        InfoRequest { requester: "c".into(), report: false, member: None, process: None };
     let tls = authority.tls("c");
     let address = &members[1].address;
     let resolver = CachingResolver::default();

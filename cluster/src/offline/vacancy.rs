@@ -136,7 +136,8 @@ impl Vacancy {
 
     async fn query(&self, name: &str, address: &str) -> Result<(), Obstacle> {
         let requester = self.plan.me.clone();
-        let request = InfoRequest { requester, report: false, member: Some(NO_REPLICA) };
+        let request =
+            InfoRequest { requester, report: false, member: Some(NO_REPLICA), process: None };
         let tls = self.tls.as_ref();
         let response =
             connection::request_info(address, &self.resolver, name, tls, &request, REQUEST_TIMEOUT)
@@ -164,7 +165,12 @@ impl Vacancy {
     /// The status of an initial member that belongs to a running group; opaque here.
     pub async fn report_of(&self, name: &str) -> Option<bytes::Bytes> {
         let (_, address) = self.plan.others().find(|(other, _)| *other == name)?;
-        let request = InfoRequest { requester: self.plan.me.clone(), report: true, member: None };
+        let request = InfoRequest {
+            requester: self.plan.me.clone(),
+            report: true,
+            member: None,
+            process: None,
+        };
         let response = connection::request_info(
             address,
             &self.resolver,

@@ -9,6 +9,7 @@
 //! its time. Times of the type `i64` are seconds since the Unix epoch, by the group's clock.
 
 mod presence;
+mod rollback;
 
 use std::time::Duration;
 
@@ -71,6 +72,9 @@ struct Retry {
 struct StoreStatus {
     /// The last backup that this replica has verified.
     verified: Option<BackupName>,
+    /// Whether the newest backups were compared with the log. A rollback restarts the process, so once
+    /// is enough.
+    has_looked_for_rollback: bool,
     /// Whether this replica has logged that expired backups are protected, which is a lasting state.
     has_logged_protection: bool,
     /// When this replica last logged that a deletion failed.
@@ -232,6 +236,16 @@ impl Backups {
         wanted_since: i64,
     ) -> Result<(), BackupError> {
         let (store, mut backups) = self.open().await?;
+        // This must come first, or a new backup would hide the one from the lost time.
+        if !store_status.has_looked_for_rollback {
+            let witnesses = self.witnesses(&store).await?;
+            if self.record_rollback(&witnesses).await.is_err() {
+                // The backup stays due, for this replica or for the next leader.
+                return Ok(());
+            }
+            store_status.has_looked_for_rollback = true;
+        }
+
         let newest = backups.last().map(|it| (it.name, it.written));
         let mut due = self.due_after(newest.map(|(name, _)| name), wanted_since);
 

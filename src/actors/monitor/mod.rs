@@ -170,12 +170,13 @@ impl Leadership {
     }
 }
 
-/// Whether the state has a cluster, a receiver, a maintenance window or an open incident.
+/// Whether the state has a cluster, a receiver, a maintenance window, or an incident that is open or due.
 fn has_anything_to_monitor(state: &State) -> bool {
     !state.fleet().is_empty()
         || !state.receivers().is_empty()
         || state.fleet().monitoring().maintenance().iter().next().is_some()
         || state.incidents().open().next().is_some()
+        || state.quarantine().is_active()
 }
 
 /// Returns whether the command is known to be applied.

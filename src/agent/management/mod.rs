@@ -109,6 +109,8 @@ struct Shared {
     issuer_change: Option<IssuerChange>,
     /// Why the last call to Muster has failed.
     sync_problem: Option<String>,
+    /// `state_time` of the last response. It changes with each, so it is not worth a write to disk.
+    server_state_time: u64,
 }
 
 impl Shared {
@@ -204,18 +206,20 @@ impl Manager {
         }
 
         let mut changes = self.shared.subscribe();
-        let (report, received, is_acknowledged) = {
+        let (report, is_acknowledged, request) = {
             let shared = changes.borrow();
             let report = shared.report();
             let is_acknowledged = shared.acknowledged.as_ref() == Some(&report);
-            (report, shared.record.received, is_acknowledged)
-        };
-        let request = SyncRequest {
-            id: self.credentials.id.clone(),
-            secret: self.credentials.secret.clone(),
-            received: Some(received.into()),
-            report: Some(report.clone()),
-            wait: if is_acknowledged { SYNC_WAIT.try_into().ok() } else { None },
+            let request = SyncRequest {
+                id: self.credentials.id.clone(),
+                secret: self.credentials.secret.clone(),
+                received: Some(shared.record.received.into()),
+                report: Some(report.clone()),
+                wait: if is_acknowledged { SYNC_WAIT.try_into().ok() } else { None },
+                group: shared.record.group.clone(),
+                state_time: shared.server_state_time,
+            };
+            (report, is_acknowledged, request)
         };
 
         let report_changed =
@@ -240,6 +244,7 @@ impl Manager {
     async fn store_response(&self, response: SyncResponse) -> Result<(), Status> {
         self.shared.send_modify(|shared| {
             shared.issuer_change.clone_from(&response.issuer_change);
+            shared.server_state_time = response.state_time;
             shared.wants_heartbeat = response.wants_heartbeat;
             if !response.wants_heartbeat {
                 shared.has_sent_heartbeat = false;

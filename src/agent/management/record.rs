@@ -95,9 +95,9 @@ pub struct ManagementRecord {
     pub(super) new_secrets: Option<NewSecrets>,
     /// A restore of the server has discarded some of the policies or locks.
     has_newer_state: bool,
-    /// The ID of the server's group.
+    /// The ID of the server's group, which also changes when its volumes go back in time.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    group: String,
+    pub(super) group: String,
     /// The server's group is new to the agent, and has not sent all of its locks yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_locks: bool,

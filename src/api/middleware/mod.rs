@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod body;
 pub(crate) mod concurrency;
 pub(crate) mod drill;
+pub(crate) mod expected_auth;
 pub(crate) mod field_limits;
 pub(crate) mod metadata_size;
 pub(crate) mod rate_limit;

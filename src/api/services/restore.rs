@@ -44,6 +44,7 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         None | Some(RestoreCause::Unspecified) => RestoreOrigin::Unspecified,
         Some(RestoreCause::Snapshot) => RestoreOrigin::Snapshot,
         Some(RestoreCause::Survivor) => RestoreOrigin::Survivor,
+        Some(RestoreCause::Rollback) => RestoreOrigin::Rollback,
     };
     let strays = quarantine.unknown_clusters().map(|(id, stray)| StrayCluster {
         id: id.to_owned(),
@@ -58,5 +59,6 @@ fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
         since: quarantine.since().and_then(|since| since.min(now).to_proto()),
         strays: strays.collect(),
         untold_beats: quarantine.unlisted_heartbeats(),
+        witness: quarantine.witness().to_owned(),
     }
 }

@@ -55,6 +55,10 @@ impl Replica {
                         with which the group has stored them";
             problems.push(Problem::new(Kind::LicenseUndecryptable, text));
         }
+        // Until then, the state may be an early one from the log.
+        if self.flags.is_ready.load(Ordering::Relaxed) {
+            problems.extend(self.auth_problem(state));
+        }
         if state.is_unregistered() {
             let text = "Muster lacks its own registration, so it refuses all users except \
                         administrators: run muster license activate";

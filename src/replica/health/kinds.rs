@@ -71,13 +71,15 @@ kinds! {
     StateDiffers: "state_differs", Unready, FAILS_ALL_REQUESTS, Critical;
     /// Nothing was committed since the start.
     Starting: "starting", Unready, NONE, Status;
-    /// Peers reject this process, because a copy of its data folder was started later.
+    /// Peers of a release before 0.6.0 have accepted a copy of its data folder instead.
     Superseded: "superseded", Unready, NONE, Status;
     ApiBlocked: "api_blocked", Unready, FAILS_SOME_REQUESTS, Outage;
     NoLeader: "no_leader", Unready, NONE, Status;
     /// The leader receives nothing from this replica.
     Unheard: "unheard", Unready, NONE, Status;
     Lagging: "lagging", Unready, NONE, Warning;
+    /// A new group serves no client until its settings have activated auth.
+    AuthPending: "auth_pending", Unready, NONE, Status;
     LogStuck: "log_stuck", UnreadyIfAnyServes, FAILS_SOME_REQUESTS, Warning;
     LicenseUndecryptable: "secrets_closed", UnreadyIfAnyServes, FAILS_ALL_REQUESTS, Outage;
     /// Clients refuse a certificate that is in use.
@@ -95,6 +97,10 @@ kinds! {
     DiskLow: "disk_low", Ready, FAILS_SOME_REQUESTS, Outage;
     DiskSlow: "disk_slow", UnreadyIfMostServe, DELAYS_REQUESTS, Warning;
     ConnectorFailing: "connector_failing", UnreadyIfMostServe, MINOR, Outage;
+    /// A process with a copy of a member's data folder keeps calling.
+    CopyRunning: "copy_running", Ready, NONE, GroupWarning;
+    /// The same for a folder that has gone back in time, while no original answers.
+    OldData: "old_data", Ready, NONE, GroupWarning;
     /// The brake holds a mass removal of users.
     RemovalsHeld: "removals_held", Ready, NONE, GroupCritical;
     /// The leader's last checks of a followed directory have failed.
@@ -119,6 +125,8 @@ kinds! {
     AuditFileFailing: "audit_file_failing", Ready, MINOR, Status;
     ClockSkew: "clock_off", Ready, MINOR, LateWarning;
     TaskRestarted: "task_restarted", Ready, MINOR, Warning;
+    /// The settings ask for auth, but cannot activate it.
+    AuthOff: "auth_off", Ready, NONE, Status;
     /// The group refuses users for lack of its own registration.
     Unregistered: "unregistered", Ready, NONE, Status;
     /// No replica has written the last scheduled backup.

@@ -9,8 +9,10 @@
 //!
 //! `kinds.rs` has one row for each kind of problem.
 
+mod copies;
 mod delays;
 mod detection;
+mod expected_auth;
 mod incidents;
 mod kinds;
 mod leadership;
@@ -22,6 +24,7 @@ mod states;
 mod watch;
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use muster_log::IncidentKind;
@@ -29,6 +32,7 @@ use parking_lot::Mutex;
 
 pub use self::delays::Delays;
 pub use self::detection::CLOCK_SKEW_MAX_MS;
+pub use self::expected_auth::{ExpectedAuth, Opening};
 pub use self::incidents::ProblemIncidents;
 use self::kinds::Alarm;
 pub use self::kinds::ProblemKind;
@@ -64,6 +68,8 @@ pub(crate) struct Findings {
     problems: Mutex<BTreeMap<Check, Vec<Problem>>>,
     digest: Mutex<Option<StateDigest>>,
     is_outdone: AtomicBool,
+    expected_auth: OnceLock<ExpectedAuth>,
+    has_seen_auth: AtomicBool,
     /// The last reported port of each peer by its name, which outlasts a partition.
     api_ports: Mutex<BTreeMap<String, u16>>,
 }
@@ -96,6 +102,7 @@ impl Replica {
         let mut problems = self.process_problems();
         problems.extend(detection::contact_problems(&status));
         problems.extend(detection::disk_problems(&status));
+        problems.extend(copies::problems(&status, &self.group.excluded_processes()));
         problems.extend(self.clock_problem(&status, peers));
         problems.extend(self.group.with_local(|state| self.state_problems(state)));
         problems.extend(self.flags.health.problems.lock().values().flatten().cloned());

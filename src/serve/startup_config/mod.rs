@@ -16,8 +16,8 @@ use muster_actors::backup::BackUpSoon;
 use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_base::runtime::supervisor;
-use muster_config::{PachydermEnvironment, Settings};
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_config::{Config, PachydermEnvironment, Settings};
+use muster_replica::health::{Check, ExpectedAuth, Opening, Problem, ProblemKind};
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use muster_state::secret::token_digest;
@@ -37,6 +37,24 @@ pub(super) struct StartupConfig {
     wanted: PachydermEnvironment,
     /// What this process has last written completely.
     applied: Option<PachydermEnvironment>,
+}
+
+/// None unless the configuration asks for auth.
+pub(super) fn expected_auth(config: &Config, settings: &Settings) -> Option<ExpectedAuth> {
+    let environment = &config.environment;
+    let setup = config.setup.as_ref().filter(|setup| setup.activates_auth);
+    if !environment.activates_auth && setup.is_none() {
+        return None;
+    }
+
+    let sources = || [environment].into_iter().chain(setup);
+    Some(ExpectedAuth {
+        has_license: settings.has_file_for("LICENSE_KEY")
+            || sources().any(|source| source.license_key.is_some()),
+        has_root_token: settings.has_file_for("AUTH_ROOT_TOKEN")
+            || sources().any(|source| source.root_token.is_some()),
+        is_permanent: environment.activates_auth,
+    })
 }
 
 impl StartupConfig {
@@ -138,6 +156,10 @@ impl StartupConfig {
         }
     }
 
+    fn is_closed(&self) -> bool {
+        self.server.reader.with_local(|state| self.server.replica.opening(state)) == Opening::Closed
+    }
+
     fn is_applied(&self) -> bool {
         self.applied.as_ref() == Some(&self.wanted)
     }
@@ -202,8 +224,14 @@ impl StartupConfig {
     async fn wait_for_next_attempt(&mut self) {
         let retry_at = Instant::now() + RETRY_INTERVAL;
         let mut previous = self.wanted.clone();
+        let was_closed = self.is_closed();
         while self.is_applied() || Instant::now() < retry_at {
             tokio::time::sleep(FILE_POLL_INTERVAL).await;
+            // A person has brought the license that auth was waiting for.
+            if self.is_closed() && !was_closed {
+                return;
+            }
+
             let settings = self.settings.clone();
             self.settings = supervisor::blocking(move || settings.with_current_files()).await;
 

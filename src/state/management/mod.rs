@@ -24,6 +24,7 @@ pub mod policies;
 mod records;
 pub mod reports;
 pub mod restores;
+mod rollbacks;
 mod rotation;
 pub mod sync;
 mod unlocking;
@@ -56,6 +57,8 @@ pub struct Management {
     /// The spans of log time whose changes a restore has discarded, oldest first. Empty once an
     /// operator has confirmed or changed the policies.
     discarded: imbl::Vector<LostTime>,
+    /// The spans of log time without a command before the last elections, see [`rollbacks`].
+    gaps: imbl::Vector<LostTime>,
     /// The users whose locks only the agents of deleted clusters still had after a restore, see
     /// [`restores`]. Maps the case-folded name to the name as it was reported.
     orphaned_locks: imbl::OrdMap<String, String>,

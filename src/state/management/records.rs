@@ -37,6 +37,7 @@ impl Management {
             .chain(chunks!(locks: self.locks.iter().cloned()))
             .chain(chunks!(users: self.users.iter().cloned()))
             .chain(chunks!(orphaned_locks: self.orphaned_locks.values().cloned()))
+            .chain(chunks!(gaps: self.gaps.iter().copied()))
             .map(Kind::Management)
     }
 
@@ -44,6 +45,7 @@ impl Management {
     pub(crate) fn items(&self) -> usize {
         usize::from(self.counters != ManagementCounters::default())
             + self.discarded.len()
+            + self.gaps.len()
             + self.orphaned_locks.len()
             + self.clusters.iter().count()
             + self.policies.iter().count()
@@ -63,12 +65,14 @@ impl Management {
             locks,
             users,
             orphaned_locks,
+            gaps,
         } = records;
 
         if let Some(counters) = counters {
             self.counters = counters;
         }
         self.discarded.extend(discarded);
+        self.gaps.extend(gaps);
         self.keep_orphaned_locks(orphaned_locks);
 
         for cluster in clusters {
@@ -103,6 +107,7 @@ impl Management {
         let is_sound = self.locks.is_consistent(self.revision())
             && self.users.is_consistent(self.revision())
             && self.discarded.len() <= limits::DISCARDED_SPANS_MAX
+            && self.gaps.len() <= limits::LOG_GAPS_MAX
             && self.policies.iter().count() <= limits::POLICIES_MAX
             && self.enrollment_tokens.iter().count()
                 <= limits::ENROLLMENT_TOKENS_MAX + limits::REUSABLE_TOKENS_MAX;

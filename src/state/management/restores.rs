@@ -87,6 +87,29 @@ impl Management {
     pub(super) fn is_discarded(&self, time: u64) -> bool {
         self.discarded.iter().any(|span| span.after_us < time && time < span.until_us)
     }
+
+    /// Whether the agent of this cluster got its policies, at this time, from a discarded state.
+    pub(super) fn are_policies_discarded(&self, id: &str, time: u64) -> bool {
+        let was_ahead =
+            time != 0 && self.clusters.get(id).is_some_and(|row| row.lost_policies_us == time);
+        self.is_discarded(time) || (was_ahead && !self.discarded.is_empty())
+    }
+
+    /// At the limit, the new span is merged with the last one. A span that is too long is safe: it
+    /// only makes more agents keep their policies.
+    pub(super) fn discard(&mut self, mut span: LostTime) {
+        if self.discarded.len() >= limits::DISCARDED_SPANS_MAX
+            && let Some(last) = self.discarded.pop_back()
+        {
+            // A rollback can be noticed after a later one.
+            if span.until_us < last.until_us && span.after_us < last.after_us {
+                span.until_us = last.until_us;
+            } else {
+                span.after_us = last.after_us;
+            }
+        }
+        self.discarded.push_back(span);
+    }
 }
 
 impl State {
@@ -113,16 +136,9 @@ impl State {
         }
 
         // A revision can be ahead of the log time, and no revision in the backup is discarded.
-        let mut after_us = backup.0.max(self.management.revision());
-        let spans = &mut self.management.discarded;
-        // At the limit, the new span is merged with the last one. A span that is too long is safe:
-        // it only makes more agents keep their policies.
-        if spans.len() >= limits::DISCARDED_SPANS_MAX
-            && let Some(last) = spans.pop_back()
-        {
-            after_us = last.after_us;
-        }
-        spans.push_back(LostTime { after_us, until_us: self.time.0, has_deferred_changes: false });
+        let after_us = backup.0.max(self.management.revision());
+        let span = LostTime { after_us, until_us: self.time.0, has_deferred_changes: false };
+        self.management.discard(span);
     }
 
     pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {

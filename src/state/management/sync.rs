@@ -71,8 +71,8 @@ impl State {
     }
 
     /// What is new for the agent of a cluster, or none if the cluster is unknown. Nothing is new if
-    /// the response repeats the `received` revisions. The caller fills in `group`, the ID of the
-    /// Raft group.
+    /// the response repeats the `received` revisions. The caller fills in `group`, see
+    /// [`State::group_for_agents`].
     pub fn sync_response(
         &self,
         id: &str,
@@ -84,7 +84,7 @@ impl State {
         let report = management.clusters.report(id);
         let provider = management.login_provider(id);
 
-        let update = self.policies_since(cluster, report, received);
+        let update = self.policies_since(id, cluster, report, received);
         let locks = management.locks_since(received.locks);
         let groups = management.groups_since(received.groups, provider);
         let (rotation, rotation_revision) = management.pending_rotation(id).unzip();
@@ -117,6 +117,7 @@ impl State {
             bound_roles: update.inherited.map(bound_roles).unwrap_or_default(),
             left_roles: update.inherited.map(left_roles).unwrap_or_default(),
             issuer_change: self.issuer_change(id),
+            state_time: self.time.0,
         })
     }
 
@@ -124,6 +125,7 @@ impl State {
     /// policies that a restore has discarded here.
     fn policies_since<'a>(
         &self,
+        id: &str,
         cluster: &Cluster,
         report: Option<&'a SyncReport>,
         received: &SyncRevisions,
@@ -131,7 +133,7 @@ impl State {
         let cluster_policies = self.management.policies.of(cluster);
         let version = policies::version(cluster_policies.iter().copied());
         let is_current = version == received.policies;
-        let is_discarded = self.management.is_discarded(received.policies_time);
+        let is_discarded = self.management.are_policies_discarded(id, received.policies_time);
 
         // A new agent has no record of policies, so only the report of its predecessor shows that
         // the cluster has newer ones.
@@ -166,7 +168,7 @@ impl State {
         let version = |cluster| policies::version(management.policies.of(cluster));
         management.clusters.report(id).is_some_and(|report| report.has_newer_state)
             || management.is_discarded(received.locks)
-            || (management.is_discarded(received.policies_time)
+            || (management.are_policies_discarded(id, received.policies_time)
                 && self.fleet.get(id).map(version) != Some(received.policies))
     }
 }

@@ -100,10 +100,10 @@ impl State {
         let was_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
         let license = license_problem(self);
         let quota = quota_event(self, was_quota_near);
-        let quarantine = self
-            .quarantine
-            .is_active()
-            .then(|| plain_event(RestoreQuarantined, Severity::Critical));
+        let quarantine = self.quarantine.is_active().then(|| FleetEvent {
+            current: self.quarantine.witness().to_owned(),
+            ..plain_event(RestoreQuarantined, Severity::Critical)
+        });
         let unregistered = (self.has(Feature::Conditions) && self.is_unregistered())
             .then(|| plain_event(FleetEventKind::ServerUnregistered, Severity::Critical));
 

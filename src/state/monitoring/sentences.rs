@@ -144,6 +144,10 @@ pub fn event_sentence(event: &FleetEvent) -> String {
                 .to_owned()
         }
         Kind::LicenseChanged => "license changed".to_owned(),
+        Kind::RestoreQuarantined if !current.is_empty() => format!(
+            "Muster's volumes have gone back in time, as {current} shows, so later locks and \
+             changes are lost: follow the runbook \"Restored volumes\""
+        ),
         Kind::RestoreQuarantined => {
             "the group was restored: check muster restore status, then run muster restore confirm"
                 .to_owned()

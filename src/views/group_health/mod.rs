@@ -16,7 +16,16 @@ const LAG_MAX: u64 = 10_000;
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 
 /// Problems that concern the whole group, and are listed without the name of a replica.
-const OF_GROUP: [&str; 4] = ["unregistered", "backups_failing", "time_behind", "states_disagree"];
+const OF_GROUP: [&str; 8] = [
+    "unregistered",
+    "backups_failing",
+    "time_behind",
+    "states_disagree",
+    "copy_running",
+    "old_data",
+    "auth_pending",
+    "auth_off",
+];
 /// Problems that are described here from the statuses of all replicas, which tell more.
 const DESCRIBED_HERE: [&str; 6] = [
     "draining",

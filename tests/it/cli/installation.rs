@@ -1,22 +1,28 @@
 //! `muster init` and `muster install` without root. `tests/hosts` follows the guide on three hosts.
 
 use std::fs;
+use std::process::Command;
 
 use crate::support::cli::Cli;
-use crate::support::ports;
-use crate::support::process::Process;
+use crate::support::process::{Process, tail};
 use crate::support::replicas::muster;
+use crate::support::s3_server::s3_environment;
+use crate::support::{ports, wait};
 
 const BUNDLE: &str = "installation/bundles/muster.tar";
 const INSTALL: [&str; 4] = ["install", BUNDLE, "--to", "installation/server"];
 
-fn serve(cli: &Cli) -> Process {
+fn serve_command(cli: &Cli) -> Command {
     let mut command = muster();
     command.args(["serve", "--config", "installation/server/muster.toml"]).current_dir(cli.home());
     for listener in ["grpc", "ops", "peer", "login", "identity"] {
         command.arg(format!("--{listener}-listen=127.0.0.1:{}", ports::free()));
     }
-    let server = Process::spawn("server", &mut command, &cli.home().join("log"));
+    command
+}
+
+fn serve(cli: &Cli) -> Process {
+    let server = Process::spawn("server", &mut serve_command(cli), &cli.home().join("log"));
     cli.ok(&["status", "--wait", "90s"]);
     server
 }
@@ -61,6 +67,20 @@ fn a_single_server_is_complete_and_no_bundle_damages_it() {
     server.kill();
     let _server = serve(&cli);
     assert!(cli.ok(&["license", "get-state"]).contains("2099"));
+}
+
+#[test]
+fn a_single_server_creates_no_group_while_it_cannot_list_its_backups() {
+    let cli = Cli::new();
+    let url = format!("https://localhost:{}", ports::free());
+    cli.ok(&["init", "--url", &url, "--backup-to", "s3://backups/muster"]);
+
+    let mut command = serve_command(&cli);
+    command.envs(s3_environment(ports::free()));
+    let log = cli.home().join("log");
+    let _server = Process::spawn("server", &mut command, &log);
+    wait::until("the reason", || tail(&log, usize::MAX).find("cannot create the group yet"));
+    assert!(!cli.home().join("installation/server/data/identity").exists());
 }
 
 #[test]

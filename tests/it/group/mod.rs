@@ -1,6 +1,7 @@
 //! The Raft group: members, failures, disks and upgrades.
 
 mod auto_join;
+mod copies;
 mod data_folder;
 mod disk_and_clock;
 mod failover;

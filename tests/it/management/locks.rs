@@ -126,3 +126,31 @@ fn restore_loses_a_lock(admin: &mut Administrator) {
     admin.run("auth lock bob@x.example --wait 0s");
     assert_eq!(admin.json("auth list-locks")["lost"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
+    let mut admin = Administrator::start().await;
+    let (pachd, _agent) = admin.manage("a", 11, "").await;
+    let wait_roles = |roles: &[&str]| {
+        wait::until("the roles", || (pachd.roles("", "user:ann@x.example") == roles).then_some(()));
+    };
+    let set_policy = "fleet policy set p --all --principal user:ann@x.example --yes --role";
+    admin.ok(&format!("{set_policy} clusterAdmin"));
+    wait_roles(&["clusterAdmin"]);
+
+    let old_disk = admin.replicas.copy_data_folder(0, "old");
+    admin.ok(&format!("{set_policy} repoReader"));
+    wait_roles(&["repoReader"]);
+    admin.ok("auth lock bob@x.example");
+
+    admin.replicas.kill(0);
+    admin.replicas.set_data_folder(0, old_disk);
+    admin.replicas.restart(0);
+    admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
+    wait::until("the incident", || admin.ok("incident list -o json").find("the agent of a shows"));
+    assert!(admin.ok("fleet policy list").contains("a restore has lost are in force in"));
+
+    let of_bob = pachd.sign_in("bob@x.example", &[]);
+    wait::until("the revocation", || (!pachd.is_valid(&of_bob)).then_some(()));
+    assert_eq!(pachd.roles("", "user:ann@x.example"), ["repoReader"]);
+}

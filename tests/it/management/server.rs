@@ -54,6 +54,7 @@ async fn sync(
         received,
         report: Some(SyncReport { policies, locks, ..SyncReport::default() }),
         wait: Some(prost_types::Duration { seconds, nanos: 0 }),
+        ..SyncRequest::default()
     };
     Ok(AgentClient::new(channel.clone()).sync(request).await?.into_inner())
 }

@@ -1,45 +1,12 @@
 //! Problems of a replica that clients would not notice by themselves.
 
 use std::fs;
-use std::process::Command;
 
 use time::{Duration, OffsetDateTime};
 
 use crate::support::cli::Cli;
-use crate::support::operator::Operator;
-use crate::support::process::{EXIT_REJECTED, Process};
-use crate::support::replicas::{Replicas, Setup, muster};
-use crate::support::{http, ports, wait};
-
-#[tokio::test]
-async fn a_replica_whose_copy_was_started_is_not_ready_and_no_reserve() {
-    let mut replicas = Replicas::start(3);
-    let at = replicas.follower().await;
-    replicas.wait_same_index().await;
-    let copy = replicas.folder().join("copy");
-    replicas.process(at).signal("-STOP");
-    let copied = Command::new("cp").arg("-a").arg(replicas.data_folder(at)).arg(&copy).status();
-    replicas.process(at).signal("-CONT");
-    assert!(copied.unwrap().success());
-    let mut command = muster();
-    command.args(["serve", "--name", &replicas.replica(at).name, "--data"]).arg(&copy);
-    for listener in ["grpc", "ops", "peer", "identity", "login"] {
-        command.arg(format!("--{listener}-listen=127.0.0.1:{}", ports::free()));
-    }
-    let mut process = Process::spawn("copy", &mut command, &replicas.folder().join("log-copy"));
-
-    wait::until("the original to report the copy", || {
-        let response = http::get(replicas.replica(at).ops, "/readyz")?;
-        (response.status == 503 && response.body.contains("superseded")).then_some(())
-    });
-    process.kill();
-    assert_eq!(replicas.metric(at, "muster_replica_problem{problem=\"superseded\"}"), Some(1));
-    let operator = Operator::new(&replicas);
-    wait::until(&format!("a degraded group without reserve: {}", operator.list()), || {
-        let list = operator.list();
-        (list["health"] == "degraded" && list["can_lose"] == 0).then_some(())
-    });
-}
+use crate::support::process::EXIT_REJECTED;
+use crate::support::replicas::{Replicas, Setup};
 
 #[test]
 fn an_expired_api_certificate_is_named_by_the_check_and_the_client() {

@@ -137,6 +137,16 @@ impl Replicas {
         self.members[at].data = data;
     }
 
+    /// Copies the data folder of a running replica as a snapshot of its disk would, and returns the copy.
+    pub(crate) fn copy_data_folder(&mut self, at: usize, name: &str) -> PathBuf {
+        let copy = self.folder.path().join(format!("{name}-{at}"));
+        self.process(at).signal("-STOP");
+        let copied = Command::new("cp").arg("-a").arg(self.data_folder(at)).arg(&copy).status();
+        self.process(at).signal("-CONT");
+        assert!(copied.unwrap().success());
+        copy
+    }
+
     /// Chooses another port for peers, used from the next start on.
     pub(crate) fn change_peer_port(&mut self, at: usize) {
         self.members[at].peer = ports::free();

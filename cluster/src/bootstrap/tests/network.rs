@@ -136,8 +136,12 @@ async fn no_group_is_created_while_a_member_is_missing() {
     // The third replica does not respond; wait for several rounds of the other two.
     for n in [0, 1] {
         for _ in 0..5 {
-            let question =
-                hello::InfoRequest { requester: "test".into(), report: false, member: None };
+            let question = hello::InfoRequest {
+                requester: "test".into(),
+                report: false,
+                member: None,
+                process: None,
+            };
             let (name, address) = &list[n];
             let response = connection::request_info(
                 address,

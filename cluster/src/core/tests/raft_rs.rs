@@ -136,3 +136,39 @@ fn a_replica_that_lost_acknowledged_entries_stops() {
     let error = core.step(ClockReading::default(), [input], &mut Vec::new()).unwrap_err();
     assert!(matches!(error, CoreError::LostLog { acknowledged: 9, last: 0 }));
 }
+
+/// From the leader of `term`, with one entry after this index and term, which it has committed.
+fn append(term: u64, (index, log_term): (u64, u64)) -> Input {
+    let mut message = Message::default();
+    message.set_msg_type(MessageType::MsgAppend);
+    (message.from, message.to, message.term) = (2, 1, term);
+    (message.index, message.log_term, message.commit) = (index, log_term, index + 1);
+    message.mut_entries().push(Entry { index: index + 1, term, ..Entry::default() });
+    received(&message)
+}
+
+#[test]
+fn a_replica_stops_if_its_leader_lacks_a_committed_entry() {
+    let mut core = single_core(&[1, 2, 3]);
+    for input in [append(1, (0, 0)), append(1, (1, 1)), append(1, (1, 1))] {
+        step(&mut core, input);
+    }
+
+    for other_history in [append(2, (1, 1)), append(2, (2, 2))] {
+        let error = core.step(ClockReading::default(), [other_history], &mut Vec::new());
+        assert!(matches!(error, Err(CoreError::AheadOfGroup { index: 2 })), "{error:?}");
+    }
+}
+
+#[test]
+fn a_replica_lets_a_peer_with_a_longer_log_campaign_first_but_not_for_ever() {
+    let mut core = single_core(&[1, 2, 3]);
+    let mut ticks = 0;
+    while core.node.raft.state == StateRole::Follower {
+        step(&mut core, Input::PeerStored { index: 5 });
+        step(&mut core, Input::Tick);
+        ticks += 1;
+        assert!(ticks <= 60, "it never campaigns");
+    }
+    assert!(ticks >= 40, "it has campaigned after {ticks} ticks");
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::AttemptOutcome;
-use muster_log::SubmitSecrets;
+use muster_log::{Internal, SubmitSecrets};
 use muster_proto::v1::{
     SubmitSecretsRequest, SubmitSecretsResponse, SyncRequest, SyncResponse, agent_server,
 };
@@ -43,9 +43,22 @@ impl agent_server::Agent for AgentService {
         let mut changes = self.server.management_revision.subscribe();
         let (_permit, call) = self.admission.admit(&request)?;
         let SyncRequest { id, secret, .. } = request.get_ref();
-        let state = self.authenticate(&request, &call, id, secret).await?;
+        let mut state = self.authenticate(&request, &call, id, secret).await?;
         let request = request.into_inner();
         let _share = self.clusters.acquire(request.id.clone())?;
+
+        // This must come first, or the response would take back what the agent has.
+        if self.is_of_this_group(&request)
+            && let Some(rollback) = state.rollback_seen_by_agent(&request)
+        {
+            tracing::warn!(
+                cluster = request.id,
+                "an agent has seen a later state than the log has"
+            );
+            let own_call = Call::internal(Internal::LicenseServer, call.deadline);
+            self.server.management.send(own_call, rollback).await?;
+            state = self.server.reader.local();
+        }
 
         let wait = Duration::try_from(request.wait.unwrap_or_default())
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
@@ -65,7 +78,8 @@ impl agent_server::Agent for AgentService {
         let received = request.received.unwrap_or_default();
         loop {
             let response = self.response(&request)?;
-            if response.revisions != Some(received) || Instant::now() >= end {
+            let is_other_group = !request.group.is_empty() && request.group != response.group;
+            if response.revisions != Some(received) || is_other_group || Instant::now() >= end {
                 return Ok(Response::new(response));
             }
             drop(response);
@@ -154,6 +168,12 @@ impl AgentService {
         Ok(state)
     }
 
+    /// Whether the agent's times come from this group. Agents before 0.6.0 do not say.
+    fn is_of_this_group(&self, request: &SyncRequest) -> bool {
+        let group = &request.group;
+        group.is_empty() || group.starts_with(&self.server.replica.group_id().to_string())
+    }
+
     /// Reads the local state, which is not older than the state that authenticated the call.
     fn response(&self, request: &SyncRequest) -> Result<SyncResponse, Status> {
         let state = self.server.reader.local();
@@ -163,7 +183,7 @@ impl AgentService {
         let digest = cluster_secret_digest(id, &request.secret);
         state.authenticate_agent(id, &digest).map_err(CallError::Rejected)?;
         let response = state.sync_response(id, &request.received.unwrap_or_default(), now);
-        let group = self.server.replica.group_id().to_string();
+        let group = state.group_for_agents(&self.server.replica.group_id().to_string());
         Ok(SyncResponse { group, ..response.ok_or(CallError::UnexpectedReply)? })
     }
 }

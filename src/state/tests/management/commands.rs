@@ -59,6 +59,11 @@ impl ScriptLine<'_> {
                 keep_newer: self.values.contains_key("keep"),
             }),
             "policies-confirm" => Kind::ConfirmPolicies(ConfirmPolicies {}),
+            "rollback" => Kind::RecordRollback(muster_log::RecordRollback {
+                backup: id,
+                seen_us: Vec::from_iter(self.number("seen").map(|seconds| seconds * 1_000_000)),
+                ..muster_log::RecordRollback::default()
+            }),
             "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
             "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
                 user: id,

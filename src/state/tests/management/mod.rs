@@ -7,6 +7,7 @@ mod enrollment;
 mod locks;
 mod random_locks;
 mod restores;
+mod rollbacks;
 
 use std::collections::BTreeMap;
 
@@ -46,6 +47,12 @@ impl World {
         World { replica, received: BTreeMap::new(), locked_users: Vec::new(), observation: None }
     }
 
+    fn apply_internal(&mut self, kind: Kind) {
+        let mut entry = command("confirm-restore as=internal");
+        entry.kind = Some(kind);
+        assert_eq!(format_reply(&self.replica.apply(&entry)), "done");
+    }
+
     /// The call of an agent that has applied all that it has received.
     fn sync(&mut self, id: &str) -> SyncResponse {
         let received = self.received.get(id).copied().unwrap_or_default();
@@ -63,14 +70,15 @@ impl World {
                 observation: self.observation.clone(),
                 ..SyncReport::default()
             }),
-            wait: None,
+            ..SyncRequest::default()
         };
+        if let Some(rollback) = self.replica.state.rollback_seen_by_agent(&request) {
+            self.apply_internal(Kind::RecordRollback(rollback));
+        }
 
         let now = LogTime(self.replica.now * 1_000_000);
         if let Some(record) = self.replica.state.sync_record(&request, ClientSecret::Unknown, now) {
-            let mut entry = command("confirm-restore as=internal");
-            entry.kind = Some(Kind::RecordSyncs(RecordSyncs { records: vec![record] }));
-            assert_eq!(format_reply(&self.replica.apply(&entry)), "done");
+            self.apply_internal(Kind::RecordSyncs(RecordSyncs { records: vec![record] }));
             assert_eq!(
                 self.replica.state.sync_record(&request, ClientSecret::Unknown, now),
                 None,

@@ -1,0 +1,247 @@
+//! One machine with its disk, and the process that runs there.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use muster_cluster::client_sessions::{Envelope, ReplicatedState, next_log_time};
+use muster_cluster::copies::{Caller, KnownReplicas, Phase, ProcessId, StartCheck};
+use muster_cluster::core::{
+    APPEND_WINDOW_BYTES, Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal,
+    RaftRole, SnapshotPolicy,
+};
+use muster_cluster::log::{LoadedLog, LogBatch, LogEntry};
+use muster_cluster::members::Placement;
+use muster_cluster::state_machine::StateMachine;
+use muster_cluster::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
+use muster_log::command::Kind;
+use muster_log::{Command, Internal, Reply, caller, reply};
+use muster_replica::Machine;
+use muster_state::State;
+use prost::Message as _;
+
+use crate::simulation::event_queue::Micros;
+use crate::simulation::replica::replica_id;
+
+/// The position of a host in the world. The original of the replica `n` has the address `n`.
+pub(super) type Address = usize;
+
+#[derive(Clone, Default)]
+pub(super) struct Disk {
+    log: LoadedLog,
+    incarnation: u64,
+    pub(super) is_marked_as_copy: bool,
+}
+
+impl Disk {
+    pub(super) fn has_entry_at(&self, time: Timestamp) -> bool {
+        self.log.entries.iter().any(|entry| next_log_time(Timestamp(0), &entry.context) == time)
+    }
+
+    fn write(&mut self, batch: LogBatch) {
+        let log = &mut self.log;
+        if let Some(first) = batch.entries.first() {
+            log.entries.retain(|entry| entry.index < first.index);
+        }
+        log.entries.extend(batch.entries);
+        log.hard_state = batch.hard_state.unwrap_or(log.hard_state);
+        log.conf = batch.conf.or(log.conf.take());
+    }
+}
+
+pub(super) struct Host {
+    pub(super) replica: ReplicaId,
+    pub(super) disk: Disk,
+    /// The address of each replica by its settings. The log has those of the originals.
+    pub(super) configured: BTreeMap<ReplicaId, Address>,
+    /// It reaches nobody, and its open connections fall silent.
+    pub(super) is_cut_off: bool,
+    pub(super) process: Option<Process>,
+    /// When its service manager starts the next process.
+    pub(super) starts_at: Option<Micros>,
+}
+
+/// What a step of a process has caused outside of it.
+pub(super) enum Effect {
+    Send {
+        to: ReplicaId,
+        payload: Bytes,
+    },
+    Leads {
+        term: u64,
+    },
+    /// The command with this sequence number was applied, and not rejected.
+    Done {
+        sequence: u64,
+    },
+    /// Its leader lacks an entry that it has as committed.
+    StopsAheadOfGroup,
+}
+
+pub(super) struct Process {
+    pub(super) id: ProcessId,
+    replica: ReplicaId,
+    incarnation: u64,
+    pub(super) phase: Phase,
+    pub(super) check: StartCheck,
+    /// No other process has answered its start check yet.
+    pub(super) repeats_check: bool,
+    pub(super) known: KnownReplicas,
+    /// Where it has an open connection to each peer.
+    pub(super) links: BTreeMap<ReplicaId, Address>,
+    /// The address that each peer has announced.
+    pub(super) announced: BTreeMap<ReplicaId, Address>,
+    /// Since when each peer has rejected it.
+    pub(super) rejected_since: BTreeMap<ReplicaId, Micros>,
+    pub(super) core: Core,
+    pub(super) inbox: Vec<Input>,
+    state: ReplicatedState<Machine>,
+    unsynced: VecDeque<(u64, LogBatch)>,
+    sequence: u64,
+    ticket: u64,
+    /// The newest confirmed read, and the index that it must see.
+    read: (u64, u64),
+}
+
+impl Process {
+    pub(super) fn start(host: &mut Host, id: ProcessId, voters: usize) -> Result<Self, CoreError> {
+        host.disk.incarnation += 1;
+        let member = |at| GroupMember {
+            id: replica_id(at),
+            name: format!("r{at}"),
+            address: format!("r{at}:1"),
+        };
+        let members: Vec<GroupMember> = (0..voters).map(member).collect();
+        let config = CoreConfig {
+            group: GroupId(1),
+            me: host.replica,
+            incarnation: host.disk.incarnation,
+            initial_voters: members.clone(),
+            members,
+            state_format: <Machine as StateMachine>::FORMAT,
+            seed: id.0,
+            election_ticks: 10,
+            heartbeat_ticks: 2,
+            probe_ticks: 0,
+            append_window_bytes: APPEND_WINDOW_BYTES,
+            placement: Placement::default(),
+            // No simulation has enough entries for a snapshot.
+            snapshot: SnapshotPolicy::default(),
+            membership_policy: MembershipPolicy::default(),
+        };
+        let core = Core::new(config, host.disk.log.clone(), None)?;
+
+        Ok(Process {
+            id,
+            replica: host.replica,
+            incarnation: host.disk.incarnation,
+            phase: Phase::Starting,
+            check: StartCheck::new(host.replica, id, core.log_extent().end),
+            repeats_check: false,
+            known: KnownReplicas::default(),
+            links: BTreeMap::new(),
+            announced: BTreeMap::new(),
+            rejected_since: BTreeMap::new(),
+            core,
+            inbox: Vec::new(),
+            state: ReplicatedState::empty(),
+            unsynced: VecDeque::new(),
+            sequence: 0,
+            ticket: 0,
+            read: (0, 0),
+        })
+    }
+
+    pub(super) fn as_caller(&self) -> Caller {
+        Caller {
+            replica: self.replica,
+            process: self.id,
+            incarnation: self.incarnation,
+            log_end: Some(self.core.log_extent().end),
+        }
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state.machine().view()
+    }
+
+    /// Returns the sequence number of the command.
+    pub(super) fn propose(&mut self, kind: Kind) -> u64 {
+        let who = Some(caller::Who::Internal(Internal::LicenseServer.into()));
+        let caller = Some(muster_log::Caller { who });
+        let command = Command { caller, kind: Some(kind), ..Command::default() };
+
+        self.sequence += 1;
+        let sequence = self.sequence;
+        let request = RequestId { replica: self.replica, incarnation: self.incarnation, sequence };
+        let data = Envelope::new(request, 0, command.encode_to_vec().into()).write();
+        self.inbox.push(Input::Propose(vec![Proposal { sequence, data, grows_state: false }]));
+        sequence
+    }
+
+    /// Begins a linearizable read, and returns its ticket.
+    pub(super) fn begin_read(&mut self) -> u64 {
+        self.ticket += 1;
+        self.inbox.push(Input::Read { ticket: self.ticket });
+        self.ticket
+    }
+
+    pub(super) fn finish_read(&self, ticket: u64) -> Option<State> {
+        let (confirmed, index) = self.read;
+        (ticket <= confirmed && index <= self.state.index()).then(|| self.state())
+    }
+
+    /// Until then, a power cut loses the writes.
+    pub(super) fn sync(&mut self, disk: &mut Disk) {
+        let Some(&(number, _)) = self.unsynced.back() else { return };
+        for (_, batch) in self.unsynced.drain(..) {
+            disk.write(batch);
+        }
+        self.inbox.push(Input::Persisted { number });
+    }
+
+    pub(super) fn step(&mut self, clock: ClockReading) -> Result<Vec<Effect>, String> {
+        let mut outputs = Vec::new();
+        let inputs = std::mem::take(&mut self.inbox);
+        match self.core.step(clock, inputs, &mut outputs) {
+            Ok(()) => (),
+            Err(CoreError::AheadOfGroup { .. }) => return Ok(vec![Effect::StopsAheadOfGroup]),
+            Err(error) => return Err(error.to_string()),
+        }
+
+        let mut effects = Vec::new();
+        for output in outputs {
+            match output {
+                Output::Persist { number, batch } => self.unsynced.push_back((number, batch)),
+                Output::Send { to, payload, .. } => effects.push(Effect::Send { to, payload }),
+                Output::Apply { entries } => self.apply(&entries, &mut effects)?,
+                Output::ReadAt { ticket, index } => self.read = (ticket, index),
+                Output::LeadershipChanged(now) if now.role == RaftRole::Leader => {
+                    effects.push(Effect::Leads { term: now.term });
+                }
+                _ => (),
+            }
+        }
+        Ok(effects)
+    }
+
+    fn apply(&mut self, entries: &[LogEntry], effects: &mut Vec<Effect>) -> Result<(), String> {
+        let mut sequences = Vec::new();
+        for entry in entries {
+            let applied = self.state.apply(entry).map_err(|error| error.to_string())?;
+            let Some(outcome) = applied else { continue };
+            let RequestId { replica, incarnation, sequence } = outcome.request;
+            if replica != self.replica || incarnation != self.incarnation {
+                continue;
+            }
+
+            sequences.push(sequence);
+            let reply = outcome.response.and_then(|it| Reply::decode(it.response).ok()?.kind);
+            if reply.is_some_and(|kind| !matches!(kind, reply::Kind::Rejected(_))) {
+                effects.push(Effect::Done { sequence });
+            }
+        }
+        self.inbox.push(Input::ProposalsApplied { sequences });
+        self.inbox.push(Input::Applied { index: self.state.index() });
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! What a replica remembers of the processes of its peers, and whose connections it accepts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use muster_hooks::mutant;
+
+use super::ProcessId;
+use crate::types::ReplicaId;
+
+/// A connected process sends something every second. After this silence it counts as gone, as the
+/// connections of a dead host stay open for longer.
+pub const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The process at the other end of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    pub replica: ReplicaId,
+    pub process: ProcessId,
+    pub incarnation: u64,
+    /// Releases before 0.6.0 do not tell it.
+    pub log_end: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Objection {
+    /// Its log lacks entries that the replica has stored.
+    OldData,
+    /// An earlier release has not started more often than the process that is known.
+    OldIncarnation,
+    /// Another process of the replica is connected.
+    OtherProcess,
+}
+
+/// What one replica says about another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Testimony {
+    pub replica: ReplicaId,
+    /// The last process that was accepted.
+    pub process: ProcessId,
+    pub incarnation: u64,
+    pub is_present: bool,
+    /// The highest [`super::LogExtent::stored`] that the replica has reported.
+    pub stored: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct KnownReplicas(BTreeMap<ReplicaId, Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    process: ProcessId,
+    incarnation: u64,
+    connections: u32,
+    /// Until then, the process keeps others out.
+    present_until: Duration,
+    stored: u64,
+}
+
+impl Known {
+    fn is(&self, caller: Caller) -> bool {
+        self.process == caller.process && self.incarnation == caller.incarnation
+    }
+
+    fn objection(&self, caller: Caller, now: Duration) -> Option<Objection> {
+        if mutant!(LaterProcessWins) {
+            return (caller.incarnation < self.incarnation).then_some(Objection::OldIncarnation);
+        }
+
+        // This also applies to the known process: a snapshot of a machine can include its memory.
+        if caller.log_end.is_some_and(|end| end < self.stored) {
+            return Some(Objection::OldData);
+        }
+        if self.is(caller) {
+            return None;
+        }
+        if caller.log_end.is_none() && caller.incarnation <= self.incarnation {
+            return Some(Objection::OldIncarnation);
+        }
+        (now < self.present_until).then_some(Objection::OtherProcess)
+    }
+}
+
+impl KnownReplicas {
+    /// Decides about a new connection. After `Ok`, [`KnownReplicas::note_closed`] must follow.
+    pub fn admit(&mut self, caller: Caller, now: Duration) -> Result<(), Objection> {
+        let known = self.0.entry(caller.replica).or_default();
+        if let Some(objection) = known.objection(caller, now) {
+            return Err(objection);
+        }
+
+        if !known.is(caller) {
+            known.process = caller.process;
+            known.incarnation = caller.incarnation;
+            known.connections = 0;
+        }
+        known.connections += 1;
+        known.present_until = now + SILENCE_MAX;
+        Ok(())
+    }
+
+    /// Whether this is the process that was accepted last.
+    pub fn is_current(&self, caller: Caller) -> bool {
+        self.0.get(&caller.replica).is_some_and(|known| known.is(caller))
+    }
+
+    pub fn note_message(&mut self, caller: Caller, now: Duration) {
+        if let Some(known) = self.current(caller) {
+            known.present_until = now + SILENCE_MAX;
+        }
+    }
+
+    pub fn note_stored(&mut self, caller: Caller, stored: u64) {
+        if let Some(known) = self.current(caller) {
+            known.stored = known.stored.max(stored);
+        }
+    }
+
+    /// The end of a process closes its connections, so its successor need not wait.
+    pub fn note_closed(&mut self, caller: Caller) {
+        let Some(known) = self.current(caller) else { return };
+        known.connections = known.connections.saturating_sub(1);
+        if known.connections == 0 {
+            known.present_until = Duration::ZERO;
+        }
+    }
+
+    fn current(&mut self, caller: Caller) -> Option<&mut Known> {
+        self.0.get_mut(&caller.replica).filter(|known| known.is(caller))
+    }
+
+    pub fn forget(&mut self, replica: ReplicaId) {
+        self.0.remove(&replica);
+    }
+
+    pub fn testimonies(&self, now: Duration) -> impl Iterator<Item = Testimony> + '_ {
+        self.0.iter().map(move |(&replica, known)| Testimony {
+            replica,
+            process: known.process,
+            incarnation: known.incarnation,
+            is_present: now < known.present_until,
+            stored: known.stored,
+        })
+    }
+
+    /// Takes over what a peer remembers, before the first connection. Otherwise, a restarted replica
+    /// would accept whichever process calls first.
+    pub fn adopt(&mut self, testimony: Testimony, now: Duration) {
+        let known = self.0.entry(testimony.replica).or_default();
+        known.stored = known.stored.max(testimony.stored);
+
+        if testimony.incarnation > known.incarnation {
+            known.process = testimony.process;
+            known.incarnation = testimony.incarnation;
+            known.present_until = Duration::ZERO;
+        }
+        if testimony.is_present && testimony.process == known.process {
+            known.present_until = now + SILENCE_MAX;
+        }
+    }
+}

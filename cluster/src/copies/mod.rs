@@ -1,0 +1,53 @@
+//! Keeps copies and earlier versions of a data folder out of the group.
+//!
+//! Raft assumes that each replica has one process, and that its disk forgets nothing. A backup of a
+//! volume breaks both: a second process would vote again in the same term, and an old disk lacks
+//! entries that it has acknowledged. So a process must get past two checks:
+//!
+//! 1. Before it takes part in anything, it asks all addresses that it knows ([`StartCheck`]). If
+//!    nobody answers, it starts, and keeps asking until somebody does.
+//! 2. Each peer compares its hello with what it remembers of the replica ([`KnownReplicas`]). That
+//!    stops a process which has got past the first check, or is of an earlier release.
+//!
+//! These rules have no IO, so that the simulator runs them, too. `net/start_check.rs` asks the
+//! questions. Times are those of a monotonic clock, since any fixed moment.
+
+mod known;
+mod start_check;
+#[cfg(test)]
+mod tests;
+
+pub use known::{Caller, KnownReplicas, Objection, SILENCE_MAX, Testimony};
+pub use start_check::{Answer, StartCheck, Verdict};
+
+/// A random number for each start. Two copies of a folder count the same incarnations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProcessId(pub u64);
+
+impl ProcessId {
+    /// Releases before 0.6.0 send none.
+    pub const UNKNOWN: ProcessId = ProcessId(0);
+}
+
+/// How far the log of a replica reaches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogExtent {
+    /// The index of the last entry.
+    pub end: u64,
+    /// Up to this index, the entries are both committed and on the disk. Neither a crash nor another
+    /// leader takes them away, so only an old disk ends before it.
+    pub stored: u64,
+}
+
+/// The numbers are part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Phase {
+    /// The process has not finished its start check.
+    Starting = 0,
+    Running = 1,
+    /// It stays out, because its original has answered.
+    Copy = 2,
+    /// It stays out, because a peer remembers a longer log.
+    OldData = 3,
+}

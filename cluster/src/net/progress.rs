@@ -1,0 +1,47 @@
+//! The message in which a process tells each peer that it runs, and how much of the log it has stored.
+//! See [`crate::copies`].
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::PeerEvents;
+use super::send_queue::SendQueue;
+
+/// Peers notice a disk that has gone back by more than this.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(200);
+/// Well below [`crate::copies::SILENCE_MAX`].
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The protobuf key of field 102 with wire type VARINT, which no other message begins with.
+const KEY: [u8; 2] = [0xb0, 0x06];
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct Progress {
+    #[prost(uint64, optional, tag = "102")]
+    stored: Option<u64>,
+}
+
+/// The stored index; none if the payload is another message.
+pub(super) fn decode(payload: &Bytes) -> Option<u64> {
+    if !payload.starts_with(&KEY) {
+        return None;
+    }
+    Progress::decode(&**payload).ok()?.stored
+}
+
+pub(super) async fn send_regularly(queue: &SendQueue, events: &dyn PeerEvents) -> ! {
+    let mut last: Option<(u64, Instant)> = None;
+    loop {
+        let stored = events.log_extent().stored;
+        if last.is_none_or(|(sent, at)| sent != stored || at.elapsed() >= REPEAT_INTERVAL) {
+            let message = Progress { stored: Some(stored) };
+            if queue.push(message.encode_to_vec().into()).is_ok() {
+                queue.flush();
+                last = Some((stored, Instant::now()));
+            }
+        }
+        tokio::time::sleep(CHANGE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,53 @@
+//! Refuses clients while a new group waits for its settings to activate auth.
+
+use muster_actors::context::ServerContext;
+use muster_replica::health::Opening;
+use tokio::time::Instant;
+use tonic::Status;
+
+/// With these, replicas form the group, and an operator finds out why it is closed.
+const ALWAYS_SERVED: [&str; 8] = [
+    "/admin_v2.API/InspectCluster",
+    "/enterprise_v2.API/GetState",
+    "/grpc.health.v1.Health/Check",
+    "/grpc.health.v1.Health/Watch",
+    "/muster.v1.Membership/Join",
+    "/muster.v1.Replica/Group",
+    "/muster.v1.Replica/Status",
+    "/versionpb_v2.API/GetVersion",
+];
+const ACTIVATE_AUTH: &str = "/auth_v2.API/Activate";
+
+pub(crate) async fn check(server: &ServerContext, path: &str) -> Result<(), Status> {
+    let opening = server.reader.with_local(|state| server.replica.opening(state));
+    if opening == Opening::Open || ALWAYS_SERVED.contains(&path) {
+        return Ok(());
+    }
+    // Boxed, because it is large and rare.
+    Box::pin(check_current_state(server, path)).await
+}
+
+/// The local state of a starting replica may be an early one from the log.
+async fn check_current_state(server: &ServerContext, path: &str) -> Result<(), Status> {
+    let deadline = Instant::now() + server.config.request_timeout;
+    let state = server.reader.read_linearizable(deadline).await?;
+    match server.replica.opening(&state) {
+        Opening::Open => Ok(()),
+        Opening::OnlyToActivateAuth if path == ACTIVATE_AUTH => Ok(()),
+        Opening::OnlyToActivateAuth | Opening::Closed => Err(Status::unavailable(
+            "this new group serves no client until auth is on: muster status shows what it lacks",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_named_methods_exist() {
+        for path in ALWAYS_SERVED.into_iter().chain([ACTIVATE_AUTH]) {
+            assert!(muster_state::rpcs::find(path).is_some(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Reports the processes that are kept out of the group, because their data folder is a copy or old.
+
+use muster_cluster::group::GroupStatus;
+use muster_cluster::net::{ExcludedProcess, Exclusion};
+
+use super::{Problem, ProblemKind};
+
+/// A copy of five replicas is named completely, and bulletins stay small.
+const NAMED_MAX: usize = 5;
+
+pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if let Some(copies) = list(status, excluded, Exclusion::Copy) {
+        let text = format!(
+            "a copy of the data of {copies} is kept out of the group: stop it, and use --drill to \
+             test a backup"
+        );
+        problems.push(Problem::new(ProblemKind::CopyRunning, text));
+    }
+    if let Some(replicas) = list(status, excluded, Exclusion::OldData) {
+        let text = format!(
+            "the data of {replicas} has gone back in time, and is kept out of the group: stop a \
+             copy, or else replace the replica"
+        );
+        problems.push(Problem::new(ProblemKind::OldData, text));
+    }
+    problems
+}
+
+/// Such as `a at 192.0.2.7:31659, b at 192.0.2.8:31659`.
+fn list(status: &GroupStatus, excluded: &[ExcludedProcess], wanted: Exclusion) -> Option<String> {
+    let mut places = Vec::new();
+    for process in excluded.iter().filter(|process| process.exclusion == wanted) {
+        let member = status.members.iter().find(|it| it.member.id == process.replica);
+        let name = member.map_or("a former replica", |it| &it.member.name);
+        places.push(format!("{name} at {}", process.address));
+    }
+
+    places.sort();
+    places.truncate(NAMED_MAX);
+    (!places.is_empty()).then(|| places.join(", "))
+}

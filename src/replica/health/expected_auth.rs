@@ -1,0 +1,81 @@
+//! Without auth, every caller is an administrator. So a new group that was told to activate auth serves
+//! no client until that has happened.
+
+use std::sync::atomic::Ordering;
+
+use muster_state::State;
+use muster_state::fleet::OWN_ID;
+
+use super::{Problem, ProblemKind};
+use crate::Replica;
+
+/// What the settings contribute to the activation. A file counts even while it is missing or empty.
+#[derive(Clone, Copy, Debug)]
+pub struct ExpectedAuth {
+    pub has_license: bool,
+    pub has_root_token: bool,
+    /// They apply at every start, unlike the file of `muster init`.
+    pub is_permanent: bool,
+}
+
+/// Whom a replica serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Opening {
+    Open,
+    /// The settings have no root token, so a person must activate auth.
+    OnlyToActivateAuth,
+    Closed,
+}
+
+impl Replica {
+    /// Must be called before any client is served.
+    pub fn expect_auth(&self, expected: ExpectedAuth) {
+        self.flags.health.expected_auth.get_or_init(|| expected);
+    }
+
+    /// None once auth has been on, because an administrator may turn it off again.
+    fn missing_auth(&self, state: &State) -> Option<ExpectedAuth> {
+        let health = &self.flags.health;
+        let expected = *health.expected_auth.get()?;
+        if health.has_seen_auth.load(Ordering::Relaxed) {
+            return None;
+        }
+        if state.auth().is_on() {
+            health.has_seen_auth.store(true, Ordering::Relaxed);
+            return None;
+        }
+        Some(expected)
+    }
+
+    pub fn opening(&self, state: &State) -> Opening {
+        let Some(expected) = self.missing_auth(state) else { return Opening::Open };
+        // Auth needs a license, which a person must then bring.
+        let awaits_license = !expected.has_license && state.enterprise().registration().is_none();
+
+        // Refusing the clusters of a group that has long run without auth would end their licenses.
+        if has_clusters(state) || awaits_license {
+            Opening::Open
+        } else if expected.has_root_token {
+            Opening::Closed
+        } else {
+            Opening::OnlyToActivateAuth
+        }
+    }
+
+    pub(super) fn auth_problem(&self, state: &State) -> Option<Problem> {
+        let expected = self.missing_auth(state)?;
+        if self.opening(state) == Opening::Closed {
+            let text = "no client is served until auth is on: check that the license is valid and \
+                        that the root token's file has a token, and see the log";
+            return Some(Problem::new(ProblemKind::AuthPending, text));
+        }
+
+        let text = "auth is off despite ACTIVATE_AUTH: set LICENSE_KEY and AUTH_ROOT_TOKEN, or run \
+                    muster license activate and muster auth activate";
+        expected.is_permanent.then(|| Problem::new(ProblemKind::AuthOff, text))
+    }
+}
+
+fn has_clusters(state: &State) -> bool {
+    state.fleet().iter().any(|(id, _)| id != OWN_ID)
+}

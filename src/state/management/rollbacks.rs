@@ -1,0 +1,173 @@
+//! Notices that all volumes of the group have gone back in time, as after a restore of disk snapshots.
+//!
+//! Such a *rollback* looks like a restart after a downtime, so the state remembers each *gap*: the log
+//! time between the last command before an election and the first one after it. Nothing has happened
+//! in a gap. A *witness*, which is an agent or a backup, that has a time from within a gap has therefore
+//! seen commands that the log has lost.
+//!
+//! ```text
+//! this log   ──●──●──●┄┄┄┄┄┄┄┄┄ gap ┄┄┄┄┄┄┄┄┄●──●──►
+//! lost                └──●──●──●   ◄── a witness has one of these times
+//! ```
+//!
+//! The gap then counts as discarded, and the rules of [`super::restores`] and of the quarantine apply.
+//! A false witness gains little: no other agent has a time from that gap, and a quarantine refuses
+//! nothing that would otherwise succeed.
+
+use muster_hooks::mutant;
+use muster_log::{LostTime, RecordRollback, Rejection, reply};
+use muster_types::v1::SyncRequest;
+
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::{LogTime, State, limits};
+
+/// No group is restored and restarted faster. Revisions can be slightly ahead of the log time, and so
+/// could lie within a shorter gap.
+const GAP_MIN_US: u64 = 100_000;
+
+fn contains(span: &LostTime, time: u64) -> bool {
+    span.after_us < time && time < span.until_us
+}
+
+impl State {
+    /// Runs before the command with this index and time. A new leader first writes an entry that is no
+    /// command, so an election skips an index.
+    pub(crate) fn note_gap(&mut self, index: u64, time: LogTime) {
+        let follows_election = index > self.index.saturating_add(1);
+        let is_first_command = self.time == LogTime::default();
+        if !follows_election || is_first_command || !self.has(Feature::Rollbacks) {
+            return;
+        }
+        if time.0 < self.time.0.saturating_add(GAP_MIN_US) {
+            return;
+        }
+
+        // After a reset of the clock, the revisions stay far in the future.
+        let revision = self.management.revision();
+        let after_us = if revision < time.0 { self.time.0.max(revision) } else { self.time.0 };
+        let gaps = &mut self.management.gaps;
+        gaps.push_back(LostTime { after_us, until_us: time.0, has_deferred_changes: false });
+        if gaps.len() > limits::LOG_GAPS_MAX {
+            gaps.pop_front();
+        }
+    }
+
+    /// The command for an agent that has seen a state which this log has lost, unless that is known.
+    /// This state must include all acknowledged changes.
+    pub fn rollback_seen_by_agent(&self, request: &SyncRequest) -> Option<RecordRollback> {
+        let received = request.received.unwrap_or_default();
+        let command = RecordRollback {
+            cluster: request.id.clone(),
+            backup: String::new(),
+            seen_us: vec![request.state_time, received.locks, received.groups, received.license],
+            policies_us: received.policies_time,
+        };
+        self.is_shown_by(&command).then_some(command)
+    }
+
+    /// The same for a backup of this group, whose state has this `time`.
+    pub fn rollback_seen_in_backup(&self, name: &str, time: LogTime) -> Option<RecordRollback> {
+        let command = RecordRollback {
+            backup: name.to_owned(),
+            seen_us: vec![time.0],
+            ..RecordRollback::default()
+        };
+        self.is_shown_by(&command).then_some(command)
+    }
+
+    fn is_shown_by(&self, witness: &RecordRollback) -> bool {
+        if !self.has(Feature::Rollbacks) || mutant!(RollbackUnnoticed) {
+            return false;
+        }
+        self.management.gaps.iter().any(|gap| has_seen(witness, gap))
+            || witness.seen_us.iter().any(|&time| self.is_ahead(time))
+            || self.has_unknown_policies_ahead(witness)
+    }
+
+    /// A witness is ahead until the first command after the restart, and for as long as the group's
+    /// time waits for an operator after a downtime of more than a week.
+    fn is_ahead(&self, time: u64) -> bool {
+        time > self.time.0.max(self.management.revision())
+    }
+
+    fn has_unknown_policies_ahead(&self, witness: &RecordRollback) -> bool {
+        let row = self.management.clusters.get(&witness.cluster);
+        self.is_ahead(witness.policies_us)
+            && row.is_some_and(|row| row.lost_policies_us != witness.policies_us)
+    }
+
+    /// What agents get as the server's group. It changes with each rollback, like the ID after a
+    /// restore, so that they fetch all locks again and report those that are lost.
+    pub fn group_for_agents(&self, group_id: &str) -> String {
+        match self.management.counters.rollback_us {
+            0 => group_id.to_owned(),
+            time => format!("{group_id}-{time}"),
+        }
+    }
+}
+
+fn has_seen(witness: &RecordRollback, gap: &LostTime) -> bool {
+    witness.seen_us.iter().chain([&witness.policies_us]).any(|&time| contains(gap, time))
+}
+
+fn name_of(witness: &RecordRollback) -> String {
+    if witness.cluster.is_empty() {
+        format!("the backup {}", witness.backup)
+    } else {
+        format!("the agent of {}", witness.cluster)
+    }
+}
+
+impl ReplicatedCommand for RecordRollback {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("restore noticed by {}", name_of(self)))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Rollbacks)?;
+        limits::check_text("cluster", &self.cluster, limits::TEXT_BYTES_MAX)?;
+        limits::check_text("backup", &self.backup, limits::TEXT_BYTES_MAX)?;
+        // Another witness may have been faster.
+        if !state.is_shown_by(self) {
+            return Ok(DONE);
+        }
+
+        // No span of the log's time contains such policies, and one that reached into the future would
+        // keep other agents from getting theirs.
+        if state.has_unknown_policies_ahead(self) {
+            state.modify_managed(&self.cluster, |row| row.lost_policies_us = self.policies_us);
+        }
+
+        let now = state.time;
+        let management = &mut state.management;
+        let gaps = std::mem::take(&mut management.gaps);
+        let (lost, others): (imbl::Vector<_>, _) =
+            gaps.into_iter().partition(|gap| has_seen(self, gap));
+        management.gaps = others;
+
+        let is_new = !lost.is_empty() || !state.quarantine.is_active();
+        for span in lost {
+            management.discard(span);
+        }
+        if management.discarded.is_empty() {
+            // The empty span only says that the policies are not confirmed.
+            let span = LostTime { after_us: now.0, until_us: now.0, has_deferred_changes: false };
+            management.discard(span);
+        }
+
+        if is_new {
+            management.counters.rollback_us = management.next_revision(now);
+            state.note_lost_id_tokens();
+        }
+        if !state.quarantine.is_active() {
+            state.quarantine.start_after_rollback(name_of(self), now);
+        }
+        Ok(DONE)
+    }
+}
