@@ -50,7 +50,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
     (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Replace the certificate file. The replica reloads it."),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
-    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, then run muster restore confirm."),
+    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, repeat the lost locks and changes, then run muster restore confirm."),
     (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Read the error in muster notification list, correct it, and run muster notification retry."),
 ];
 

@@ -112,11 +112,24 @@ async fn list(location: &Destination) -> Result<Vec<StoredBackup>, RestoreError>
 /// Succeeds only if all locations could be read and have no backup.
 pub(super) async fn require_no_backups(config: &Config) -> Result<(), RestoreError> {
     for location in locations(config) {
+        if may_be_unmounted(config, location) {
+            let reason =
+                "the folder does not exist: mount it, or create it if there are no backups";
+            let location = location.to_string();
+            return Err(RestoreError::List { location, reason: reason.to_owned() });
+        }
         if !list(location).await?.is_empty() {
             return Err(RestoreError::HasBackups(location.to_string()));
         }
     }
     Ok(())
+}
+
+/// For a single server, `muster init` creates the folder, unless it lies beside the data.
+fn may_be_unmounted(config: &Config, location: &Destination) -> bool {
+    let Destination::Folder(folder) = location else { return false };
+    let is_generated_single_server = config.setup.is_some() && config.auto_join.is_none();
+    is_generated_single_server && !folder.is_dir() && folder.parent() != config.data.parent()
 }
 
 /// Reads the backup with this name, or else the latest one. Calls `on_selected` before the download.

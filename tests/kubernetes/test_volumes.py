@@ -88,7 +88,7 @@ def test_restored_volumes_beside_production_and_in_place(cluster, release):
         for pod in PODS:
             until(f"the reason of {pod}", lambda pod=pod: "the data folder is a copy" in drill.log(pod))
         addresses = [drill.field(f"pod/{pod}", ".status.podIP") for pod in PODS]
-        until("the incident", lambda: any(f" at {address}:" in incidents(release) for address in addresses))
+        until("the incident", lambda: any(f"{address}:" in incidents(release) for address in addresses))
         assert not any(drill.is_ready(pod) for pod in PODS)
         drill.kubectl("delete", "statefulset/muster", "--cascade=foreground")
     release.wait_voters(3)

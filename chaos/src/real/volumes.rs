@@ -17,6 +17,8 @@ use super::subprocess::run_program;
 use crate::report::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// In the log of an idle group, beyond the state of its first replica.
+const UNAPPLIED_ENTRIES_MAX: u64 = 3;
 /// What a copy logs when it has found its original.
 const STAYS_OUT: &str = "the data folder is a copy";
 /// Once a year, as only the backup from the lost time is needed.
@@ -63,8 +65,7 @@ pub(super) async fn check_disks_set_back(replicas: &mut Replicas) -> Result<(), 
     let copies: Vec<(usize, &Path)> = old_disks.iter().map(AsRef::as_ref).enumerate().collect();
     copy_disks(replicas, &copies)?;
 
-    // The request is audited, so the backup has a later entry than the old disks.
-    replicas.save_snapshot(0).await?;
+    write_entries(replicas).await?;
     let backups = path_text(&folder.join("backups"));
     write_backup(replicas, &backups)?;
 
@@ -84,6 +85,20 @@ pub(super) async fn check_disks_set_back(replicas: &mut Replicas) -> Result<(), 
     let witness = await_quarantine(replicas).await?;
     print_line(format_args!("all disks set back: reported as a restore, shown by {witness}"));
     replicas.await_catch_up(0, RECOVERY_TIMEOUT).await
+}
+
+/// Lets the log grow beyond that of the copies. The requests are audited, but with a delay.
+async fn write_entries(replicas: &Replicas) -> Result<(), String> {
+    let (_, (first, _)) = replicas.save_snapshot(0).await?;
+    let until = Instant::now() + RECOVERY_TIMEOUT;
+    while Instant::now() < until {
+        sleep(POLL_INTERVAL).await;
+        let (_, (index, _)) = replicas.save_snapshot(0).await?;
+        if index > first + UNAPPLIED_ENTRIES_MAX {
+            return Ok(());
+        }
+    }
+    Err("the log does not grow".into())
 }
 
 fn write_backup(replicas: &Replicas, to: &str) -> Result<(), String> {

@@ -20,7 +20,7 @@ mod tests;
 pub use known::{Caller, KnownReplicas, Objection, SILENCE_MAX, Testimony};
 pub use start_check::{Answer, StartCheck, Verdict};
 
-/// A random number for each start. Two copies of a folder count the same incarnations.
+/// A random number for each start. Two copies of a folder can have the same incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessId(pub u64);
 

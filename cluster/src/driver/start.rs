@@ -53,7 +53,7 @@ pub(crate) async fn start<M: StateMachine>(
     options: GroupOptions,
 ) -> Result<(GroupInner<M>, GroupExit), StartError> {
     let GroupOptions {
-        data,
+        mut data,
         initial_voters,
         members,
         addresses: peer_addresses,
@@ -70,6 +70,7 @@ pub(crate) async fn start<M: StateMachine>(
     let identity = data.identity().cloned().ok_or(StartError::NoIdentity)?;
     let group = identity.group;
     let me = identity.replica;
+    data.raise_incarnation_to(clock())?;
     let incarnation = data.incarnation();
     if members.iter().all(|member| member.id != me) {
         return Err(StartError::NotAMember(me));

@@ -4,6 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -438,6 +439,18 @@ impl DataFolder {
             self.format = format;
         }
         Ok(())
+    }
+
+    /// A disk that went back in time would count the starts after its backup again. The group would
+    /// then drop the requests of this process, or answer them with the responses to other ones.
+    pub(crate) fn raise_incarnation_to(&mut self, now: Timestamp) -> Result<(), FolderError> {
+        let seconds = Duration::from_micros(now.0).as_secs();
+        if self.incarnation >= seconds {
+            return Ok(());
+        }
+        self.incarnation = seconds;
+        let record = IncarnationRecord { format: self.format, incarnation: self.incarnation };
+        write(&self.path.join(INCARNATION), &record)
     }
 
     fn increment_incarnation(&mut self) -> Result<(), FolderError> {

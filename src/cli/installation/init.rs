@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -87,6 +87,7 @@ impl Init {
         let installation = Installation(self.out.clone());
         if let [host] = site.hosts.as_slice() {
             install::unpack(&installation.bundle_file(host), &self.out.join(SERVER))?;
+            self.create_backup_folder();
         }
 
         let mut context = Context {
@@ -202,6 +203,14 @@ impl Init {
             .exit(Exit::Usage));
         }
         Ok(folder.display().to_string())
+    }
+
+    /// The server takes a missing folder for a share that is not mounted. If this fails, the server
+    /// probably runs on another host, and says there what it lacks.
+    fn create_backup_folder(&self) {
+        if let Some(Destination::Folder(folder)) = &self.backup_to {
+            let _on_another_host = fs::DirBuilder::new().mode(0o700).create(folder);
+        }
     }
 
     fn uses_own_ca(&self) -> bool {

@@ -12,28 +12,28 @@ pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Ve
     let mut problems = Vec::new();
     if let Some(copies) = list(status, excluded, Exclusion::Copy) {
         let text = format!(
-            "a copy of the data of {copies} is kept out of the group: stop it, and use --drill to \
-             test a backup"
+            "a copy is kept out of the group ({copies}): stop it, and test backups with --drill \
+             instead"
         );
         problems.push(Problem::new(ProblemKind::CopyRunning, text));
     }
     if let Some(replicas) = list(status, excluded, Exclusion::OldData) {
         let text = format!(
-            "the data of {replicas} has gone back in time, and is kept out of the group: stop a \
-             copy, or else replace the replica"
+            "a disk that has gone back in time is kept out of the group ({replicas}): stop it if it \
+             is a copy, or else replace the replica"
         );
         problems.push(Problem::new(ProblemKind::OldData, text));
     }
     problems
 }
 
-/// Such as `a at 192.0.2.7:31659, b at 192.0.2.8:31659`.
+/// Such as `192.0.2.7:31659 with the data of a, 192.0.2.8:31659 with the data of b`.
 fn list(status: &GroupStatus, excluded: &[ExcludedProcess], wanted: Exclusion) -> Option<String> {
     let mut places = Vec::new();
     for process in excluded.iter().filter(|process| process.exclusion == wanted) {
         let member = status.members.iter().find(|it| it.member.id == process.replica);
         let name = member.map_or("a former replica", |it| &it.member.name);
-        places.push(format!("{name} at {}", process.address));
+        places.push(format!("{} with the data of {name}", process.address));
     }
 
     places.sort();

@@ -65,8 +65,8 @@ impl Replica {
     pub(super) fn auth_problem(&self, state: &State) -> Option<Problem> {
         let expected = self.missing_auth(state)?;
         if self.opening(state) == Opening::Closed {
-            let text = "no client is served until auth is on: check that the license is valid and \
-                        that the root token's file has a token, and see the log";
+            let text = "no client is served until auth is on: check that the root token's file has \
+                        a token, and that the log reports no invalid license";
             return Some(Problem::new(ProblemKind::AuthPending, text));
         }
 

@@ -37,6 +37,9 @@ pub(super) struct StartupConfig {
     wanted: PachydermEnvironment,
     /// What this process has last written completely.
     applied: Option<PachydermEnvironment>,
+    /// Whether this process has seen one root token replace another. A file that only arrives late has
+    /// not changed.
+    has_root_token_changed: bool,
 }
 
 /// None unless the configuration asks for auth.
@@ -64,7 +67,14 @@ impl StartupConfig {
         settings: Settings,
     ) -> StartupConfig {
         let wanted = server.config.environment.clone();
-        StartupConfig { server, trust_roots, settings, wanted, applied: None }
+        StartupConfig {
+            server,
+            trust_roots,
+            settings,
+            wanted,
+            applied: None,
+            has_root_token_changed: false,
+        }
     }
 
     pub(super) async fn run(self) {
@@ -80,10 +90,11 @@ impl StartupConfig {
         let mut has_started = false;
         loop {
             // Unchanged parts stay as they are, because a newer replica may have written others.
-            let changes = match &self.applied {
+            let mut changes = match &self.applied {
                 Some(applied) => self.wanted.changes_since(applied),
-                None => self.first_changes().await,
+                None => self.wanted.clone(),
             };
+            self.drop_replaced_root_token(&mut changes).await;
             let plan = self.plan(&changes).await;
             if !plan.mistakes.is_empty() {
                 self.report(&plan.mistakes);
@@ -102,7 +113,7 @@ impl StartupConfig {
                     self.record_result(&rejected);
                 }
             } else {
-                self.apply_changed_root_token().await;
+                self.apply_changed_root_token(changes).await;
             }
 
             if self.is_applied() && !self.settings.has_variable_files() {
@@ -125,14 +136,12 @@ impl StartupConfig {
         }
     }
 
-    /// Everything that is wanted, except for a replaced root token in a file that has not changed
-    /// since the start. Otherwise each restart would undo a rotation.
-    async fn first_changes(&self) -> PachydermEnvironment {
-        let mut changes = self.wanted.clone();
-        let Some(token) = &self.wanted.root_token else { return changes };
-        let is_unchanged = self.wanted.root_token == self.server.config.environment.root_token;
-        if !is_unchanged || !self.settings.has_file_for("AUTH_ROOT_TOKEN") {
-            return changes;
+    /// Leaves out a replaced root token in a file that has not changed since the start. Otherwise each
+    /// restart would undo a rotation.
+    async fn drop_replaced_root_token(&self, changes: &mut PachydermEnvironment) {
+        let Some(token) = &changes.root_token else { return };
+        if self.has_root_token_changed || !self.settings.has_file_for("AUTH_ROOT_TOKEN") {
+            return;
         }
 
         let state = self.current_state().await;
@@ -143,13 +152,12 @@ impl StartupConfig {
             );
             changes.root_token = None;
         }
-        changes
     }
 
     /// A leaked token must end even while another file has a mistake.
-    async fn apply_changed_root_token(&mut self) {
+    async fn apply_changed_root_token(&mut self, changes: PachydermEnvironment) {
         let Some(applied) = &mut self.applied else { return };
-        let root_token = self.wanted.changes_since(applied).root_token;
+        let root_token = changes.root_token;
         let only_token = PachydermEnvironment { root_token, ..PachydermEnvironment::default() };
         if write::environment(self.server, &only_token).await.is_empty() {
             applied.root_token.clone_from(&self.wanted.root_token);
@@ -238,6 +246,10 @@ impl StartupConfig {
             // A file may be half written, so a change counts when it is read twice.
             let current = PachydermEnvironment::read(&self.settings);
             if current != self.wanted && current == previous {
+                let had_root_token = self.wanted.root_token.is_some();
+                if had_root_token && current.root_token != self.wanted.root_token {
+                    self.has_root_token_changed = true;
+                }
                 self.wanted = current;
                 return;
             }

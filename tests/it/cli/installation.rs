@@ -71,16 +71,18 @@ fn a_single_server_is_complete_and_no_bundle_damages_it() {
 
 #[test]
 fn a_single_server_creates_no_group_while_it_cannot_list_its_backups() {
-    let cli = Cli::new();
-    let url = format!("https://localhost:{}", ports::free());
-    cli.ok(&["init", "--url", &url, "--backup-to", "s3://backups/muster"]);
+    for destination in ["s3://backups/muster", "not-mounted/backups"] {
+        let cli = Cli::new();
+        let url = format!("https://localhost:{}", ports::free());
+        cli.ok(&["init", "--url", &url, "--backup-to", destination]);
 
-    let mut command = serve_command(&cli);
-    command.envs(s3_environment(ports::free()));
-    let log = cli.home().join("log");
-    let _server = Process::spawn("server", &mut command, &log);
-    wait::until("the reason", || tail(&log, usize::MAX).find("cannot create the group yet"));
-    assert!(!cli.home().join("installation/server/data/identity").exists());
+        let mut command = serve_command(&cli);
+        command.envs(s3_environment(ports::free()));
+        let log = cli.home().join("log");
+        let _server = Process::spawn("server", &mut command, &log);
+        wait::until("the reason", || tail(&log, usize::MAX).find("cannot list the backups"));
+        assert!(!cli.home().join("installation/server/data/identity").exists());
+    }
 }
 
 #[test]

@@ -74,8 +74,8 @@ async fn copies_stay_out_and_are_reported_whichever_addresses_they_have() {
     }
     register(&replicas, 0, "beside").await;
     let cli = Cli::connected(&replicas.pachd_address(0));
-    wait_incident(&cli, "a copy of the data of");
-    let address = format!("r2 at 127.0.0.1:{}", copies.replica(2).peer);
+    wait_incident(&cli, "a copy is kept out");
+    let address = format!("127.0.0.1:{} with the data of r2", copies.replica(2).peer);
     wait::until("the address", || cli.run(&["status"]).out.contains(&address).then_some(()));
 
     // A copy does not use the absence of its original.
@@ -89,7 +89,7 @@ async fn copies_stay_out_and_are_reported_whichever_addresses_they_have() {
     drop(copies);
     cli.ok(&["status", "--wait", "90s"]);
     wait::until("the end of the incident", || {
-        (!cli.ok(&LIST_INCIDENTS).contains("a copy of")).then_some(())
+        (!cli.ok(&LIST_INCIDENTS).contains("a copy is")).then_some(())
     });
     assert!(cli.ok(&["license", "list-clusters"]).contains("beside"));
 }
@@ -126,6 +126,26 @@ async fn one_old_disk_stays_out_and_its_replica_may_return() {
     set_disk_back(&mut replicas, at, current);
     replicas.restart(at);
     register(&replicas, at, "returned").await;
+}
+
+#[tokio::test]
+async fn an_old_disk_that_no_peer_remembers_catches_up_and_takes_writes() {
+    let (mut replicas, _) = Replicas::start_licensed(3).await;
+    let old = replicas.copy_data_folder(0, "old");
+    for id in ["second-start", "third-start"] {
+        replicas.restart(0);
+        register(&replicas, 0, id).await;
+    }
+
+    (0..3).for_each(|at| replicas.kill(at));
+    replicas.set_data_folder(0, old);
+    (1..3).for_each(|at| replicas.launch(at));
+    replicas.wait_ready();
+    replicas.restart(0);
+
+    register(&replicas, 0, "old-disk").await;
+    let clusters = Cli::connected(&replicas.pachd_address(1)).ok(&["license", "list-clusters"]);
+    assert!(clusters.contains("third-start") && clusters.contains("old-disk"), "{clusters}");
 }
 
 #[tokio::test]

@@ -206,5 +206,14 @@ async fn a_restart_does_not_undo_a_rotation_of_the_root_token() {
         let client = replicas.client(0);
         who_am_i(&client, NEW_TOKEN).await.unwrap();
         who_am_i(&client, in_file).await.unwrap_err();
+
+        // A sidecar may fill the file only after the start.
+        fs::write(&file, "").unwrap();
+        replicas.restart(0);
+        fs::write(&file, in_file).unwrap();
+        wait::until("the second warning", || {
+            replicas.log_text(0).matches("ignoring the root token in the file").nth(1).map(drop)
+        });
+        who_am_i(&replicas.client(0), NEW_TOKEN).await.unwrap();
     }
 }
