@@ -5,6 +5,7 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use muster_base::calendar::Zone;
 use muster_state::secret::without_line_break;
 
 /// Pachyderm's environment variables. `PACHCTL_JSON_LOGS`, `PACH_TRACE`, `PACH_TRACE_DURATION` and
@@ -40,6 +41,8 @@ pub struct Environment {
     pub enterprise_server_token: Option<String>,
     /// `ENTERPRISE_SECRET`: the member's shared secret. Secret.
     pub enterprise_secret: Option<String>,
+    /// `TZ`: replaces the time zone of the machine.
+    pub tz: Option<String>,
     /// All that start with `PG`: libpq's settings for the databases to migrate. Secret.
     pub postgres: BTreeMap<String, Vec<u8>>,
 }
@@ -67,10 +70,20 @@ impl Environment {
             enterprise_member_config: text("ENTERPRISE_MEMBER_CONFIG"),
             enterprise_server_token: text("ENTERPRISE_SERVER_TOKEN"),
             enterprise_secret: text("ENTERPRISE_SECRET"),
+            tz: text("TZ"),
             postgres: env::vars_os()
                 .filter_map(|(name, it)| Some((name.into_string().ok()?, it.into_encoded_bytes())))
                 .filter(|(name, _)| name.starts_with("PG"))
                 .collect(),
         }
+    }
+
+    /// None unless the user's time zone has a known name.
+    pub(crate) fn time_zone(&self) -> Option<Zone> {
+        let name_or_path = match &self.tz {
+            Some(tz) => tz.trim_start_matches(':').to_owned(),
+            None => std::fs::read_link("/etc/localtime").ok()?.to_str()?.to_owned(),
+        };
+        name_or_path.rsplit("zoneinfo/").next()?.parse().ok()
     }
 }

@@ -23,16 +23,19 @@ use crate::pachctl::config::{ConfigFile, ContextKind, NamedContext};
 use crate::pachctl::context::Context;
 use crate::pachctl::contexts::read_server_cas;
 use crate::pachctl::create_context::warn_of_other_server;
+use crate::pachctl::logins::Logins;
 
 const API_PORT: u16 = 31650;
+const HTTPS_PORT: u16 = 443;
 
 /// Connect to a Muster server and sign in. It is saved as the enterprise context, which later commands use.
 #[derive(Debug, Args)]
 pub(crate) struct Login {
-    /// `[SCHEME://]HOST[:PORT]` of the server. Without a scheme, only this machine is reached without
-    /// TLS. The port is 31650, or 443 for `https`. Default: the server that commands use now.
+    /// `[SCHEME://]HOST[:PORT]` of the server, or the URL of its console. Without a scheme, only this
+    /// machine is reached without TLS. The port is 443 for `https`, and otherwise 31650; a host name
+    /// alone is also tried with 443. Default: the server that commands use now.
     #[arg(value_parser = complete_address)]
-    address: Option<Address>,
+    address: Option<TypedAddress>,
     /// Name of the context. Default: the one that has this address, or else `HOST:PORT`.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     context: Option<String>,
@@ -64,11 +67,38 @@ pub(crate) struct Whoami {
     remote: Remote,
 }
 
+#[derive(Clone, Debug)]
+struct TypedAddress {
+    address: Address,
+    /// Neither a scheme nor a port was given.
+    is_only_host: bool,
+}
+
+impl TypedAddress {
+    /// What the user may have meant, the most likely first. A CA implies TLS.
+    fn candidates(&self, has_ca: bool) -> Vec<Address> {
+        let mut first = self.address.clone();
+        if let Address::Tcp { secured, .. } = &mut first {
+            *secured |= has_ca;
+        }
+
+        let mut second = first.clone();
+        if let Address::Tcp { port, secured: true, .. } = &mut second
+            && self.is_only_host
+        {
+            *port = HTTPS_PORT;
+            return vec![first, second];
+        }
+        vec![first]
+    }
+}
+
 /// Reads an address as people type or paste it.
-fn complete_address(text: &str) -> Result<Address, String> {
-    let text = text.trim().trim_end_matches('/');
+fn complete_address(text: &str) -> Result<TypedAddress, String> {
+    let text = without_page(text.trim()).trim_end_matches('/');
     let mut address = text.parse::<Address>().map_err(|error| error.to_string())?;
     let is_local = address.is_local();
+    let mut is_only_host = false;
 
     if let Address::Tcp { port, secured, .. } = &mut address {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
@@ -76,10 +106,18 @@ fn complete_address(text: &str) -> Result<Address, String> {
             *secured = !is_local;
         }
         if !text.ends_with(&format!(":{port}")) {
-            *port = if scheme.as_deref() == Some("https") { 443 } else { API_PORT };
+            *port = if scheme.as_deref() == Some("https") { HTTPS_PORT } else { API_PORT };
+            is_only_host = scheme.is_none();
         }
     }
-    Ok(address)
+    Ok(TypedAddress { address, is_only_host })
+}
+
+/// The console shares its host and port with the API.
+fn without_page(text: &str) -> &str {
+    let authority_start = text.find("://").map_or(0, |at| at + "://".len());
+    let page = text.match_indices("/console").find(|(at, _)| *at > authority_start);
+    page.and_then(|(at, _)| text.get(..at)).unwrap_or(text)
 }
 
 /// The context for one of these addresses, or a new one for the first.
@@ -135,12 +173,7 @@ impl Login {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let environment = &invocation.environment;
         let given_token = self.token_file.as_deref().map(read_token).transpose()?;
-        let mut named = self.context(environment)?;
-        if let Some(path) = &self.ca_cert {
-            named.context.server_cas = read_server_cas(path)?;
-        }
-
-        let mut server = connect(&named, invocation).await?;
+        let (named, mut server) = self.connect(invocation).await?;
         if server.server_id().is_empty() && !server.is_muster() {
             return Err(Failure::new(format!(
                 "{} does not answer like a Muster server",
@@ -148,14 +181,16 @@ impl Login {
             ))
             .hint(format!("use the port of its gRPC API, usually {API_PORT}")));
         }
-        select(&named, environment)?;
         output::data(&format!("Connected to {}.\n", server.name()))?;
 
         let before = who_am_i(&server).await;
         if before.as_ref().is_err_and(is_auth_inactive) {
+            select(&named, environment)?;
             return output::data("Auth is not active there, so you need not sign in.\n");
         }
+        // Only a login that has succeeded changes the server of later commands.
         let user = self.sign_in(&mut server, given_token).await?;
+        select(&named, environment)?;
         if before.is_ok_and(|before| before.username == ROOT) && user != ROOT {
             keep_root_token(&named, environment)?;
         }
@@ -163,16 +198,48 @@ impl Login {
         output::data(&format!("Signed in as {user}.\n"))
     }
 
-    fn context(&self, environment: &Environment) -> Result<NamedContext, Failure> {
-        let Some(mut address) = self.address.clone() else {
-            return current_context(self.context.as_deref(), environment);
-        };
-        if let Address::Tcp { secured, .. } = &mut address {
-            *secured |= self.ca_cert.is_some();
+    /// Reports the failure of the most likely address.
+    async fn connect(&self, invocation: &Invocation) -> Result<(NamedContext, Server), Failure> {
+        let mut first_failure = None;
+        for mut named in self.contexts(&invocation.environment)? {
+            if let Some(path) = &self.ca_cert {
+                named.context.server_cas = read_server_cas(path)?;
+            }
+            match connect(&named, invocation).await {
+                Ok(server) => return Ok((named, server)),
+                Err(failure) => first_failure = first_failure.or(Some(failure)),
+            }
         }
+        Err(first_failure.unwrap_or_else(|| Failure::new("no server is chosen")))
+    }
+
+    /// The contexts to try. One that exists for a possible address rules out the others.
+    fn contexts(&self, environment: &Environment) -> Result<Vec<NamedContext>, Failure> {
+        let Some(typed) = &self.address else {
+            return Ok(vec![current_context(self.context.as_deref(), environment)?]);
+        };
+        let mut addresses = typed.candidates(self.ca_cert.is_some());
+
         let file = ConfigFile::load(environment)?;
+        let names = self.context.clone().map_or_else(|| file.context_names(), |name| vec![name]);
+        let is_stored = |address: &&Address| {
+            let mut contexts = names.iter().filter_map(|name| file.context(name));
+            contexts.any(|context| context.pachd_address == address.to_string())
+        };
+        if let Some(stored) = addresses.iter().find(is_stored) {
+            addresses = vec![stored.clone()];
+        }
+        addresses.into_iter().map(|address| self.context_at(address, &file, environment)).collect()
+    }
+
+    fn context_at(
+        &self,
+        address: Address,
+        file: &ConfigFile,
+        environment: &Environment,
+    ) -> Result<NamedContext, Failure> {
         let Some(name) = self.context.clone() else {
-            return context_for(&[address], &file, environment);
+            return context_for(&[address], file, environment);
         };
 
         let pachd_address = address.to_string();
@@ -202,7 +269,7 @@ impl Login {
             None => self.method.sign_in(server).await.map_err(|failure| {
                 if failure.text() == NO_PROVIDER {
                     return failure
-                        .next_step("sign in with the root token: muster login --token-file FILE");
+                        .next_step("add --token-file FILE, to sign in with the root token");
                 }
                 failure
             })?,
@@ -229,8 +296,11 @@ pub(crate) fn select(named: &NamedContext, environment: &Environment) -> Result<
         Ok(_) | Err(_) => file.set_active_context(&named.name),
     }
     file.set_context(&named.name, &named.context);
-    file.set_active_enterprise_context(&named.name);
+    let mut logins = Logins::load(&file);
+    logins.add(named);
+    logins.imply_enterprise_context(&named.name, &mut file);
     file.save()?;
+    logins.save(&file);
 
     warn_of_other_server(&file, &named.name, environment);
     Ok(())
@@ -248,6 +318,9 @@ fn keep_root_token(named: &NamedContext, environment: &Environment) -> Result<()
     }
     file.set_context(&name, &named.context);
     file.save()?;
+    let mut logins = Logins::load(&file);
+    logins.add(&NamedContext { name: name.clone(), context: named.context.clone() });
+    logins.save(&file);
 
     output::write_stderr_line(&format!("note: the root token is now in the context {name}"));
     Ok(())
@@ -316,13 +389,18 @@ mod tests {
     #[test]
     fn an_address_gets_tls_and_the_port_of_muster() {
         for (typed, complete) in [
-            ("muster.example", "grpcs://muster.example:31650"),
+            ("muster.example", "grpcs://muster.example:31650 grpcs://muster.example:443"),
+            ("https://muster.example/console/clusters?region=eu", "grpcs://muster.example:443"),
+            ("http://localhost:31660/console", "grpc://localhost:31660"),
+            ("https://console.example", "grpcs://console.example:443"),
             ("muster.example:30650", "grpcs://muster.example:30650"),
             ("https://muster.example/", "grpcs://muster.example:443"),
             ("grpc://muster.example", "grpc://muster.example:31650"),
             ("localhost", "grpc://localhost:31650"),
         ] {
-            assert_eq!(complete_address(typed).unwrap().to_string(), complete);
+            let addresses = complete_address(typed).unwrap().candidates(false);
+            let addresses: Vec<String> = addresses.iter().map(Address::to_string).collect();
+            assert_eq!(addresses.join(" "), complete);
         }
     }
 }

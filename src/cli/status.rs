@@ -63,6 +63,9 @@ impl ShowStatus {
         let observed = self.observe(invocation).await;
         let (mut server, group) =
             observed.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
+        if matches!(self.remote.output, Format::Table) {
+            server.announce();
+        }
         let group = match group {
             Ok(group) => group,
             Err(status) => return self.show_without_group(&server, &status).await,
@@ -148,7 +151,7 @@ impl ShowStatus {
                 }
             })?;
         }
-        Err(failure.hint("ask for the role debugger, which shows the group"))
+        Err(failure.hint("ask for the role fleetViewer, which shows the group and the fleet"))
     }
 
     async fn observe(

@@ -121,7 +121,7 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
             || request.principal.is_empty()
             || record.principal == request.principal)
         && (request.request_id.is_empty() || record.request_id == request.request_id)
-        && has(&record.rpc, &request.rpc)
+        && record.rpc.to_lowercase().contains(&request.rpc.to_lowercase())
         && has(&record.resource, &request.resource)
         && !request.until.as_ref().is_some_and(|until| LogTime(record.time_us).is_after(until))
 }
@@ -213,6 +213,7 @@ mod tests {
             sequences(&page(&Search::default(), state.audit(), &request))
         };
         assert_eq!(list(|it| it.rpc = "DeleteCluster".into()), [6, 4, 2]);
+        assert_eq!(list(|it| it.rpc = "delete".into()), [6, 4, 2]);
         assert_eq!(list(|it| it.resource = "c4".into()), [4]);
         assert_eq!(list(|it| it.set_outcome(AuditOutcome::Refused)), [8]);
         assert_eq!(

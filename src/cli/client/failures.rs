@@ -1,5 +1,6 @@
 //! Failed requests in pachctl's two formats, with hints that are printed to a terminal only.
 
+use muster_pachyderm::auth_v2::Permission;
 use muster_state::auth::roles::ROLES;
 use tonic::{Code, Status};
 
@@ -46,7 +47,25 @@ pub(super) fn with_next_step(failure: Failure, status: &Status) -> Failure {
             "write \"version: {expected}\" into the connector's file, beside its id"
         ));
     }
-    failure
+    match role_to_ask_for(text) {
+        Some(role) => failure.hint(format!("ask for the role {role}")),
+        None => failure,
+    }
+}
+
+/// The smallest role that has all permissions that a denial names.
+fn role_to_ask_for(denial: &str) -> Option<&'static str> {
+    let (_, rest) = denial.split_once("needs permissions [")?;
+    let (names, _) = rest.split_once(']')?;
+    let needed: Vec<Permission> =
+        names.split(' ').map(Permission::from_str_name).collect::<Option<_>>()?;
+
+    // Muster also shows the group without this permission.
+    if needed == [Permission::ClusterDebugDump] {
+        return Some("fleetViewer to see the group and its backups, or debugger for logs");
+    }
+    let enough = ROLES.iter().filter(|role| needed.iter().all(|it| role.permits(*it)));
+    enough.min_by_key(|role| role.permissions().len()).map(|role| role.name)
 }
 
 fn hint(status: &Status) -> Option<&'static str> {
@@ -69,7 +88,7 @@ fn hint(status: &Status) -> Option<&'static str> {
         Code::DeadlineExceeded => {
             Some("check whether the request succeeded, then retry with a longer --rpc-timeout")
         }
-        Code::Unauthenticated => Some("run muster auth login, or muster auth use-auth-token"),
+        Code::Unauthenticated => Some("run muster login, or muster auth login for a cluster"),
         _ => None,
     }
 }
@@ -77,6 +96,19 @@ fn hint(status: &Status) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_denial_names_the_smallest_role() {
+        for (permissions, role) in [
+            ("CLUSTER_LICENSE_LIST_CLUSTERS", Some("fleetViewer")),
+            ("CLUSTER_LICENSE_LIST_CLUSTERS CLUSTER_LICENSE_ADD_CLUSTER", Some("licenseAdmin")),
+            ("CLUSTER_AUTH_SET_CONFIG CLUSTER_LICENSE_ADD_CLUSTER", Some("clusterAdmin")),
+            ("OF_A_LATER_RELEASE", None),
+        ] {
+            let denial = format!("robot:x … - needs permissions [{permissions}] on CLUSTER .");
+            assert_eq!(role_to_ask_for(&denial), role);
+        }
+    }
 
     #[test]
     fn only_the_raw_format_has_the_code() {

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use muster_base::calendar::Zone;
 use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
 use muster_views::effects::clusters_text;
+use prost_types::Timestamp;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -87,6 +89,16 @@ impl ChangeOptions {
         server: &Server,
         make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
     ) -> Result<(), Failure> {
+        self.change_in_zone(server, Zone::default(), make_request).await
+    }
+
+    /// The confirmation has the end of a silence in this zone.
+    pub(super) async fn change_in_zone(
+        &self,
+        server: &Server,
+        zone: Zone,
+        make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
+    ) -> Result<(), Failure> {
         let request = make_request().await?;
         let plan = dry_run(server, &request).await?;
         check_found(request.filter.as_ref(), &plan)?;
@@ -104,6 +116,7 @@ impl ChangeOptions {
         let action = format!("{verb} {}", plan.text());
         let (plan, request) = self.confirm(&action, plan, request, current).await?;
 
+        let silence = silence_text(&request, zone);
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -115,7 +128,11 @@ impl ChangeOptions {
             }
             changed = send(server, request) => changed?,
         };
-        self.print("changed", &Plan { effects: plan.effects, ..changed })
+        self.print("changed", &Plan { effects: plan.effects, ..changed })?;
+        match self.remote.output {
+            Format::Table => output::data(&silence),
+            Format::Json => Ok(()),
+        }
     }
 
     /// Shows the effects, and asks about side effects or several clusters. `current` makes the plan
@@ -176,6 +193,22 @@ impl ChangeOptions {
                 format!("{value:#}\n")
             }
         })
+    }
+}
+
+/// A line that says for how long the request silences its clusters, if it does.
+fn silence_text(request: &SetAttributesRequest, zone: Zone) -> String {
+    let in_zone = |time: Timestamp| {
+        let seconds = u64::try_from(time.seconds).ok().filter(|seconds| *seconds > 0)?;
+        zone.format(seconds.checked_mul(1_000_000)?)
+    };
+    if let Some(end) = request.maintenance_until.and_then(in_zone) {
+        return format!("in maintenance until {end}\n");
+    }
+    match (request.muted, request.muted_until.and_then(in_zone)) {
+        (Some(true), Some(end)) => format!("muted until {end}\n"),
+        (Some(true), None) => "muted without an end\n".to_owned(),
+        (Some(false) | None, _) => String::new(),
     }
 }
 
@@ -253,6 +286,23 @@ mod tests {
 
     fn plan(clusters: u64, listed: &[&str]) -> Plan {
         Plan { clusters, ids: ids(listed), ..Plan::default() }
+    }
+
+    #[test]
+    fn a_silence_is_confirmed_with_its_end() {
+        let berlin = "Europe/Berlin".parse().unwrap();
+        let end = Some(Timestamp { seconds: 1_896_091_200, nanos: 0 });
+        let empty = SetAttributesRequest::default;
+        for (request, text) in [
+            (
+                SetAttributesRequest { maintenance_until: end, ..empty() },
+                "in maintenance until 2030-01-31T13:00:00+01:00\n",
+            ),
+            (SetAttributesRequest { muted: Some(true), ..empty() }, "muted without an end\n"),
+            (SetAttributesRequest { maintenance_until: Some(Timestamp::default()), ..empty() }, ""),
+        ] {
+            assert_eq!(silence_text(&request, berlin), text);
+        }
     }
 
     #[test]

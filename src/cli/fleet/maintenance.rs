@@ -42,7 +42,7 @@ pub(crate) enum Maintenance {
 
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// Name of the maintenance, to end it.
+    /// Name of the maintenance, to end it. Without IDs and a selector, it is the ID of the one cluster.
     name: String,
     /// IDs of single clusters, instead of a selector. Without `--at` or `--schedule`, other clusters
     /// with a maintenance of this name keep it.
@@ -51,7 +51,7 @@ pub(crate) struct Start {
     #[command(flatten)]
     times: Times,
     /// Labels of the clusters, in Kubernetes syntax, such as `team=data`; empty: all clusters.
-    #[arg(short = 'l', long, required_unless_present_any = ["ids", "region"])]
+    #[arg(short = 'l', long)]
     selector: Option<String>,
     /// Regions of the clusters, such as `eu,us`.
     #[arg(long, value_delimiter = ',', value_parser = parse_region)]
@@ -90,22 +90,16 @@ impl Maintenance {
 }
 
 impl Start {
-    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        self.times.use_local_zone(&invocation.environment);
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        if self.ids.is_empty() {
+        if self.selector.is_some() || !self.region.is_empty() {
             return self.start_window(&server).await;
         }
 
-        // If the user has omitted the name, the first cluster would be left out without a message.
         let name_as_id = ClusterFilter { ids: vec![self.name.clone()], ..ClusterFilter::default() };
         let (plan, now) = matching(&server, name_as_id.clone()).await?;
-        if plan.clusters > 0 {
-            return Err(Failure::new(format!(
-                "{:?} is a cluster: the first argument is the name of the maintenance",
-                self.name
-            ))
-            .exit(Exit::Usage));
-        }
+        self.ids = self.chosen_ids(plan.clusters > 0)?;
         if self.times.is_planned() {
             return self.start_window(&server).await;
         }
@@ -124,7 +118,24 @@ impl Start {
             let (_, now) = matching(&server, name_as_id.clone()).await?;
             Ok(SetAttributesRequest { maintenance_until: self.times.end(now)?, ..request.clone() })
         };
-        self.options.change(&server, from_now).await
+        self.options
+            .change_in_zone(&server, self.times.time_zone.unwrap_or_default(), from_now)
+            .await
+    }
+
+    fn chosen_ids(&self, is_name_a_cluster: bool) -> Result<Vec<String>, Failure> {
+        let name = &self.name;
+        let failure = match (self.ids.is_empty(), is_name_a_cluster) {
+            (true, true) => return Ok(vec![name.clone()]),
+            (false, false) => return Ok(self.ids.clone()),
+            (true, false) => Failure::new(format!("no cluster is registered as {name:?}"))
+                .hint("if that is the name of the maintenance, add IDs, --region or --selector"),
+            // The first cluster would be left out without a message.
+            (false, true) => Failure::new(format!(
+                "{name:?} is a cluster: the first argument is the name of the maintenance"
+            )),
+        };
+        Err(failure.exit(Exit::Usage))
     }
 
     async fn plan_window(&self, server: &Server) -> Result<(Plan, Window), Failure> {

@@ -10,8 +10,11 @@ use muster_text::go_duration;
 use prost_types::Timestamp;
 
 use super::set::after;
+use crate::environment::Environment;
 use crate::license_authority::{parse_time, to_message};
 use crate::output::{Exit, Failure};
+
+const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 // Not a doc comment: clap would print it as the description of the command.
 #[derive(Debug, Args)]
@@ -29,9 +32,10 @@ pub(super) struct Times {
     /// in the time zone. Default: now.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     at: Option<Time>,
-    /// End of the maintenance, in the same formats.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    until: Option<Time>,
+    /// End of the maintenance, in the same formats, or a time of day such as `08:00`, which means its
+    /// next occurrence.
+    #[arg(long, value_name = "TIME", value_parser = End::parse)]
+    until: Option<End>,
     /// Start the maintenance at each time of this cron expression, with the fields minute, hour, day
     /// of the month, month and weekday: `0 2 * * SAT` is each Saturday at 02:00, `0 2 * * SAT#2` the
     /// second Saturday of each month, and `0 2 L * *` its last day.
@@ -43,7 +47,7 @@ pub(super) struct Times {
     )]
     pub(super) schedule: Option<String>,
     /// Time zone of the schedule and of times without an offset, such as `Europe/Berlin`. Default:
-    /// UTC.
+    /// UTC, or that of this machine if the only time is a time of day.
     #[arg(long, value_name = "ZONE", value_parser = parse_zone)]
     pub(super) time_zone: Option<Zone>,
 }
@@ -82,6 +86,37 @@ impl Time {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+enum End {
+    At(Time),
+    /// Seconds since midnight.
+    TimeOfDay(i64),
+}
+
+impl End {
+    fn parse(text: &str) -> Result<End, &'static str> {
+        // A time on the first day of the Unix epoch is a time of day.
+        if let Ok(Time::Local(seconds)) = Time::parse(&format!("1970-01-01T{text:0>5}")) {
+            return Ok(End::TimeOfDay(seconds));
+        }
+        Time::parse(text)
+            .map(End::At)
+            .map_err(|_| "must be like 08:00, 2030-12-31, 2030-12-31T23:30 or 2030-12-31T23:59:59Z")
+    }
+
+    fn after(self, start: Timestamp, zone: Zone) -> Timestamp {
+        match self {
+            End::At(time) => time.in_zone(zone),
+            End::TimeOfDay(seconds) => {
+                let local_start = zone.local(start.seconds).unwrap_or(start.seconds);
+                let today = local_start - local_start.rem_euclid(DAY_SECONDS) + seconds;
+                let next = if today > local_start { today } else { today + DAY_SECONDS };
+                Time::Local(next).in_zone(zone)
+            }
+        }
+    }
+}
+
 fn parse_schedule(text: &str) -> Result<String, String> {
     text.parse::<CronExpression>()?;
     check_unambiguous(text)?;
@@ -98,6 +133,14 @@ fn parse_zone(name: &str) -> Result<Zone, &'static str> {
 }
 
 impl Times {
+    /// People mean their own clock by a time of day. Dates stay in UTC, on which scripts rely.
+    pub(super) fn use_local_zone(&mut self, environment: &Environment) {
+        let is_time_of_day = self.at.is_none() && matches!(self.until, Some(End::TimeOfDay(_)));
+        if is_time_of_day && self.time_zone.is_none() {
+            self.time_zone = environment.time_zone();
+        }
+    }
+
     /// Whether the server must start the maintenance by itself.
     pub(super) fn is_planned(&self) -> bool {
         self.at.is_some() || self.schedule.is_some()
@@ -113,7 +156,9 @@ impl Times {
             return Ok(None);
         }
         let end = match self.until {
-            Some(until) => until.in_zone(self.time_zone.unwrap_or_default()),
+            Some(until) => {
+                until.after(self.start().unwrap_or(now), self.time_zone.unwrap_or_default())
+            }
             None => after(self.start().unwrap_or(now), self.duration.unwrap_or_default()),
         };
         if (end.seconds, end.nanos) <= (now.seconds, now.nanos) {
@@ -128,6 +173,23 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_of_day_means_its_next_occurrence() {
+        let berlin: Zone = "Europe/Berlin".parse().unwrap();
+        for (text, now, end) in [
+            ("08:00", "2030-01-31T21:00:00Z", "2030-02-01T07:00:00Z"),
+            ("8:00", "2030-01-31T23:30:00Z", "2030-02-01T07:00:00Z"),
+            ("08:00", "2030-01-31T07:00:00Z", "2030-02-01T07:00:00Z"),
+            ("08:00", "2030-03-30T21:00:00Z", "2030-03-31T06:00:00Z"),
+        ] {
+            let found = End::parse(text).unwrap().after(now.parse().unwrap(), berlin);
+            assert_eq!(found.to_string(), end, "{text} at {now}");
+        }
+        for text in ["", "8", "25:00", "08:00Z"] {
+            assert!(End::parse(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn only_times_without_an_offset_are_in_the_time_zone() {

@@ -176,6 +176,10 @@ impl ConfigFile {
         self.root.set("v2", v2, |_| false);
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     fn v2(&self) -> &Node {
         self.root.get("v2").unwrap_or(&Node::Null)
     }

@@ -16,6 +16,7 @@ use super::config::{ConfigError, ConfigFile, ContextKind, NamedContext};
 use super::context::{Context, canonical_key};
 use super::create_context::{self, ImportKube};
 use super::document::Node;
+use super::logins::Logins;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::failures::raw;
@@ -276,11 +277,7 @@ pub(crate) fn read_server_cas(path: &Path) -> Result<String, Failure> {
 
 fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
     match set {
-        Set::ActiveContext { name } => edit(environment, |file| {
-            file.context(&name).ok_or_else(|| missing_context(file, &name))?;
-            file.set_active_context(&name);
-            Ok(format!("The active context is {name}."))
-        }),
+        Set::ActiveContext { name } => set_active_context(&name, environment),
         Set::ActiveEnterpriseContext { name } => {
             edit(environment, |file| set_enterprise_context(file, &name))
         }
@@ -310,9 +307,29 @@ fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
     }
 }
 
+fn set_active_context(name: &str, environment: &Environment) -> Result<(), Failure> {
+    let mut file = ConfigFile::load_to_change(environment)?;
+    file.context(name).ok_or_else(|| missing_context(&file, name))?;
+    file.set_active_context(name);
+
+    let mut logins = Logins::load(&file);
+    if logins.switches_to(name, &file) {
+        logins.imply_enterprise_context(name, &mut file);
+        file.save()?;
+        logins.save(&file);
+    } else {
+        file.save()?;
+    }
+
+    output::write_stderr_line(&format!("The active context is {name}."));
+    create_context::warn_of_other_server(&file, name, environment);
+    Ok(())
+}
+
 fn set_enterprise_context(file: &mut ConfigFile, name: &str) -> Result<String, Failure> {
     file.context(name).ok_or_else(|| missing_context(file, name))?;
     file.set_active_enterprise_context(name);
+    Logins::note_explicit_choice(file);
     match file.active_context() {
         Some(active) if active != name => {
             Ok(format!("The enterprise context is {name}. The active context stays {active}."))

@@ -14,5 +14,6 @@ pub(crate) mod input;
 pub(crate) mod inspect;
 mod kube;
 pub(crate) mod license;
+pub(crate) mod logins;
 mod raw;
 pub(crate) mod version;

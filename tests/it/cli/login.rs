@@ -23,7 +23,8 @@ async fn each_error_of_a_new_user_names_the_next_step() {
     transcript
         .run("status")
         .run(&format!("login {} --context test", replicas.pachd_address(0)))
-        .run("login --token-file root")
+        .run("status")
+        .run(&format!("login {} --context test --token-file root", replicas.pachd_address(0)))
         .run("license add-cluster --id payroll --address grpc://127.0.0.1:9")
         .run("fleet delete payrol -y")
         .run("fleet delete localhost -y")
@@ -42,9 +43,13 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         $ login SERVER --context test
         Connected to SERVER (context test).
         2| no authentication providers are configured
-        2|   try:   sign in with the root token: muster login --token-file FILE
+        2|   try:   add --token-file FILE, to sign in with the root token
         exit 1
-        $ login --token-file root
+        $ status
+        2| no server is chosen: context "default" has no pachd_address
+        2|   try:   muster login HOST:PORT, adding --ca-cert FILE for a private CA
+        exit 1
+        $ login SERVER --context test --token-file root
         Connected to SERVER (context test).
         Signed in as pach:root.
         2| Stored the token in the context test.
@@ -95,6 +100,41 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         Context 'other' set as active
         2| note: commands for Muster still use the context test (SERVER); to change that, run: muster config set active-enterprise-context other
     "#]].assert_eq(&transcript.text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn choosing_the_context_of_a_login_switches_every_command() {
+    let servers = [start_with_auth(1).await, start_with_auth(1).await];
+    let [staging, production] = servers.each_ref().map(|server| server.pachd_address(0));
+    let cli = Cli::new();
+    fs::write(cli.home().join("root"), ROOT_TOKEN).unwrap();
+    fs::write(cli.home().join("wrong"), "a-token-that-no-server-knows").unwrap();
+    let choose = |kind: &str, name: &str| cli.run(&["config", "set", kind, name]).err;
+    let is_used = |address: &str| {
+        let of_pachctl = cli.run(&["license", "list-clusters"]).err;
+        let context = if address == staging { "staging" } else { "production" };
+        of_pachctl.contains(context) && cli.run(&["status"]).err.contains(address)
+    };
+
+    cli.ok(&["login", &staging, "--context=staging", "--token-file=root"]);
+    let before = cli.config();
+    cli.fails(&["login", &production, "--context=production", "--token-file=wrong"]);
+    assert_eq!(cli.config(), before);
+    cli.ok(&["login", &production, "--context=production", "--token-file=root"]);
+    assert!(is_used(&production));
+
+    assert_eq!(choose("active-context", "staging"), "The active context is staging.\n");
+    assert!(is_used(&staging));
+
+    cli.context("cluster", "grpc://127.0.0.1:9");
+    assert!(choose("active-context", "cluster").contains("still use the context staging"));
+    assert!(is_used(&staging));
+    choose("active-context", "production");
+    assert!(is_used(&production));
+
+    choose("active-enterprise-context", "production");
+    assert!(choose("active-context", "staging").contains("still use the context production"));
+    assert!(is_used(&production));
 }
 
 #[tokio::test(flavor = "multi_thread")]

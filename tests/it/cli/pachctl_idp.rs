@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::support::auth::{ROOT_TOKEN, activate_enterprise, root_cli, start_setup_with_auth};
 use crate::support::cli::Cli;
 use crate::support::identity_admin::setup_with_data_key;
+use crate::support::provider::start_provider_with_flags;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::transcript::Transcript;
 
@@ -116,13 +117,13 @@ async fn idp_output_matches_pachctl() {
         2| no configs are defined
         exit 1
         E$ idp update-connector
-        2| new config version is 0, expected 1
-        2|   try:   write "version: 1" into the connector's file, beside its id
-        exit 1
-        E$ idp update-connector
         2| warning: connector a: "nested" is unknown and has no effect
         2| warning: connector a: "port" is unknown and has no effect
         2| Updated the connector a at SERVER.
+        E$ idp update-connector
+        2| new config version is 1, expected 2
+        2|   try:   write "version: 2" into the connector's file, beside its id
+        exit 1
         E$ idp get-connector a
         Config:
             nested:
@@ -307,4 +308,18 @@ fn documents_have_the_types_that_the_connectors_read() {
         keys.retain(|key| is_text_field(&["config".to_owned(), key.clone()]) != is_text);
         assert!(keys.is_empty(), "correct CONNECTOR_TEXT_KEYS for {keys:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connector_without_a_version_can_be_updated_repeatedly() {
+    let replicas = start_provider_with_flags(1, &[]).await;
+    let cli = root_cli(&replicas, 0);
+    let connector = CONNECTOR.replace("version: 0\n", "");
+    cli.ok_with(&["idp", "create-connector"], &connector);
+
+    for name in ["name: Second", "name: Third"] {
+        cli.ok_with(&["idp", "update-connector"], &connector.replace("name: A", name));
+    }
+    let stored = cli.ok(&["idp", "get-connector", "a"]);
+    assert!(stored.contains("Name: Third") && stored.contains("Version: 2"), "{stored}");
 }

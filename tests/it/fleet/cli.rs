@@ -191,7 +191,10 @@ async fn several_clusters_are_changed_after_a_confirmation() {
     assert!(asked.err.contains("try:   --yes"), "{asked:?}");
     let muted = || json(&cli, &["fleet", "describe", "pach-2"])["muted"].clone();
     assert_eq!(muted(), false);
-    assert_eq!(cli.ok(&[&set[..], &["--yes"]].concat()), "changed 2 clusters: pach-1, pach-2\n");
+    assert_eq!(
+        cli.ok(&[&set[..], &["--yes"]].concat()),
+        "changed 2 clusters: pach-1, pach-2\nmuted without an end\n"
+    );
     assert_eq!(muted(), true);
     cli.ok(&["fleet", "outage", "--from", "20m", "--until", "10m", "--region", "eu"]);
     assert!(cli.ok(&["fleet", "events"]).contains("ServerUnavailable"));

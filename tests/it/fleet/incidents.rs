@@ -234,7 +234,7 @@ async fn status_shows_the_fleet_to_a_caller_who_may_not_see_the_group() {
 
     set_roles(&client, ROOT_TOKEN, "robot:r", &["licenseAdmin"]).await.unwrap();
     let part = cli.run(&["status"]);
-    assert!(part.out.contains("clusters:") && part.err.contains("role debugger"), "{part:?}");
+    assert!(part.out.contains("clusters:") && part.err.contains("role fleetViewer"), "{part:?}");
     assert_eq!(part.code, denied.code);
     let part: Value = serde_json::from_str(&cli.run(&["status", "-o", "json"]).out).unwrap();
     assert!(part["open_incidents"]["incidents"].is_array() && part["group"].is_null(), "{part}");

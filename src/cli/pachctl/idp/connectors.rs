@@ -43,13 +43,28 @@ pub(super) async fn create(server: &Server, document: &DocumentArgs) -> Result<(
 }
 
 pub(super) async fn update(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
-    let connector = read(document.read()?).map_err(parse_failure)?;
+    let given = document.read()?;
+    let has_version = given.as_object().is_some_and(|fields| {
+        fields.iter().any(|(key, value)| key.eq_ignore_ascii_case("version") && !value.is_null())
+    });
+    let mut connector = read(given).map_err(parse_failure)?;
     let id = connector.id.clone();
+    if !has_version {
+        connector.config_version = next_version(server, &id).await.unwrap_or_default();
+    }
+
     let request = UpdateIdpConnectorRequest { connector: Some(connector) };
     let response = server.call(server.identity().update_idp_connector(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
     server.confirm(&format!("Updated the connector {id}"));
     Ok(())
+}
+
+/// None if the connector cannot be read. The update then fails with the reason.
+async fn next_version(server: &Server, id: &str) -> Option<i64> {
+    let request = GetIdpConnectorRequest { id: id.to_owned() };
+    let response = server.call(server.identity().get_idp_connector(request)).await;
+    response.ok()?.connector?.config_version.checked_add(1)
 }
 
 pub(super) async fn get(server: &Server, id: String, shown: Shown) -> Result<(), Failure> {
