@@ -70,28 +70,36 @@ impl ClusterRoles<'_> {
     fn changes_from(&self, had: &[&AccessPolicy]) -> Vec<Effect> {
         let has = policies(self.after, self.new);
         let unmanaged = u64::from(self.after.management().clusters().report(self.id).is_none());
-        let by_hand = given_by_hand(self.before, self.id, had);
-        let by_hand: Vec<&AccessPolicy> = by_hand.iter().collect();
-        let remaining = [has.as_slice(), &by_hand].concat();
+        let unbound = not_bound_by_agent(self.before, self.id, had);
+        let unbound: Vec<&AccessPolicy> = unbound.iter().collect();
+        let remaining = [has.as_slice(), &unbound].concat();
+        let fate_of_unbound = if is_report_conclusive(self.before, self.id) {
+            EffectKind::RolesStay
+        } else {
+            EffectKind::RolesMayEnd
+        };
 
         let mut roles = roles_only_in(EffectKind::RolesBegin, &has, had);
         roles.extend(roles_only_in(EffectKind::RolesEnd, had, &remaining));
-        roles.extend(roles_only_in(EffectKind::RolesStay, &by_hand, &has));
+        roles.extend(roles_only_in(fate_of_unbound, &unbound, &has));
         roles.into_iter().map(|effect| Effect { unmanaged, ..effect }).collect()
     }
 }
 
-/// The parts of the applied `policies` that the agent has found in its cluster, and never removes.
-fn given_by_hand(state: &State, id: &str, policies: &[&AccessPolicy]) -> Vec<AccessPolicy> {
-    let Some(report) = state.management().clusters().report(id) else { return Vec::new() };
-    let Some(cluster) = state.fleet().get(id) else { return Vec::new() };
+/// Whether a role of a policy that the agent's report lacks must have been given by hand. Otherwise
+/// the agent may be about to bind it, or its list may be cut off.
+fn is_report_conclusive(state: &State, id: &str) -> bool {
+    let Some(report) = state.management().clusters().report(id) else { return false };
+    let Some(cluster) = state.fleet().get(id) else { return false };
+
     let is_applied = report.policies == version(state.management().policies().of(cluster));
     let bytes: usize = report.bound_roles.iter().map(|role| role.encoded_len() + 2).sum();
-    let is_list_complete =
-        report.observation.is_some() && bytes < BOUND_ROLES_BYTES_MAX - ROLE_BYTES;
-    if !is_applied || !is_list_complete {
-        return Vec::new();
-    }
+    is_applied && report.observation.is_some() && bytes < BOUND_ROLES_BYTES_MAX - ROLE_BYTES
+}
+
+/// The parts of `policies` that the agent has not reported as its own. It removes only its own roles.
+fn not_bound_by_agent(state: &State, id: &str, policies: &[&AccessPolicy]) -> Vec<AccessPolicy> {
+    let Some(report) = state.management().clusters().report(id) else { return Vec::new() };
 
     // A role with drift is one that the agent could not bind, or has bound again.
     let bound_by_agent = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn);

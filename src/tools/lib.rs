@@ -36,7 +36,7 @@ enum Command {
 
 fn run(command: Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
-        Command::Demo(command) => demo::run(&command),
+        Command::Demo(command) => demo::run(&command, invocation),
         Command::Agent(command) => block_on(agent::run(*command, invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, invocation)),
         Command::Backup(command) => block_on(backup::run(command, invocation)),

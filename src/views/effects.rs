@@ -119,11 +119,16 @@ fn line(effect: &Effect) -> String {
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
         EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
         EffectKind::RolesStay => format!("{principals} keeps {roles}{scope}, which was given by hand (to end it, first set policy {name} with --take-over), in"),
+        EffectKind::RolesMayEnd => format!("Policy {name} no longer grants {roles}{scope} to {principals}. That stays if it was also given by hand, which the agent has not reported, in"),
         EffectKind::SimilarTier => format!("Only the tier production makes a loss critical, not the tier {name} of"),
         EffectKind::OwnRolesEnd => return format!("You ({name}) lose {roles} at Muster, which only another administrator can give back"),
         EffectKind::Unspecified => format!("{name} affects"),
     };
-    format!("{what} {}", clusters_text(effect.clusters, &effect.ids, effect.unmanaged))
+    let clusters = clusters_text(effect.clusters, &effect.ids, 0);
+    match effect.unmanaged {
+        0 => format!("{what} {clusters}"),
+        unmanaged => format!("{what} {clusters} ({unmanaged} not managed, where it has no effect)"),
+    }
 }
 
 /// Such as `12 clusters: a, b, … and 2 more (1 not managed)`.

@@ -13,7 +13,7 @@ use tonic::Code;
 
 use super::change::Mode;
 use super::policy_format::{
-    confirmation_plan, describe, list_json, list_table, plan_json, plan_text, status_json,
+    confirmation_plan, describe, list_json, list_table, plan_json, plan_text, set_text, status_json,
 };
 use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure, sample};
@@ -163,7 +163,11 @@ async fn change(
         Format::Json => format!("{:#}\n", plan_json(&plan, options.dry_run)),
         Format::Table if !is_applied => String::new(),
         Format::Table if policy.is_none() => format!("policy {name} is removed\n"),
-        Format::Table => format!("policy {name} is set\n"),
+        Format::Table => {
+            // The policy is set, whether or not its clusters can be listed.
+            let listed = list(&server, name.to_owned()).await.unwrap_or_default();
+            set_text(name, listed.policies.first())
+        }
     })
 }
 

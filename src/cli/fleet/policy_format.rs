@@ -1,6 +1,7 @@
 //! Texts and JSON about access policies.
 
 use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
+use muster_views::effects::clusters_text;
 use muster_views::management::{policy_fields, resource_text, selector_text};
 use muster_views::urgency;
 use prost_types::Timestamp;
@@ -46,6 +47,27 @@ pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
 
     let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
     format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
+}
+
+/// The confirmation of `policy set`, which says where the policy has no effect.
+pub(super) fn set_text(name: &str, status: Option<&PolicyStatus>) -> String {
+    let is_set = format!("policy {name} is set");
+    let Some(clusters) = status.and_then(|status| status.clusters.as_ref()) else {
+        return format!("{is_set}\n");
+    };
+
+    if clusters.total == 0 {
+        return format!("{is_set}, but selects no cluster yet\n");
+    }
+    if clusters.unmanaged == 0 {
+        return format!("{is_set}\n");
+    }
+    format!(
+        "{is_set}, but has no effect in {} of its {}, until an agent manages them\n  \
+         try: muster fleet list --managed=false\n",
+        clusters.unmanaged,
+        clusters_text(clusters.total, &[], 0),
+    )
 }
 
 fn policy_row(status: &PolicyStatus) -> [String; 9] {

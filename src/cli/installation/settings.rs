@@ -10,6 +10,7 @@ use toml::{Table, Value};
 use super::license::License;
 use super::site::{Host, Site};
 use crate::output::Failure;
+use crate::pachctl::auth::login::DEVICE_CLIENT;
 use crate::pachctl::auth::login_setup::DEFAULT_SCOPES;
 
 pub(super) const CONFIG_FOLDER: &str = "/etc/muster";
@@ -127,7 +128,18 @@ pub(super) fn of_host(site: &Site, host: &Host) -> String {
 pub(super) fn setup(site: &Site, license: &License, root_token: &str) -> String {
     let issuer = format!("{}/dex", site.url.origin);
     let redirect = format!("{}/authorization-code/callback", site.url.origin);
-    let client = json!({"id": CLIENT_ID, "name": "Muster", "redirect_uris": [redirect]});
+    let client = json!({
+        "id": CLIENT_ID,
+        "name": "Muster",
+        "redirect_uris": [redirect],
+        "trusted_peers": [DEVICE_CLIENT],
+    });
+    let device_client = json!({
+        "id": DEVICE_CLIENT,
+        "name": "Muster command line",
+        "public": true,
+        "device_flow": true,
+    });
     let login = json!({
         "issuer": issuer,
         "client_id": CLIENT_ID,
@@ -147,7 +159,7 @@ pub(super) fn setup(site: &Site, license: &License, root_token: &str) -> String 
     out.set("AUTH_CONFIG", login.to_string());
     out.set("AUTH_CLIENT_SECRET", entropy::client_secret());
     out.set("IDP_CONFIG", json!({"issuer": issuer}).to_string());
-    out.set("IDP_CLIENTS", json!([client]).to_string());
+    out.set("IDP_CLIENTS", json!([client, device_client]).to_string());
     out.0
 }
 

@@ -17,16 +17,16 @@ pub(crate) const AGENT_SILENT: &str = "its agent does not report";
 const CONDITIONS: [(Kind, &str, &str); 13] = [
     (Kind::Agent, "agent", "Start the agent with the credentials of the last enrollment, and read its log."),
     (Kind::Pachd, "pachd", "Check that pachd and its database run, and that the agent reaches pachd."),
-    (Kind::Auth, "auth", "Repeat muster fleet enroll, with --force if the cluster was reinstalled, and give the agent the new credentials. If the agent enrolls itself, give it a new enrollment token instead."),
-    (Kind::Token, "token", "Repeat muster fleet enroll with the cluster's root token, and give the agent the new credentials. If the agent enrolls itself, give it a new enrollment token instead."),
-    (Kind::Deployment, "deployment", "Run only one agent with these credentials, and enroll a copy of the cluster with its own ID. If the cluster was reinstalled, repeat muster fleet enroll with --force."),
-    (Kind::License, "license", "Repeat muster fleet enroll, which registers pachd again. If the agent enrolls itself, give it a new enrollment token instead."),
+    (Kind::Auth, "auth", "Give the agent a new enrollment token. If you have enrolled the cluster by hand, repeat that (with --force after a reinstallation), and give the agent the new credentials."),
+    (Kind::Token, "token", "Give the agent a new enrollment token. If you have enrolled the cluster by hand, repeat that with its root token, and give the agent the new credentials."),
+    (Kind::Deployment, "deployment", "Run only one agent with these credentials, and enroll a copy of the cluster with its own ID. If the cluster was reinstalled, give the agent a new enrollment token."),
+    (Kind::License, "license", "Give the agent a new enrollment token, with which it registers pachd again. If you have enrolled the cluster by hand, repeat that."),
     (Kind::Restore, "restore", "Lock or unlock each user that muster auth list-locks names as lost, and run muster fleet policy confirm."),
     (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
     (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
-    (Kind::Login, "login", "Repeat muster fleet enroll with --replace-login. If the agent enrolls itself, give it that flag (in Helm, enrollment.replaceLogin) and a new enrollment token."),
-    (Kind::Client, "client", "Check that pachd reaches Muster's issuer and trusts its CA. Then repeat muster fleet enroll, which repairs the login and its OIDC client. If the agent enrolls itself, give it a new enrollment token instead."),
-    (Kind::LicenseServer, "license-server", "Repeat muster fleet enroll with an --enterprise-server-address that pachd reaches."),
+    (Kind::Login, "login", "Give the agent --replace-login (in Helm, enrollment.replaceLogin) and a new enrollment token. If you have enrolled the cluster by hand, repeat that with --replace-login."),
+    (Kind::Client, "client", "Check that pachd reaches Muster's issuer and trusts its CA. Then give the agent a new enrollment token, which repairs the login and its OIDC client. If you have enrolled the cluster by hand, repeat that."),
+    (Kind::LicenseServer, "license-server", "Give the agent an address of Muster that pachd reaches. If you have enrolled the cluster by hand, repeat that with --enterprise-server-address."),
     (Kind::Roles, "roles", "Correct the policy or the role that muster fleet describe lists as drift."),
 ];
 

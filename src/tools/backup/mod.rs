@@ -1,5 +1,7 @@
-//! `muster backup …`: writes, lists, verifies and restores backups. Only `run` needs a group.
+//! `muster backup …`: writes, lists, verifies and restores backups. Only `run`, and `list` without
+//! a destination, need a group.
 
+mod list;
 mod trial;
 
 use bytes::Bytes;
@@ -26,6 +28,7 @@ use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Status;
 
+use self::list::List;
 use super::snapshot::RestoreTarget;
 
 const LATEST: &str = "latest";
@@ -36,7 +39,8 @@ pub(crate) enum Backup {
     /// Write a backup of a running group now, verify it and print its name. Retention does not
     /// delete it.
     Run(Run),
-    /// List the backups, oldest first.
+    /// List the backups, oldest first. Without `--from`, the server lists its own, and says when the
+    /// next one is due.
     List(List),
     /// Read backups and verify their checksums, state and invariants.
     Verify(Verify),
@@ -73,15 +77,6 @@ struct Source {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
-    #[command(flatten)]
-    source: Source,
-    /// Output format.
-    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
-    output: Format,
-}
-
-#[derive(Debug, Args)]
 pub(crate) struct Verify {
     /// Name of the backup, or `latest`: the latest one of each group that no restore has replaced.
     #[arg(value_name = "BACKUP", default_value = LATEST, conflicts_with = "all")]
@@ -94,7 +89,10 @@ pub(crate) struct Verify {
     #[command(flatten)]
     data_key: DataKeyFiles,
     #[command(flatten)]
-    list: List,
+    source: Source,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
 }
 
 #[derive(Debug, Args)]
@@ -113,7 +111,7 @@ pub(crate) struct Restore {
 pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Backup::Run(command) => command.run(invocation).await,
-        Backup::List(command) => command.run().await,
+        Backup::List(command) => command.run(invocation).await,
         Backup::Verify(command) => command.run().await,
         Backup::Test(command) => command.run().await,
         Backup::Restore(command) => command.run().await,
@@ -278,46 +276,6 @@ async fn latest_backups(store: &BackupStore, backups: &[StoredBackup]) -> Vec<Ba
     latest
 }
 
-impl List {
-    async fn run(self) -> Result<(), Failure> {
-        let (_, backups) = self.source.list().await?;
-        let backups = self.source.filter(&backups);
-
-        let kind = |name: BackupName| match name.kind {
-            BackupKind::Scheduled => "scheduled",
-            BackupKind::Manual(_) => "manual",
-        };
-        let written =
-            |backup: &StoredBackup| whole_seconds(Some(&clock::to_message(backup.written)));
-        let row = |it: &StoredBackup| {
-            let name = it.name;
-            let bytes = it.bytes.to_string();
-            [name.to_string(), kind(name).to_owned(), written(it), bytes, group_of(name)]
-        };
-        let object = |it: &StoredBackup| {
-            json!({
-                "name": it.name.to_string(),
-                "kind": kind(it.name),
-                "group": group_of(it.name),
-                "time": whole_seconds(Some(&Timestamp { seconds: it.name.seconds, nanos: 0 })),
-                "written": written(it),
-                "bytes": it.bytes,
-            })
-        };
-
-        output::data(&match self.output {
-            Format::Table => {
-                let rows: Vec<_> = backups.iter().map(row).collect();
-                table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows)
-            }
-            Format::Json => {
-                let backups: Vec<Value> = backups.iter().map(object).collect();
-                format!("{:#}\n", json!({ "backups": backups }))
-            }
-        })
-    }
-}
-
 /// What is printed about a verified backup.
 struct Summary {
     index: u64,
@@ -341,7 +299,7 @@ struct Defect {
 
 impl Verify {
     async fn run(self) -> Result<(), Failure> {
-        let source = &self.list.source;
+        let source = &self.source;
         let data_key = self.data_key.read()?;
         let keys = self.keys.read()?;
         let (store, backups) = source.list().await?;
@@ -356,7 +314,7 @@ impl Verify {
             results.push((*name, check(*name, loaded, data_key.as_ref())));
         }
 
-        output::data(&format_verifications(&results, self.list.output))?;
+        output::data(&format_verifications(&results, self.output))?;
         if !self.all && names.len() > 1 {
             output::write_stderr_line(&format!(
                 "warning: {} has backups of several groups: select yours with --group",

@@ -16,6 +16,7 @@ use muster_proto::v1::{
 use prost_types::Timestamp;
 use tokio::time::sleep;
 
+use super::company::RESEARCH;
 use super::inbox::Inbox;
 use super::replicas::{REGIONS, Replicas, RootChannel};
 use super::setup::retry_on_replicas;
@@ -91,9 +92,9 @@ impl ExampleFleet {
 
 async fn add_policy(replicas: &Replicas) -> Result<(), Failure> {
     let policy = AccessPolicy {
-        name: "lab-auditors".to_owned(),
+        name: "lab-research".to_owned(),
         selector: format!("{TEAM}=lab"),
-        principals: vec!["group:auditors".to_owned()],
+        principals: vec![format!("group:{RESEARCH}")],
         roles: vec!["repoReader".to_owned()],
         ..AccessPolicy::default()
     };
@@ -112,7 +113,7 @@ async fn add_receiver(replicas: &Replicas) -> Result<Inbox, Failure> {
     let receiver = Some(NotificationReceiver {
         name: "operations".to_owned(),
         kind: NotificationReceiverKind::Slack.into(),
-        urls: vec![inbox.url.clone()],
+        urls: vec![inbox.url().to_owned()],
         selector: TEAM.to_owned(),
         ..NotificationReceiver::default()
     });

@@ -1,5 +1,4 @@
-//! `muster demo --once`: kills the leader under load and checks that no acknowledged write was
-//! lost.
+//! Kills the leader under load, and checks that no acknowledged write was lost.
 
 use std::time::Duration;
 
@@ -9,7 +8,8 @@ use muster_proto::v1::{ReplicaStatus, StateDigest, StatusRequest};
 use tokio::time::{Instant, sleep};
 
 use super::replicas::Replicas;
-use super::simulated_clusters::SimulatedClusters;
+use super::simulated_clusters::{LostWrites, SimulatedClusters};
+use super::story::{Chapter, Verbosity};
 
 const INTERVAL: Duration = Duration::from_millis(20);
 /// Heartbeats of all clusters together, before the kill and again after it.
@@ -21,72 +21,119 @@ const POLL: Duration = Duration::from_millis(10);
 const COMPARISON_TIMEOUT: Duration = Duration::from_mins(1);
 const COMPARISON_POLL: Duration = Duration::from_millis(200);
 
-/// Runs the test; `until` is the expiration date of the license.
+/// What a successful test has measured.
+pub(super) struct Failover {
+    leader: &'static str,
+    heartbeats_before: u64,
+    /// From the kill to the next acknowledged heartbeat.
+    first_heartbeat: Duration,
+    /// From the kill until each cluster had one.
+    all_heartbeats: Duration,
+}
+
+/// Leaves the clusters without heartbeats.
 pub(super) async fn run(
     replicas: &mut Replicas,
     fleet: &mut SimulatedClusters,
-    until: &str,
-) -> Result<(), Failure> {
-    print_row("activation", &format!("a self-issued license, valid until {until}"))?;
-    print_row("registration", &format!("{} clusters, through all replicas in turn", fleet.len()))?;
+    verbosity: Verbosity,
+) -> Result<Failover, Failure> {
     fleet.start_heartbeats(INTERVAL);
     wait_for_heartbeats(replicas, fleet, HEARTBEATS).await?;
-
     let leader = replicas.wait_for_leader().await?;
     let name = replicas.names().nth(leader).unwrap_or_default();
-    let before = fleet.acknowledged();
+    let heartbeats_before = fleet.acknowledged();
+
+    let chapter = Chapter::begin(verbosity, "A replica dies");
     replicas.kill(leader).await?;
     let killed = Instant::now();
     fleet.mark(killed);
+    chapter.step(&format!("the leader {name} is killed while clusters send heartbeats"));
+
     // Registrations must work during the failover, too.
     fleet.register(1).await?;
     fleet.start_heartbeats(INTERVAL);
-    let (first, all) = loop {
-        if let Some(times) = fleet.recovery_times() {
-            break times;
-        }
-        if killed.elapsed() > HEARTBEAT_TIMEOUT {
-            return Err(Failure::new(
-                "no failover: heartbeats are not acknowledged after the kill",
-            ));
-        }
-        sleep(POLL).await;
-    };
-    print_row(
-        "failover",
-        &format!(
-            "leader {name} killed (kill -9): next heartbeat acknowledged after {} ms, one of each \
-             cluster after {} ms",
-            (first - killed).as_millis(),
-            (all - killed).as_millis()
-        ),
-    )?;
+    let (first, all) = wait_for_recovery(fleet, killed).await?;
+    chapter.step("the other two replicas answer the heartbeats");
     wait_for_heartbeats(replicas, fleet, fleet.acknowledged() + HEARTBEATS).await?;
 
     replicas.restart(leader)?;
     replicas.wait_for_leader().await?;
-    print_row("return", &format!("{name} restarted and caught up"))?;
     fleet.stop().await;
     replicas.wait_for_equal_index().await?;
-    let acknowledged = fleet.acknowledged();
-    let mut lost_beats = 0;
-    let mut lost_registrations = 0;
-    for replica in 0..replicas.names().count() {
-        let lost = fleet.count_lost(replica).await?;
-        lost_beats = lost_beats.max(lost.heartbeats);
-        lost_registrations = lost_registrations.max(lost.registrations);
+    check_nothing_is_lost(replicas, fleet).await?;
+    let heartbeats = fleet.acknowledged();
+    chapter.step(&format!("{name} is back, and has all {heartbeats} acknowledged heartbeats"));
+
+    Ok(Failover {
+        leader: name,
+        heartbeats_before,
+        first_heartbeat: first - killed,
+        all_heartbeats: all - killed,
+    })
+}
+
+impl Failover {
+    /// Also waits until the replicas have compared their states. The license expires on `until`.
+    pub(super) async fn print_summary(
+        &self,
+        replicas: &Replicas,
+        fleet: &SimulatedClusters,
+        until: &str,
+    ) -> Result<(), Failure> {
+        let StateDigest { index, sha256 } = next_comparison(replicas).await?;
+        let Failover { leader, heartbeats_before, .. } = self;
+        let failover = format!(
+            "leader {leader} killed (kill -9): next heartbeat acknowledged after {} ms, one of each \
+             cluster after {} ms",
+            self.first_heartbeat.as_millis(),
+            self.all_heartbeats.as_millis()
+        );
+        let heartbeats = fleet.acknowledged();
+
+        let rows = [
+            ("activation", format!("a self-issued license, valid until {until}")),
+            ("registration", format!("{} clusters, through all replicas in turn", fleet.len() - 1)),
+            ("failover", failover),
+            ("return", format!("{leader} restarted and caught up")),
+            (
+                "heartbeats",
+                format!("{heartbeats} acknowledged ({heartbeats_before} before the kill), 0 lost"),
+            ),
+            ("clusters", format!("{} registered, 0 lost", fleet.len())),
+            ("state", format!("identical on all replicas at index {index}: sha256 {sha256}")),
+            ("proved", "no acknowledged write was lost".to_owned()),
+        ];
+        let lines = output::lines(rows.map(|(what, text)| format!("{what:<13} {text}")));
+        output::data(&format!("\n{lines}"))
     }
-    print_row(
-        "heartbeats",
-        &format!("{acknowledged} acknowledged ({before} before the kill), {lost_beats} lost"),
-    )?;
-    print_row("clusters", &format!("{} registered, {lost_registrations} lost", fleet.len()))?;
-    let StateDigest { index, sha256 } = next_comparison(replicas).await?;
-    print_row("state", &format!("identical on all replicas at index {index}: sha256 {sha256}"))?;
-    if lost_beats + lost_registrations > 0 {
-        return Err(Failure::new("acknowledged writes were lost"));
+}
+
+async fn wait_for_recovery(
+    fleet: &SimulatedClusters,
+    killed: Instant,
+) -> Result<(Instant, Instant), Failure> {
+    while killed.elapsed() < HEARTBEAT_TIMEOUT {
+        if let Some(times) = fleet.recovery_times() {
+            return Ok(times);
+        }
+        sleep(POLL).await;
     }
-    print_row("proved", "no acknowledged write was lost")
+    Err(Failure::new("no failover: heartbeats are not acknowledged after the kill"))
+}
+
+async fn check_nothing_is_lost(
+    replicas: &Replicas,
+    fleet: &SimulatedClusters,
+) -> Result<(), Failure> {
+    for (position, name) in replicas.names().enumerate() {
+        let LostWrites { registrations, heartbeats } = fleet.count_lost(position).await?;
+        if registrations + heartbeats > 0 {
+            return Err(Failure::new("acknowledged writes were lost").cause(format!(
+                "{name} lacks {heartbeats} heartbeats and {registrations} registrations"
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn wait_for_heartbeats(
@@ -137,8 +184,4 @@ async fn statuses(replicas: &Replicas) -> Result<Vec<ReplicaStatus>, Failure> {
         statuses.push(response.into_inner());
     }
     Ok(statuses)
-}
-
-fn print_row(what: &str, text: &str) -> Result<(), Failure> {
-    output::data(&format!("{what:<13} {text}\n"))
 }

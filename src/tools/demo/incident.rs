@@ -20,7 +20,8 @@ use super::receivers::{self, NOTIFY, NotifyFlags, TIER};
 use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::simulated_clusters::SimulatedClusters;
-use super::{INTERVAL, RETRY_PAUSE, print_step};
+use super::story::{Chapter, Verbosity};
+use super::{INTERVAL, RETRY_PAUSE};
 
 /// LOST takes ten times the grace period of the replicas, and a receiver may take 15 s to fail.
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -54,15 +55,16 @@ pub(super) async fn run(
     clients: &Clients,
     fleet: &SimulatedClusters,
     notify: &NotifyFlags,
+    verbosity: Verbosity,
 ) -> Result<(), Failure> {
     let failure = || Failure::new("cannot show an incident");
     let inbox = Inbox::start().await.map_err(|error| failure().caused_by(&error))?;
-    receivers::add(&clients.notifications, &inbox.url, notify).await?;
+    receivers::add(&clients.notifications, inbox.url(), notify).await?;
 
     let mut demo = IncidentDemo {
         clients,
         inbox,
-        started: Instant::now(),
+        chapter: Chapter::begin(verbosity, "A cluster stops (with short intervals)"),
         printed: BTreeSet::new(),
         delivery: notify.has_receiver().then_some(Ok(())),
         is_open: false,
@@ -74,7 +76,7 @@ pub(super) async fn run(
 
     match &demo.delivery {
         None => {}
-        Some(Ok(())) => demo.print("the receiver of --notify has accepted all notifications"),
+        Some(Ok(())) => demo.chapter.step("the receiver of --notify has accepted all notifications"),
         Some(Err(error)) => {
             return Err(Failure::new("the receiver of --notify did not accept a notification")
                 .cause(error)
@@ -87,8 +89,8 @@ pub(super) async fn run(
 struct IncidentDemo<'a> {
     clients: &'a Clients,
     inbox: Inbox,
-    started: Instant,
-    /// The lines of the notifications so far.
+    chapter: Chapter,
+    /// The lines of the notifications so far, which are not printed again.
     printed: BTreeSet<String>,
     /// The result of the deliveries to the receiver of `--notify`, if there is one.
     delivery: Option<Result<(), String>>,
@@ -122,7 +124,7 @@ impl IncidentDemo<'_> {
         let id = open.first().ok_or_else(|| Failure::new("the loss opened no incident"))?.id;
         self.show_notification(id, "[critical]").await?;
 
-        self.print(&format!("an operator runs: muster incident ack {id} --note '{NOTE}'"));
+        self.chapter.step(&format!("an operator runs: muster incident ack {id} --note '{NOTE}'"));
         let request = AcknowledgeIncidentsRequest { ids: vec![id], note: NOTE.to_owned() };
         retry_on_replicas("acknowledge the incident", None, apis.clone(), async |mut api| {
             api.acknowledge(request.clone()).await.map(drop)
@@ -130,7 +132,7 @@ impl IncidentDemo<'_> {
         .await?;
         self.show_notification(id, "[acknowledged]").await?;
 
-        self.print(&format!("{cluster} sends heartbeats again"));
+        self.chapter.step(&format!("{cluster} sends heartbeats again"));
         fleet.resume_first();
         self.show_notification(id, "[resolved]").await?;
         self.is_open = false;
@@ -163,15 +165,13 @@ impl IncidentDemo<'_> {
     ) -> Result<(), Failure> {
         let mut request = EventsRequest { cluster: cluster.to_owned(), ..EventsRequest::default() };
         self.next_events(&mut request).await?;
-        drop(output::data("\nAn incident from start to end, with short intervals:\n"));
-        self.started = Instant::now();
         self.is_open = true;
-        self.print(&format!("{cluster}, a cluster in the tier {TIER}, stops sending heartbeats"));
+        self.chapter.step(&format!("{cluster}, a cluster in {TIER}, stops sending heartbeats"));
         fleet.pause_first();
         loop {
             for event in self.next_events(&mut request).await? {
                 if SHOWN_EVENTS.contains(&event.r#type.as_str()) {
-                    self.print(&event.message);
+                    self.chapter.detail(&event.message, []);
                 }
                 if event.r#type == "ClusterLost" {
                     return Ok(());
@@ -207,14 +207,10 @@ impl IncidentDemo<'_> {
     async fn show_notification(&mut self, incident: u64, tag: &str) -> Result<(), Failure> {
         let text = self.inbox.next_with(tag).await;
         let text = text.ok_or_else(|| Failure::new("the local receiver has stopped"))?;
-        let heading = if self.printed.is_empty() {
-            "notification, as in Slack, Teams or an e-mail:"
-        } else {
-            "notification, without the lines that repeat:"
-        };
-        let mut lines = vec![heading];
-        lines.extend(text.lines().filter(|line| self.printed.insert((*line).to_owned())));
-        print_step(self.started, &lines);
+        let mut lines = text.lines();
+        let title = lines.next().unwrap_or_default();
+        let new_lines = lines.filter(|line| self.printed.insert((*line).to_owned()));
+        self.chapter.step_with(&format!("a receiver like Slack gets: {title}"), new_lines);
         if self.delivery == Some(Ok(())) {
             self.delivery = Some(self.wait_for_delivery(incident).await?.map_or(Ok(()), Err));
         }
@@ -243,9 +239,5 @@ impl IncidentDemo<'_> {
             }
             sleep(RETRY_PAUSE).await;
         }
-    }
-
-    fn print(&self, text: &str) {
-        print_step(self.started, &[text]);
     }
 }

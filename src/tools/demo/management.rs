@@ -1,5 +1,5 @@
-//! Shows with the real commands and agents that one command enrolls a cluster, and that one command
-//! removes a user from all managed clusters.
+//! Shows with the real commands and agents that clusters enroll with a token, that a user signs in
+//! to them through Muster, and that she loses that access when she leaves the company.
 
 use std::fs::File;
 use std::io;
@@ -7,48 +7,51 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use muster_cli::output;
+use muster_base::secrets::entropy;
 use muster_cli::output::Failure;
 use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::identity_v2::{
-    GetIdentityServerConfigRequest, SetIdentityServerConfigRequest,
+    CreateIdpConnectorRequest, IdpConnector, ListIdpConnectorsRequest, UpdateIdpConnectorRequest,
 };
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{DescribeRequest, UnlockUserRequest};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
+use super::company::{CONNECTOR, Company, Employee, Employment, RESEARCH};
 use super::example_fleet::TEAM;
 use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::stand_in::StandIn;
-use super::{RETRY_PAUSE, config_text, print_step, storage_failure, write_secret};
+use super::story::{Chapter, Verbosity};
+use super::{RETRY_PAUSE, storage_failure, write_config, write_secret};
 
 const REGIONS: [&str; 2] = ["eu", "us"];
-const USER: &str = "ada@example.com";
-/// Longer than a lock waits for its confirmations.
-const TIMEOUT: Duration = Duration::from_mins(1);
+const LEAVER: Employee = Employee::Ada;
+/// Enough for two enrollments on an overloaded machine.
+const TIMEOUT: Duration = Duration::from_mins(2);
 
-/// The clusters and their agents run until this value is dropped.
+/// The provider, the clusters and their agents run until this value is dropped.
 pub(super) struct ManagementDemo {
-    agents: Vec<Child>,
-    clusters: Vec<(String, StandIn)>,
+    company: Company,
+    clusters: Vec<ManagedCluster>,
     /// The working directory of the commands. New in each run, as the stand-ins are.
     folder: TempDir,
-    root_token_file: PathBuf,
+    /// The configuration of the administrator's commands.
+    config: PathBuf,
     /// The addresses of all replicas, separated by commas.
     addresses: String,
     issuer: String,
+    redirect: String,
     channels: Vec<RootChannel>,
-    started: Instant,
 }
 
-#[derive(Clone, Copy)]
-enum TokenState {
-    Valid,
-    Revoked,
+struct ManagedCluster {
+    id: String,
+    pachd: StandIn,
+    _agent: Child,
 }
 
 fn failure() -> Failure {
@@ -60,103 +63,119 @@ fn io_failure(error: &io::Error) -> Failure {
 }
 
 impl ManagementDemo {
-    pub(super) fn new(replicas: &Replicas, data: &Path) -> Result<ManagementDemo, Failure> {
+    pub(super) async fn new(replicas: &Replicas, data: &Path) -> Result<ManagementDemo, Failure> {
         let cannot = |error: io::Error| storage_failure(data, &error);
         let absolute = std::path::absolute(data).map_err(cannot)?;
         let folder = tempfile::Builder::new().prefix("enrollment-").tempdir_in(&absolute);
+        let folder = folder.map_err(cannot)?;
         Ok(ManagementDemo {
-            agents: Vec::new(),
+            company: Company::start(&replicas.issuer()).await?,
             clusters: Vec::new(),
-            folder: folder.map_err(cannot)?,
-            root_token_file: absolute.join("root-token"),
+            config: write_config(folder.path(), replicas).map_err(cannot)?,
+            folder,
             addresses: replicas.addresses().collect::<Vec<_>>().join(","),
-            issuer: replicas.login_url(),
+            issuer: replicas.issuer(),
+            redirect: replicas.redirect_uri(),
             channels: replicas.channels().collect(),
-            started: Instant::now(),
         })
     }
 
-    pub(super) async fn run(&mut self) -> Result<(), Failure> {
-        let shown = timeout(TIMEOUT, self.show()).await;
+    pub(super) async fn run(&mut self, verbosity: Verbosity) -> Result<(), Failure> {
+        let shown = timeout(TIMEOUT, Box::pin(self.show(verbosity))).await;
         shown.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))
     }
 
-    async fn show(&mut self) -> Result<(), Failure> {
-        self.prepare().await?;
-        drop(output::data(
-            "\nOne command enrolls a cluster, and one removes a user from all managed clusters.\n\
-             Commands and agents are real. Each cluster is a small stand-in for pachd 2.12:\n",
-        ));
+    async fn show(&mut self, verbosity: Verbosity) -> Result<(), Failure> {
+        self.set_up_login().await?;
+        let heading = "A user leaves (with stand-ins for pachd and the identity provider)";
+        let chapter = Chapter::begin(verbosity, heading);
 
-        self.started = Instant::now();
         for region in REGIONS {
-            self.enroll(region).await?;
+            self.enroll(region, &chapter).await?;
         }
+        for cluster in &self.clusters {
+            self.wait_for_agent(&cluster.id).await?;
+        }
+        let ids: Vec<&str> = self.clusters.iter().map(|cluster| cluster.id.as_str()).collect();
+        chapter.step(&format!("the agents of {} have enrolled with a token", ids.join(" and ")));
 
-        let mut configs = Vec::new();
-        for (id, pachd) in &self.clusters {
-            self.wait_for_agent(id).await?;
-            let config = self.folder.path().join(format!("{id}.json"));
-            let text = config_text(&pachd.address, &pachd.sign_in(&format!("user:{USER}")));
-            write_secret(&config, &text).map_err(|error| io_failure(&error))?;
-            self.try_token(&format!("{USER} has a token of {id}"), &config, TokenState::Valid)
-                .await?;
-            configs.push((id, config));
-        }
+        let colleague_tokens = self.sign_in_everywhere(Employee::Grace).await?;
+        let leaver_tokens = self.sign_in_everywhere(LEAVER).await?;
+        chapter.step(&format!("{} signs in to both clusters through Muster", LEAVER.email()));
 
-        // The simulated clusters have no agent.
-        let lock = format!("auth lock {USER} --ignore-unmanaged");
-        let shown = self.succeed(&lock).await?;
-        let summary = shown.lines().take_while(|line| !line.is_empty());
-        self.print(&format!("an administrator runs: muster {lock}"), summary);
-        for (id, config) in configs {
-            self.try_token(&format!("{id} refuses the token"), &config, TokenState::Revoked)
-                .await?;
+        self.company.provision(LEAVER, Employment::Ended).await?;
+        chapter.step("the identity provider deactivates her, and tells Muster through SCIM");
+        while self.accepting_clusters(&leaver_tokens) > 0 {
+            sleep(RETRY_PAUSE).await;
         }
+        self.check_leaver_cannot_sign_in().await?;
+        if self.accepting_clusters(&colleague_tokens) < self.clusters.len() {
+            return Err(failure().cause("her colleague has lost access, too"));
+        }
+        chapter.step("both clusters have ended her tokens, and she cannot sign in again");
+
+        let describe = format!("user describe {}", LEAVER.name());
+        let described = self.succeed(&describe).await?;
+        chapter.detail(&format!("an administrator runs: muster {describe}"), described.lines());
         Ok(())
     }
 
-    /// Gives the identity provider an issuer unless it has one, and ends the lock of an earlier run.
-    async fn prepare(&self) -> Result<(), Failure> {
-        retry_on_replicas("prepare the enrollment", None, self.channels.clone(), async |channel| {
-            let mut identity = IdentityClient::new(channel.clone());
-            let found =
-                identity.get_identity_server_config(GetIdentityServerConfigRequest {}).await?;
-            let mut config = found.into_inner().config.unwrap_or_default();
-            if config.issuer.is_empty() {
-                config.issuer.clone_from(&self.issuer);
-                let request = SetIdentityServerConfigRequest { config: Some(config) };
-                identity.set_identity_server_config(request).await?;
-            }
-            let request = UnlockUserRequest { user: USER.to_owned() };
+    /// Connects Muster to the company. All steps can be repeated with the data of an earlier run.
+    async fn set_up_login(&self) -> Result<(), Failure> {
+        let ManagementDemo { issuer, redirect, .. } = self;
+        for line in [
+            format!("auth activate --enterprise --issuer {issuer} --redirect {redirect}"),
+            "auth set enterprise clusterAdmin group:platform".to_owned(),
+            format!("auth set enterprise fleetViewer group:{RESEARCH}"),
+        ] {
+            self.succeed(&line).await?;
+        }
+
+        retry_on_replicas("add the connector", None, self.channels.clone(), async |channel| {
+            set_connector(IdentityClient::new(channel), self.company.connector()).await
+        })
+        .await?;
+        for employee in Employee::ALL {
+            self.company.provision(employee, Employment::Active).await?;
+        }
+
+        // The user of the demo may have locked her by hand.
+        retry_on_replicas("end an earlier lock", None, self.channels.clone(), async |channel| {
+            let request = UnlockUserRequest { user: LEAVER.email() };
             ManagementClient::new(channel).unlock_user(request).await.map(drop)
         })
         .await
     }
 
-    async fn enroll(&mut self, region: &str) -> Result<(), Failure> {
+    async fn enroll(&mut self, region: &str, chapter: &Chapter) -> Result<(), Failure> {
         let id = format!("lab-{region}");
         let pachd = StandIn::start(format!("stand-in-{id}")).await.map_err(|it| io_failure(&it))?;
-        let cluster = format!("--cluster {}", pachd.address);
-        let enroll =
-            format!("fleet enroll {id} {cluster} --region {region} --label {TEAM}=lab --yes");
-        let shown = self.succeed(&enroll).await?;
-        // The plan is the same for both clusters.
-        let is_plan = |line: &str| self.clusters.is_empty() && line.starts_with("  ");
-        let lines = shown.lines().take_while(|line| !line.starts_with("Its root token"));
-        let lines = lines.filter(|line| is_plan(line) || line.ends_with("is enrolled"));
-        self.print(&format!("an administrator runs: muster {enroll}"), lines.map(str::trim));
+        // The stand-in of an earlier run is gone, and its agent would be waited for.
+        drop(self.succeed(&format!("fleet delete {id} --yes")).await);
 
-        let credentials = format!("agent --credentials muster-{id}/credentials.json {cluster}");
-        let agent = format!("{credentials} --record muster-{id}/record.json --listen 127.0.0.1:0");
+        let create = format!(
+            "fleet enrollment-token create --cluster {id} --reusable --region {region} --label {TEAM}=lab"
+        );
+        let token = self.succeed(&create).await?;
+        chapter.detail(&format!("an administrator runs: muster {create}"), []);
+
+        let agent = format!(
+            "agent --id {id} --enterprise-server {} --cluster {address} --url grpc://{address} \
+             --enrollment-token-file {id}.token --root-token-file {id}.root-token \
+             --record {id}.json --listen 127.0.0.1:0",
+            self.addresses,
+            address = pachd.address,
+        );
         let start = || {
-            let log = File::create(self.folder.path().join(format!("agent-{id}.log")))?;
+            let folder = self.folder.path();
+            write_secret(&folder.join(format!("{id}.token")), &token)?;
+            write_secret(&folder.join(format!("{id}.root-token")), &entropy::uuid())?;
+            let log = File::create(folder.join(format!("{id}.log")))?;
             self.muster(&agent)?.stdout(log.try_clone()?).stderr(log).spawn()
         };
         let child = start().map_err(|error| io_failure(&error))?;
-        self.print(&format!("its agent starts: muster {credentials} …"), []);
-        self.agents.push(child);
-        self.clusters.push((id, pachd));
+        chapter.detail(&format!("the cluster's owner runs: muster {agent}"), []);
+        self.clusters.push(ManagedCluster { id, pachd, _agent: child });
         Ok(())
     }
 
@@ -164,39 +183,42 @@ impl ManagementDemo {
     /// the new tokens.
     async fn wait_for_agent(&self, id: &str) -> Result<(), Failure> {
         loop {
-            let channels = self.channels.clone();
-            let found =
-                retry_on_replicas("describe the cluster", None, channels, async |channel| {
-                    let request = DescribeRequest { id: id.to_owned() };
-                    Ok(FleetClient::new(channel).describe(request).await?.into_inner().cluster)
-                });
-            if found.await?.and_then(|it| it.management).is_some_and(|it| it.locks_applied) {
-                return Ok(());
+            for channel in &self.channels {
+                let request = DescribeRequest { id: id.to_owned() };
+                let described = FleetClient::new(channel.clone()).describe(request).await;
+                let management = described.ok().and_then(|it| it.into_inner().cluster?.management);
+                if management.is_some_and(|it| it.locks_applied) {
+                    return Ok(());
+                }
+                sleep(RETRY_PAUSE).await;
             }
-            sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Asks the cluster of a config file who the user is, and fails unless it answers as expected.
-    async fn try_token(
-        &self,
-        what: &str,
-        config: &Path,
-        expected: TokenState,
-    ) -> Result<(), Failure> {
-        let run = async { self.muster("auth whoami")?.env("PACH_CONFIG", config).output().await };
-        let ran = run.await.map_err(|error: io::Error| io_failure(&error))?;
-        let text =
-            String::from_utf8_lossy(if ran.status.success() { &ran.stdout } else { &ran.stderr });
-
-        let is_as_expected = match expected {
-            TokenState::Valid => ran.status.success(),
-            TokenState::Revoked => !ran.status.success() && text.contains("try logging in"),
-        };
-        if !is_as_expected {
-            return Err(failure().cause(format!("expected that {what}")).cause(text.trim()));
+    /// Returns a token of each cluster.
+    async fn sign_in_everywhere(&self, employee: Employee) -> Result<Vec<String>, Failure> {
+        let mut browser = employee.browser()?;
+        let mut tokens = Vec::new();
+        for cluster in &self.clusters {
+            let Some(token) = cluster.pachd.sign_in(&mut browser).await? else {
+                return Err(failure().cause(format!("{} cannot sign in", employee.email())));
+            };
+            tokens.push(token);
         }
-        self.print(&format!("{what}: muster auth whoami"), text.lines().take(1));
+        Ok(tokens)
+    }
+
+    fn accepting_clusters(&self, tokens: &[String]) -> usize {
+        let pairs = self.clusters.iter().zip(tokens);
+        pairs.filter(|(cluster, token)| cluster.pachd.accepts(token)).count()
+    }
+
+    async fn check_leaver_cannot_sign_in(&self) -> Result<(), Failure> {
+        for cluster in &self.clusters {
+            if cluster.pachd.sign_in(&mut LEAVER.browser()?).await?.is_some() {
+                return Err(failure().cause(format!("she can still sign in to {}", cluster.id)));
+            }
+        }
         Ok(())
     }
 
@@ -204,8 +226,7 @@ impl ManagementDemo {
     async fn succeed(&self, line: &str) -> Result<String, Failure> {
         let run = async {
             let mut command = self.muster(line)?;
-            command.env("MUSTER_ADDRESS", &self.addresses);
-            command.env("MUSTER_TOKEN_FILE", &self.root_token_file).output().await
+            command.env("PACH_CONFIG", &self.config).output().await
         };
         let Output { status, stdout, stderr } =
             run.await.map_err(|error: io::Error| io_failure(&error))?;
@@ -224,8 +245,18 @@ impl ManagementDemo {
         command.current_dir(self.folder.path()).stdin(Stdio::null()).kill_on_drop(true);
         Ok(command)
     }
+}
 
-    fn print<'a>(&self, step: &'a str, output: impl IntoIterator<Item = &'a str>) {
-        print_step(self.started, &[step].into_iter().chain(output).collect::<Vec<_>>());
-    }
+async fn set_connector(
+    mut api: IdentityClient<RootChannel>,
+    connector: IdpConnector,
+) -> Result<(), tonic::Status> {
+    let listed = api.list_idp_connectors(ListIdpConnectorsRequest {}).await?.into_inner();
+    let Some(stored) = listed.connectors.iter().find(|stored| stored.id == CONNECTOR) else {
+        let request = CreateIdpConnectorRequest { connector: Some(connector) };
+        return api.create_idp_connector(request).await.map(drop);
+    };
+
+    let connector = IdpConnector { config_version: stored.config_version + 1, ..connector };
+    api.update_idp_connector(UpdateIdpConnectorRequest { connector: Some(connector) }).await.map(drop)
 }

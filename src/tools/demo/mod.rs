@@ -12,6 +12,7 @@ use muster_base::net::address::Address;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_base::secrets::entropy;
+use muster_cli::client::connect::Invocation;
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_proto::v1::CreateConsoleLinkRequest;
@@ -22,16 +23,20 @@ use time::{Duration as Days, OffsetDateTime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
+mod browser;
+mod company;
 mod example_fleet;
 mod failover_test;
 mod inbox;
 mod incident;
+mod local_http;
 mod management;
 mod receivers;
 mod replicas;
 mod setup;
 mod simulated_clusters;
 mod stand_in;
+mod story;
 
 use example_fleet::ExampleFleet;
 use incident::Clients;
@@ -39,6 +44,7 @@ use management::ManagementDemo;
 use receivers::NotifyFlags;
 use replicas::Replicas;
 use simulated_clusters::SimulatedClusters;
+use story::Verbosity;
 
 /// More than the 30 days before the expiry at which an incident opens.
 const LICENSE_DAYS: i64 = 60;
@@ -48,10 +54,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const LINK_LIFETIME: Duration = Duration::from_hours(12);
 const ONCE_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Start three local replicas and a simulated fleet. The replicas get a self-issued license, and
-/// the clusters send heartbeats. One cluster stops for a while, to show an incident with its
-/// notifications. Then two stand-ins for clusters are enrolled, and a user is locked in both. A link
-/// opens the web console.
+/// Start three local replicas and a simulated fleet. The demo kills the leader, loses a cluster, and
+/// locks out a user who leaves the company. It ends with a link to the web console, and keeps running.
+/// `--verbose` prints the details of each step.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
     /// Directory for the data, which the next run reuses. Default: a temporary directory.
@@ -60,24 +65,26 @@ pub(crate) struct Demo {
     /// Number of simulated clusters, in addition to the example fleet, which `--once` does not have.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
     members: u16,
-    /// Kill the leader under load, check that no acknowledged write was lost, print a summary and
-    /// exit.
+    /// Print all details, and exit at the end. The exit code is 0 only if every step has worked, and no
+    /// acknowledged write was lost.
     #[arg(long)]
     once: bool,
     #[command(flatten)]
     notify: NotifyFlags,
 }
 
-pub(crate) fn run(command: &Demo) -> Result<(), Failure> {
+pub(crate) fn run(command: &Demo, invocation: &Invocation) -> Result<(), Failure> {
+    let is_detailed = command.once || invocation.verbose;
+    let verbosity = if is_detailed { Verbosity::Detailed } else { Verbosity::OneScreen };
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal))?
-        .block_on(command.run())
+        .block_on(command.run(verbosity))
 }
 
 impl Demo {
-    async fn run(&self) -> Result<(), Failure> {
+    async fn run(&self, verbosity: Verbosity) -> Result<(), Failure> {
         self.notify.check()?;
         let temporary;
         let folder = if let Some(folder) = &self.data {
@@ -111,11 +118,8 @@ impl Demo {
             return result;
         }
 
-        fleet.start_heartbeats(INTERVAL);
-        let config =
-            write_config(folder, &replicas).map_err(|error| storage_failure(folder, &error))?;
         let demonstrate =
-            Box::pin(self.demonstrate(&mut replicas, &fleet, folder, &config, &until));
+            Box::pin(self.demonstrate(&mut replicas, &mut fleet, folder, &until, verbosity));
         // Ctrl-C also stops the replicas, which is no failure.
         let result = tokio::select! {
             biased;
@@ -129,27 +133,34 @@ impl Demo {
         result
     }
 
-    /// Prints the instructions, shows each step, and keeps the demo running. Returns only on failure.
+    /// Shows each step, prints the instructions, and keeps the demo running. Returns only on failure.
     async fn demonstrate(
         &self,
         replicas: &mut Replicas,
-        fleet: &SimulatedClusters,
+        fleet: &mut SimulatedClusters,
         folder: &Path,
-        config: &Path,
         until: &str,
+        verbosity: Verbosity,
     ) -> Result<(), Failure> {
-        let examples = ExampleFleet::register(replicas, fleet.secret()).await?;
-        let link = console_link(replicas).await?;
-        self.print_instructions(folder, config, replicas, until, &link)?;
+        let failover = failover_test::run(replicas, fleet, verbosity).await?;
+        if verbosity == Verbosity::Detailed {
+            failover.print_summary(replicas, fleet, until).await?;
+        }
 
+        fleet.start_heartbeats(INTERVAL);
+        let examples = ExampleFleet::register(replicas, fleet.secret()).await?;
+        let instructions = self.instructions(folder, replicas, verbosity).await?;
         let clients = Clients::of(replicas);
-        let mut management = ManagementDemo::new(replicas, folder)?;
+        let mut management = ManagementDemo::new(replicas, folder).await?;
+
+        // The rest of the demo is still worth a look after a step has failed.
+        let report = |failure: Failure| output::write_stderr_line(&failure.summary());
+        let steps = async {
+            incident::run(&clients, fleet, &self.notify, verbosity).await.unwrap_or_else(report);
+            management.run(verbosity).await.unwrap_or_else(report);
+            output::data(&instructions).unwrap_or_else(report);
+        };
         let show = async {
-            let report = |failure: Failure| output::write_stderr_line(&failure.summary());
-            let steps = async {
-                incident::run(&clients, fleet, &self.notify).await.unwrap_or_else(report);
-                management.run().await.unwrap_or_else(report);
-            };
             tokio::join!(steps, examples.send_heartbeats());
             std::future::pending().await
         };
@@ -174,46 +185,47 @@ impl Demo {
         Ok((replicas, fleet, until.date().format(&Iso8601::DATE).unwrap_or_default()))
     }
 
-    fn print_instructions(
+    async fn instructions(
         &self,
         folder: &Path,
-        config: &Path,
         replicas: &Replicas,
-        until: &str,
-        link: &str,
-    ) -> Result<(), Failure> {
-        let apis = replicas.names().zip(replicas.addresses()).zip(replicas.ops_addresses());
-        let replica = |((name, api), ops)| {
-            format!("  {name}   API grpc://{api}   metrics http://{ops}/metrics\n")
-        };
-        let text = format!(
-            "Three replicas are running. {members} clusters send a heartbeat every {interval} s.\n\
-             An example fleet has {examples} more in three regions, and some of them get into trouble.\n\
-             The license expires on {until}.\n\
-             \n{apis}\
-             \nAuth is active. The root token is in {folder}/root-token\n\
-             \nOpen the console, signed in as root (the link works once; `muster console` makes another):\n\
-             \n  {link}\n\
-             \nTry in another terminal (the first line connects it to the demo, as root):\n\
-             \n  export PACH_CONFIG={config}\
-             \n  muster replica list\
-             \n  muster fleet list\
-             \n  muster status\
-             \n  muster incident list --all\
-             \n  muster license get-state\
-             \n  muster auth get-robot-token ci --ttl 24h\
-             \n  muster audit list\n\
-             \nData and logs are in {folder}{kept}.\n\
-             Killed replicas are restarted. Ctrl-C stops the demo.\n",
-            members = self.members,
-            examples = example_fleet::CLUSTERS,
-            interval = INTERVAL.as_secs(),
-            apis = apis.map(replica).collect::<String>(),
-            config = shell::quote(&config.to_string_lossy()),
-            folder = folder.display(),
-            kept = if self.data.is_some() { "" } else { " and are deleted when the demo stops" },
-        );
-        output::data(&text)
+        verbosity: Verbosity,
+    ) -> Result<String, Failure> {
+        let link = console_link(replicas).await?;
+        let config =
+            write_config(folder, replicas).map_err(|error| storage_failure(folder, &error))?;
+        let config = shell::quote(&config.to_string_lossy());
+
+        let mut text = String::new();
+        if verbosity == Verbosity::Detailed {
+            text = self.details(folder, replicas);
+        }
+        Ok(format!(
+            "{text}\nThe demo runs until Ctrl-C. Open its console (the link works once):\n  \
+             {link}\n\
+             \nThree things to try in another terminal:\n  \
+             export PACH_CONFIG={config}\n  \
+             muster status                     # which example clusters are in trouble?\n  \
+             muster fleet describe payroll-eu  # what has happened to this one?\n  \
+             muster user describe ada          # why is she locked out?\n"
+        ))
+    }
+
+    fn details(&self, folder: &Path, replicas: &Replicas) -> String {
+        let mut lines = vec![format!(
+            "\nThe clusters demo-N send a heartbeat every {} s. An example fleet has {} more in three regions.",
+            INTERVAL.as_secs(),
+            example_fleet::CLUSTERS
+        )];
+        let addresses = replicas.addresses().zip(replicas.ops_addresses());
+        for (name, (api, ops)) in replicas.names().zip(addresses) {
+            lines.push(format!("  {name}   API grpc://{api}   metrics http://{ops}/metrics"));
+        }
+
+        let kept = if self.data.is_some() { "" } else { ", until the demo stops" };
+        lines.push(format!("Data, logs and the file root-token are in {}{kept}.", folder.display()));
+        lines.push("Killed replicas are restarted, and `muster console` makes another link.".to_owned());
+        output::lines(lines)
     }
 }
 
@@ -249,14 +261,6 @@ fn config_text(address: &str, token: &str) -> String {
     format!("{config:#}\n")
 }
 
-/// Prints a step with its time, and below it the further lines as its output.
-fn print_step(started: Instant, lines: &[&str]) {
-    let seconds = started.elapsed().as_secs_f64();
-    let text = lines.join("\n         | ");
-    // The demo continues without a reader.
-    drop(output::data(&format!("{seconds:>5.1} s  {text}\n")));
-}
-
 /// Tests a failover, then shows an incident, an enrollment and a lock.
 async fn run_once(
     replicas: &mut Replicas,
@@ -265,10 +269,13 @@ async fn run_once(
     until: &str,
     notify: &NotifyFlags,
 ) -> Result<(), Failure> {
-    failover_test::run(replicas, fleet, until).await?;
+    let verbosity = Verbosity::Detailed;
+    let failover = failover_test::run(replicas, fleet, verbosity).await?;
+    failover.print_summary(replicas, fleet, until).await?;
+
     fleet.start_heartbeats(INTERVAL);
-    incident::run(&Clients::of(replicas), fleet, notify).await?;
-    ManagementDemo::new(replicas, folder)?.run().await
+    incident::run(&Clients::of(replicas), fleet, notify, verbosity).await?;
+    ManagementDemo::new(replicas, folder).await?.run(verbosity).await
 }
 
 /// The keys and tokens in the data directory, which the next run reuses.
@@ -294,11 +301,14 @@ impl DemoSecrets {
             write_secret(&key, &pair.private)?;
         }
 
-        // The data key is checked separately, as the data of an earlier release has none.
-        let data_key = folder.join("data-key");
-        if !data_key.try_exists()? {
-            write_secret(&data_key, &format!("{}{}", entropy::uuid(), entropy::uuid()))?;
+        // These are checked separately, as the data of an earlier release lacks them.
+        for name in ["data-key", "backup-key"] {
+            let key = folder.join(name);
+            if !key.try_exists()? {
+                write_secret(&key, &hex::encode(entropy::bytes::<32>()))?;
+            }
         }
+        fs::create_dir_all(folder.join("backups"))?;
 
         let read = |name| muster_text::read(&folder.join(name)).map_err(io::Error::other);
         Ok(DemoSecrets {

@@ -117,10 +117,19 @@ impl Replicas {
         self.all.iter().map(|replica| format!("127.0.0.1:{}", replica.grpc_port + OPS_PORT_OFFSET))
     }
 
-    /// The URL of the first replica's login port.
-    pub(super) fn login_url(&self) -> String {
-        let port = self.all.first().map_or(GRPC_PORT, |replica| replica.grpc_port);
-        format!("http://127.0.0.1:{}/", port + LOGIN_PORT_OFFSET)
+    /// The URL of the identity provider at the first replica.
+    pub(super) fn issuer(&self) -> String {
+        format!("http://127.0.0.1:{}", self.first_port() + IDENTITY_PORT_OFFSET)
+    }
+
+    /// Where a login to Muster itself ends.
+    pub(super) fn redirect_uri(&self) -> String {
+        let port = self.first_port() + LOGIN_PORT_OFFSET;
+        format!("http://127.0.0.1:{port}/authorization-code/callback")
+    }
+
+    fn first_port(&self) -> u16 {
+        self.all.first().map_or(GRPC_PORT, |replica| replica.grpc_port)
     }
 
     pub(super) fn licenses(&self) -> Vec<LicenseClient<RootChannel>> {
@@ -198,6 +207,10 @@ impl Replicas {
             .arg(self.folder.join("bootstrap-token"))
             .arg("--data-key-file")
             .arg(self.folder.join("data-key"))
+            .args(["--backup-schedule", "@hourly", "--backup-keep", "24", "--backup-to"])
+            .arg(self.folder.join("backups"))
+            .arg("--backup-key-file")
+            .arg(self.folder.join("backup-key"))
             .arg("--license-public-key")
             .arg(self.folder.join("license.pub"))
             .stdin(Stdio::null())

@@ -11,12 +11,15 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use muster_base::net::metadata::TOKEN;
 use muster_base::secrets::entropy;
+use muster_cli::output::Failure;
 use muster_pachyderm::admin_v2::ClusterInfo;
 use muster_pachyderm::auth_v2 as auth;
 use muster_pachyderm::auth_v2::{OidcConfig, RoleBinding, Roles};
 use muster_pachyderm::versionpb_v2::Version;
 use parking_lot::Mutex;
 use prost::Message;
+use reqwest::StatusCode;
+use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::body::Body;
@@ -26,6 +29,9 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
+use url::form_urlencoded;
+
+use super::browser::{Browser, Landing, parameter};
 
 const ROOT: &str = "pach:root";
 const ADMIN: &str = "clusterAdmin";
@@ -62,9 +68,46 @@ impl StandIn {
         Ok(StandIn { address, state, _server: server })
     }
 
-    /// Returns a new token, as after a login.
-    pub(super) fn sign_in(&self, principal: &str) -> String {
-        self.state.lock().issue(principal)
+    /// Logs the browser's user in at the provider that the enrollment has configured. Returns a
+    /// token of this cluster, or none if the provider refuses the user.
+    pub(super) async fn sign_in(&self, browser: &mut Browser) -> Result<Option<String>, Failure> {
+        let login = self.state.lock().login.clone();
+        let issuer = login.issuer.trim_end_matches('/');
+        let client = [("client_id", login.client_id.as_str()), ("redirect_uri", &login.redirect_uri)];
+        let query = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(client)
+            .extend_pairs([("response_type", "code"), ("scope", "openid email profile groups")])
+            .finish();
+
+        let start = format!("{issuer}/auth?{query}");
+        let code = match browser.follow(&start, &login.redirect_uri).await? {
+            Landing::Destination(url) => parameter(url.query().unwrap_or("").as_bytes(), "code"),
+            Landing::Page(StatusCode::FORBIDDEN) => return Ok(None),
+            Landing::Page(status) => {
+                return Err(Failure::new(format!("a login has ended with the status {status}")));
+            }
+        };
+        if code.is_empty() {
+            return Ok(None);
+        }
+
+        let grant = [
+            ("grant_type", "authorization_code"),
+            ("code", code.as_str()),
+            ("client_secret", &login.client_secret),
+        ];
+        let form = [client.as_slice(), &grant].concat();
+        let tokens = browser.post_form(&format!("{issuer}/token"), &form).await?;
+        let token = tokens.get("access_token").and_then(Value::as_str).unwrap_or_default();
+        let user = browser.call(reqwest::Method::GET, &format!("{issuer}/userinfo"), token, None).await?;
+        let email = user.get("email").and_then(Value::as_str);
+        let email = email.ok_or_else(|| Failure::new("the provider names no e-mail address"))?;
+        Ok(Some(self.state.lock().issue(&format!("user:{email}"))))
+    }
+
+    /// Whether the cluster accepts this token.
+    pub(super) fn accepts(&self, token: &str) -> bool {
+        self.state.lock().owner(token).is_ok()
     }
 }
 

@@ -45,25 +45,23 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
     assert!(!shown.contains("ClusterRestarting"), "{shown}");
     let mut rest = shown.as_str();
     for text in [
-        "| Muster: [critical] lost: demo-0\n",
+        "gets: Muster: [critical] lost: demo-0\n",
         "| Next step: ",
         "muster incident ack ",
-        "| Muster: [acknowledged] lost: demo-0\n",
-        "| Muster: [resolved] lost: demo-0\n",
+        "gets: Muster: [acknowledged] lost: demo-0\n",
+        "gets: Muster: [resolved] lost: demo-0\n",
         "the receiver of --notify has accepted all notifications\n",
-        "Each cluster is a small stand-in",
-        "muster fleet enroll lab-eu ",
-        "| Muster: create the OIDC client lab-eu",
-        "| cluster lab-us is enrolled\n",
-        "has a token of lab-us: muster auth whoami\n         | You are \"user:ada@example.com\"\n",
-        "muster auth lock ada@example.com",
-        "2 confirmed, 0 pending, 0 unreachable, 9 unmanaged\n",
-        "lab-eu refuses the token",
-        "lab-us refuses the token",
-        "(try logging in again)",
+        "with stand-ins for pachd",
+        "muster fleet enrollment-token create --cluster lab-eu ",
+        "lab-eu and lab-us have enrolled",
+        "ada@example.com signs in to both clusters",
+        "both clusters have ended her tokens, and she cannot sign in again\n",
+        "muster user describe ada\n",
+        "locked",
     ] {
         rest = rest.split_once(text).unwrap_or_else(|| panic!("{text}:\n{shown}")).1;
     }
+    assert!(!shown.contains("error") && !shown.contains("matched nobody"), "{shown}");
     let requests = receiver.requests(Some(200));
     let changes = requests.iter().map(|it| it.json()["data"]["incident"]["change"].clone());
     assert_eq!(changes.collect::<Vec<_>>(), ["escalated", "acknowledged", "resolved"]);
@@ -74,7 +72,7 @@ fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
     // The demo waits for the response, so the incident stays open.
     let (user, receiver) = (Cli::new(), WebhookServer::start(|_| None));
     let (log, mut command) = (user.home().join("demo.log"), muster());
-    command.args(["demo", "--notify", &receiver.url]).env("HOME", user.home());
+    command.args(["demo", "--verbose", "--notify", &receiver.url]).env("HOME", user.home());
     let mut demo = Demo(Process::spawn("demo", command.process_group(0), &log));
     let wait_for = |part: &str| {
         wait::until(part, || fs::read_to_string(&log).ok().filter(|text| text.contains(part)))
@@ -115,8 +113,10 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     command.env("HOME", user.home()).current_dir(user.home());
     let mut demo = Demo(Process::spawn("demo", command.process_group(0), &log));
     let shown = wait::until("the instructions", || {
-        fs::read_to_string(&log).ok().filter(|text| text.contains("Ctrl-C"))
+        fs::read_to_string(&log).ok().filter(|text| text.contains("muster user describe"))
     });
+    // One line reports the receiver of this test.
+    assert!(shown.lines().count() <= 30 + 1, "{shown}");
 
     let lines = || shown.lines().map(str::trim);
     let export = lines().find(|line| line.starts_with("export PACH_CONFIG=")).unwrap();
@@ -130,7 +130,7 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     };
     assert!(run("muster status --wait").contains("HEALTHY, 3 of 3 voters"));
     let suggested: Vec<&str> = lines().filter(|line| line.starts_with("muster ")).collect();
-    assert!(suggested.len() >= 6, "{shown}");
+    assert_eq!(suggested.len(), 3, "{shown}");
     for line in suggested {
         assert_ne!(run(line), "", "{line}");
     }
@@ -145,17 +145,15 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
             .then_some(())
     });
 
-    let shown = wait::until("the failed delivery", || {
-        let failure = "the receiver of --notify did not accept a notification: HTTP status 403";
-        fs::read_to_string(&log).ok().filter(|text| text.contains(failure))
-    });
+    let failure = "the receiver of --notify did not accept a notification: HTTP status 403";
+    assert!(shown.contains(failure), "{shown}");
     assert!(shown.contains("[resolved] lost: demo-0"), "{shown}");
     assert!(receiver.requests(Some(403))[0].text.contains("AdaptiveCard"));
     assert!(!receiver.requests(Some(403)).iter().any(|it| it.text.contains("payroll")));
     assert!(!run("muster notification list").contains("demo"));
-    wait::until("the lock", || {
-        fs::read_to_string(&log).ok().filter(|text| text.contains("lab-us refuses the token"))
-    });
+    assert!(shown.contains("she cannot sign in again"), "{shown}");
+    assert!(run("muster user list").contains("grace@example.com"));
+    assert!(run("muster backup list").contains("muster-"));
     assert!(run("muster fleet list --managed").contains("lab-eu"));
 
     let config = fs::metadata(user.home().join(data).join("demo-config.json")).unwrap();

@@ -15,7 +15,6 @@ const WITHOUT_CHOICE: &[&str] = &[
     "agent",
     "auth logout",
     "auth use-auth-token",
-    "backup list",
     "backup restore",
     "backup test",
     "backup verify",

@@ -233,7 +233,7 @@ clients:
         server: SERVER (context test)
         error: the files have 11 problems, nothing was changed
           cause: standard input:4: cluster b: invalid tier: it must have at most 63 letters, digits, '-', '_' and '.', and start and end with a letter or digit
-          cause: standard input:5: cluster c: it is not registered: run muster fleet enroll first
+          cause: standard input:5: cluster c: it is not registered: enroll it first
           cause: standard input:7: policy p: unknown role "king"
           cause: standard input:9: receiver hook: secret: the server has no such secret: give {file: PATH} or {env: NAME}
           cause: standard input:10: receiver chat: urls: cannot read the variable NOT_SET: it is not set

@@ -89,7 +89,7 @@ impl Kind for Cluster {
         context: &Context<'_>,
         target: Target<'_, FleetCluster>,
     ) -> Result<Outcome, Problem> {
-        let unknown = || Problem::new("", "it is not registered: run muster fleet enroll first");
+        let unknown = || Problem::new("", "it is not registered: enroll it first");
         let stored = target.stored.ok_or_else(unknown)?;
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {

@@ -14,6 +14,8 @@ use crate::client::failures::failure_without_code;
 use crate::output::{self, Failure};
 
 pub(crate) const NO_PROVIDER: &str = "no authentication providers are configured";
+/// The public OIDC client of `--device`, which `muster init` creates.
+pub(crate) const DEVICE_CLIENT: &str = "muster-cli";
 const NOTICE: &str = "You will momentarily be directed to your IdP and asked to authorize Pachyderm to \
 use your login.";
 const INSTRUCTION: &str = "Paste the following URL into a browser if not automatically redirected:";
@@ -49,7 +51,7 @@ pub(crate) struct LoginMethod {
     #[arg(long, conflicts_with = "id_token")]
     device: bool,
     /// The public OIDC client for `--device`.
-    #[arg(long, value_name = "ID", default_value = "muster-cli", requires = "device")]
+    #[arg(long, value_name = "ID", default_value = DEVICE_CLIENT, requires = "device")]
     client_id: String,
 }
 
@@ -96,7 +98,7 @@ impl LoginMethod {
                     self.client_id, client.audience
                 )
             } else {
-                "muster auth login --no-browser prints a link for any browser".to_owned()
+                "use --no-browser instead, which prints a link for any browser".to_owned()
             };
             failure(error).hint(hint)
         })?;

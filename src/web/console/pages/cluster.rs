@@ -1,7 +1,6 @@
 //! One cluster: why it has its state, what happens next, and its past.
 
 use askama::Template;
-use muster_base::license::SELF_ID;
 use muster_proto::v1::{
     Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, FleetIncident,
     HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ReportRequest,
@@ -9,6 +8,7 @@ use muster_proto::v1::{
 use muster_views::fleet::{assigned_labels, flags, interval_text, marked_region, reported_labels};
 use tonic::Status;
 
+use super::own_registration::is_own;
 use super::events::EventList;
 use super::incidents::{IncidentList, next_step};
 use super::management::cluster::{ManagementCard, drift};
@@ -52,10 +52,6 @@ struct Cluster<'a> {
 }
 
 /// Whether it is the registration of Muster itself.
-pub(super) fn is_own(cluster: &FleetCluster) -> bool {
-    cluster.id == SELF_ID && cluster.enterprise_server
-}
-
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let id = visit.get("id");
     let incidents = ListIncidentsRequest {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use muster_pachyderm::identity_v2::DeleteOidcClientRequest;
+use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::plan_step::Request as Step;
@@ -10,7 +12,8 @@ use muster_views::fleet::{REPORTED, assigned_labels, reported_labels};
 use muster_views::label;
 use tonic::Status;
 
-use super::cluster::{describe, is_own};
+use super::cluster::describe;
+use super::own_registration::is_own;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
@@ -138,8 +141,18 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
         None => "It has never sent a heartbeat.".to_owned(),
         time => format!("Its last heartbeat arrived {}.", visit.relative(time).text()),
     };
-    let command = muster("license delete-cluster").flag("--id", id);
-    Form::new(visit, &format!("Delete {id}"), command, &cluster_url(id))
+    let linked = cluster.management.as_ref().map(|it| it.clients.as_slice()).unwrap_or_default();
+    let may_delete_clients = visit.may("/identity_v2.API/DeleteOIDCClient");
+    let deleted_clients = if may_delete_clients { linked } else { &[] };
+    let keeps_clients = deleted_clients.len() < linked.len();
+    let command = muster(if keeps_clients { "fleet delete --keep-clients" } else { "fleet delete" });
+    let logins = if deleted_clients.is_empty() {
+        "Its OIDC client remains, so users can still log in there.".to_owned()
+    } else {
+        format!("Its logins end, because these OIDC clients are deleted: {}.", linked.join(", "))
+    };
+
+    Form::new(visit, &format!("Delete {id}"), command.argument(id), &cluster_url(id))
         .effect(format!(
             "If the cluster still runs, it disables its enterprise features at its next \
              heartbeat, and locks out all users except its administrators, until it is registered \
@@ -149,12 +162,18 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
             "Its incidents end, and its availability is deleted. Policies and locks no longer \
              reach it.",
         )
-        .effect("Its OIDC client, its data and the roles that are bound in it remain.")
+        .effect(logins)
+        .effect("Its data and the roles that are bound in it remain.")
         .confirm_name(id)
         .run_then("Delete the cluster", "/console/clusters", async {
             let request = DeleteClusterRequest { id: id.clone() };
-            let deleted = LicenseClient::new(visit.channel()).delete_cluster(request).await;
-            deleted.map(|_| format!("{id} is deleted."))
+            // The cluster comes first: if that is refused, its logins must continue to work.
+            LicenseClient::new(visit.channel()).delete_cluster(request).await?;
+            for client in deleted_clients {
+                let request = DeleteOidcClientRequest { id: client.clone() };
+                IdentityClient::new(visit.channel()).delete_oidc_client(request).await?;
+            }
+            Ok(format!("{id} is deleted."))
         })
         .await
 }

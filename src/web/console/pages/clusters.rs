@@ -8,6 +8,8 @@ use muster_proto::v1::{
 use muster_views::fleet::{STATES, csv_header, csv_rows, flags, state_name};
 use tonic::{Code, Status};
 
+use super::first_steps::FirstSteps;
+use super::own_registration::{self, is_own};
 use super::{Choice, PAGE_SIZE, Tab, choices};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
@@ -26,6 +28,7 @@ struct Clusters<'a> {
     tiers: Vec<Choice>,
     rows: Vec<Row>,
     is_fleet_empty: bool,
+    first_steps: FirstSteps,
     is_filtered: bool,
     /// Why the filter is invalid.
     error: String,
@@ -54,13 +57,15 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         page_token: visit.get("after").to_owned(),
         ..request(filter.clone())
     };
-    let (list, error) = match visit.fleet().list(request).await {
+    let (mut list, error) = match visit.fleet().list(request).await {
         Ok(list) => (list.into_inner(), String::new()),
         Err(status) if status.code() == Code::InvalidArgument => {
             (ListResponse::default(), sentence(status.message()))
         }
         Err(status) => return Err(status),
     };
+    own_registration::subtract(visit, &mut list.total, &mut list.counts).await;
+    list.clusters.retain(|cluster| !is_own(cluster));
 
     let tabs = tabs(visit, &filter, &list);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
@@ -79,6 +84,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         tiers: choices(list.counts.iter().map(|part| part.tier.clone()), visit.get("tier")),
         rows: list.clusters.iter().map(|cluster| Row::new(visit, cluster)).collect(),
         is_fleet_empty: list.total == 0 && error.is_empty(),
+        first_steps: FirstSteps::of(visit),
         is_filtered: filter != ClusterFilter::default(),
         error,
         first_url: (!visit.get("after").is_empty()).then(|| page_url("")),

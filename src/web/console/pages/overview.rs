@@ -1,14 +1,14 @@
 //! Whether Muster and all clusters are healthy, what has changed, and what to do.
 
 use askama::Template;
-use muster_base::license::SELF_ID;
 use muster_proto::v1::{
-    DescribeRequest, EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest,
+    EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest,
     ListIncidentsRequest, ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
 use tonic::{Response, Status};
 
-use super::cluster::is_own;
+use super::first_steps::FirstSteps;
+use super::own_registration::{self, is_own};
 use super::events::{self, EventList};
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentList, critical};
@@ -33,6 +33,7 @@ struct Overview<'a> {
     incidents: IncidentList,
     open_incidents: String,
     map: Option<FleetMap>,
+    first_steps: FirstSteps,
     events: EventList,
     in_maintenance: String,
     /// Name and end of the running ones.
@@ -40,7 +41,9 @@ struct Overview<'a> {
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let summary = summary_without_muster(visit).await?;
+    let mut summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+    own_registration::subtract(visit, &mut summary.total, &mut summary.counts).await;
+
     let one_of_each = ListIncidentsRequest { limit_per_alert: 1, ..Default::default() };
     let one_of_each = visit.incident().list(one_of_each).await?.into_inner().incidents;
     let with_incidents = |verdict: Verdict| {
@@ -87,6 +90,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),
         incidents: IncidentList::new(visit, &incidents.incidents),
         map: (summary.total > 0).then(|| FleetMap::new(visit, &summary.counts, &clusters)),
+        first_steps: FirstSteps::of(visit),
         events: EventList::new(visit, &events?),
         in_maintenance: count(summary.in_maintenance, "cluster"),
         windows: windows.collect(),
@@ -111,24 +115,6 @@ async fn all_clusters(
     let mut clusters = visit.fleet().list(request).await?.into_inner().clusters;
     clusters.retain(|cluster| !is_own(cluster));
     Ok(clusters)
-}
-
-/// Muster registers itself for its license, but is no cluster to its users.
-async fn summary_without_muster(visit: &Visit) -> Result<SummaryResponse, Status> {
-    let mut summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
-    let own = visit.fleet().describe(DescribeRequest { id: SELF_ID.to_owned() }).await;
-    let Some(own) = own.ok().and_then(|own| own.into_inner().cluster).filter(is_own) else {
-        return Ok(summary);
-    };
-
-    summary.total = summary.total.saturating_sub(1);
-    for part in &mut summary.counts {
-        if part.state == own.state && part.region == own.region && part.tier == own.tier {
-            part.clusters = part.clusters.saturating_sub(1);
-        }
-    }
-    summary.counts.retain(|part| part.clusters > 0);
-    Ok(summary)
 }
 
 /// The subject of the card that an incident belongs to.

@@ -27,11 +27,15 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         title: "Enroll a cluster",
         steps: vec![
             (
-                "With an enrollment token, the agent of a cluster enrolls it. An administrator can \
-                 also run this, on a machine that reaches Muster and the cluster:",
-                muster("fleet enroll ID --cluster PACHD_ADDRESS").to_string(),
+                "Create an enrollment token, with the button above or with this command. ID is the \
+                 name that the cluster gets in Muster:",
+                muster("fleet enrollment-token create --cluster ID --reusable").to_string(),
             ),
-            (INSTALL_AGENT, String::new()),
+            (
+                "Both show the commands that install the agent beside pachd. The agent enrolls its \
+                 cluster, and then applies policies and locks.",
+                String::new(),
+            ),
         ],
     });
     let (tokens, unmanaged, licenses) =
@@ -39,10 +43,6 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     page.sections = vec![tokens, unmanaged, licenses];
     Ok(visit.show(&page))
 }
-
-const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster, and PACHD_ADDRESS the gRPC address of its pachd. \
-     The command shows a plan and asks before it changes anything. It ends with the commands that \
-     install the agent, which applies policies and locks.";
 
 async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
     let mut request = ListRequest {

@@ -1,0 +1,160 @@
+//! A stand-in for a company's identity provider. It signs two users in with OAuth 2 and without a
+//! password, and tells Muster through SCIM who works there.
+
+use muster_base::secrets::entropy;
+use muster_cli::output::Failure;
+use muster_pachyderm::identity_v2::IdpConnector;
+use reqwest::Method;
+use serde_json::{Value, json};
+use url::Url;
+
+use super::browser::{Browser, parameter};
+use super::local_http::{LocalServer, Request, Response};
+
+pub(super) const CONNECTOR: &str = "company";
+/// The group of both users.
+pub(super) const RESEARCH: &str = "research";
+/// Names the user who is signed in at the provider.
+const SESSION_COOKIE: &str = "company_user";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Employee {
+    /// Leaves the company during the demo.
+    Ada,
+    /// Stays. A real browser is signed in as this user.
+    Grace,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Employment {
+    Active,
+    Ended,
+}
+
+impl Employee {
+    pub(super) const ALL: [Employee; 2] = [Employee::Ada, Employee::Grace];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Employee::Ada => "ada",
+            Employee::Grace => "grace",
+        }
+    }
+
+    fn named(name: &str) -> Option<Employee> {
+        Employee::ALL.into_iter().find(|employee| employee.name() == name)
+    }
+
+    pub(super) fn email(self) -> String {
+        format!("{}@example.com", self.name())
+    }
+
+    /// A new browser that is signed in at the provider.
+    pub(super) fn browser(self) -> Result<Browser, Failure> {
+        let mut browser = Browser::new()?;
+        browser.set_cookie(SESSION_COOKIE, self.name());
+        Ok(browser)
+    }
+}
+
+/// Serves until it is dropped.
+pub(super) struct Company {
+    server: LocalServer,
+    /// The URL of Muster's identity provider, without a final slash.
+    issuer: String,
+    scim_token: String,
+}
+
+impl Company {
+    pub(super) async fn start(issuer: &str) -> Result<Company, Failure> {
+        let server = LocalServer::start(respond).await.map_err(|error| {
+            Failure::new("cannot start the stand-in for an identity provider").caused_by(&error)
+        })?;
+        Ok(Company { server, issuer: issuer.to_owned(), scim_token: entropy::url_secret() })
+    }
+
+    pub(super) fn connector(&self) -> IdpConnector {
+        let url = &self.server.url;
+        let config = json!({
+            "clientID": "muster",
+            "clientSecret": "not checked",
+            "redirectURI": format!("{}/callback", self.issuer),
+            "authorizationURL": format!("{url}/authorize"),
+            "tokenURL": format!("{url}/token"),
+            "userInfoURL": format!("{url}/user"),
+            "scimToken": self.scim_token,
+        });
+        IdpConnector {
+            id: CONNECTOR.to_owned(),
+            name: "Example Company".to_owned(),
+            r#type: "oauth".to_owned(),
+            json_config: config.to_string(),
+            ..IdpConnector::default()
+        }
+    }
+
+    /// Creates or replaces the user at Muster's SCIM endpoint.
+    pub(super) async fn provision(
+        &self,
+        employee: Employee,
+        employment: Employment,
+    ) -> Result<(), Failure> {
+        let client = Browser::new()?;
+        let email = employee.email();
+        let users = format!("{}/scim/{CONNECTOR}/Users", self.issuer);
+        let search = format!("{users}?filter=userName eq \"{email}\"");
+        let found = client.call(Method::GET, &search, &self.scim_token, None).await?;
+
+        let (method, url) = match found.pointer("/Resources/0/id").and_then(Value::as_str) {
+            Some(id) => (Method::PUT, format!("{users}/{id}")),
+            None => (Method::POST, users),
+        };
+        let user = json!({
+            "schemas": ["urn:ietf:params:scim:schemas:core:2.0:User"],
+            "userName": email,
+            "emails": [{"value": email, "primary": true}],
+            "active": employment == Employment::Active,
+        });
+        client.call(method, &url, &self.scim_token, Some(user)).await.map(drop)
+    }
+}
+
+/// The name of a user also serves as the code and as the access token.
+fn respond(request: &Request) -> Response {
+    let response = match request.url.path() {
+        "/authorize" => authorize(request),
+        "/token" => Employee::named(&parameter(&request.body, "code")).map(|employee| {
+            Response::Json(json!({"access_token": employee.name(), "token_type": "Bearer"}))
+        }),
+        "/user" => user_info(request),
+        _ => None,
+    };
+    response.unwrap_or_else(|| Response::BadRequest(json!({"error": "invalid_grant"})))
+}
+
+fn authorize(request: &Request) -> Option<Response> {
+    let cookies = request.headers.get("cookie").map_or("", String::as_str);
+    let session = cookies.split("; ").find_map(|cookie| {
+        Employee::named(cookie.strip_prefix(SESSION_COOKIE)?.strip_prefix('=')?)
+    });
+
+    let query = request.url.query()?.as_bytes();
+    let answer = [
+        ("code", session.unwrap_or(Employee::Grace).name().to_owned()),
+        ("state", parameter(query, "state")),
+    ];
+    Url::parse_with_params(&parameter(query, "redirect_uri"), answer).ok().map(Response::Redirect)
+}
+
+fn user_info(request: &Request) -> Option<Response> {
+    let token = request.headers.get("authorization")?.strip_prefix("Bearer ")?;
+    let employee = Employee::named(token)?;
+    Some(Response::Json(json!({
+        "id": employee.name(),
+        "user_name": employee.name(),
+        "preferred_username": employee.name(),
+        "email": employee.email(),
+        "email_verified": true,
+        "groups": [RESEARCH],
+    })))
+}

@@ -1,0 +1,67 @@
+//! What a new installation still needs, for the pages that would otherwise be empty.
+
+use askama::Template;
+
+use crate::console::visit::Visit;
+
+#[derive(Template)]
+#[template(path = "console/first_steps.html")]
+pub(super) struct FirstSteps {
+    steps: Vec<Step>,
+}
+
+struct Step {
+    title: &'static str,
+    url: &'static str,
+    purpose: &'static str,
+    command: &'static str,
+}
+
+const LICENSE: Step = Step {
+    title: "Activate the license",
+    url: "/console/license",
+    purpose: "Clusters get it from Muster.",
+    command: "muster license activate < license.txt",
+};
+const CONNECTOR: Step = Step {
+    title: "Add a connector",
+    url: "/console/identity",
+    purpose: "It lets people sign in with their company accounts.",
+    command: "muster idp create-connector --config connector.yaml",
+};
+const RECEIVER: Step = Step {
+    title: "Add a receiver",
+    url: "/console/notifications",
+    purpose: "It tells somebody when a cluster is lost.",
+    command: "muster notification add slack NAME URL",
+};
+const CLUSTER: Step = Step {
+    title: "Enroll the first cluster",
+    url: "/console/enrollment",
+    purpose: "Its agent does that with an enrollment token.",
+    command: "muster fleet enrollment-token create --cluster ID --reusable",
+};
+
+impl FirstSteps {
+    /// For a fleet without clusters.
+    pub(super) fn of(visit: &Visit) -> FirstSteps {
+        let state = &visit.state;
+        let mut steps = Vec::new();
+        if state.licensing().record().is_none() && state.enterprise().registration().is_none() {
+            steps.push(LICENSE);
+        }
+        if state.identity().connectors().is_empty() && !uses_other_provider(visit) {
+            steps.push(CONNECTOR);
+        }
+        if state.receivers().iter().next().is_none() {
+            steps.push(RECEIVER);
+        }
+        steps.push(CLUSTER);
+        FirstSteps { steps }
+    }
+}
+
+fn uses_other_provider(visit: &Visit) -> bool {
+    let Some(login) = visit.state.auth().configuration() else { return false };
+    visit.state.identity().config().is_none_or(|own| own.issuer != login.issuer)
+}
