@@ -6,41 +6,21 @@ use std::{fmt, io};
 
 use crate::stall::TRANSFER_TIMEOUT;
 
-/// Thresholds of free disk space. The larger of the percentage and the bytes applies, but the bytes
-/// count for at most a quarter of the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskThresholds {
-    /// Below this, a warning is logged.
-    pub warning: SpaceThreshold,
-    /// Below this, a leader rejects commands that let the state grow.
-    pub low: SpaceThreshold,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SpaceThreshold {
-    /// Percentage of the whole disk.
-    pub percent: u8,
-    pub bytes: u64,
-}
-
-impl Default for DiskThresholds {
-    fn default() -> DiskThresholds {
-        DiskThresholds {
-            warning: SpaceThreshold { percent: 10, bytes: 1024 * MIB },
-            low: SpaceThreshold { percent: 5, bytes: 512 * MIB },
-        }
-    }
-}
-
 const MIB: u64 = 1024 * 1024;
+
+/// What the log can grow by until it is compacted, with a reserve for the compaction itself.
+const LOG_BYTES: u64 = 192 * MIB;
+/// The warning comes at this part of the disk, or at [`WARNING_BYTES`] if that is more.
+const WARNING_PERCENT: u64 = 10;
+const WARNING_BYTES: u64 = 1024 * MIB;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskSpaceState {
     Sufficient,
-    /// Below the first threshold: nothing is rejected.
+    /// There is still time to free some space: nothing is rejected.
     Warning,
-    /// A leader rejects commands that let the state grow; heartbeats, deletes and compaction
-    /// continue.
+    /// The space for the log and the next snapshot is at risk. A leader rejects commands that let
+    /// the state grow; heartbeats, deletes and compaction continue.
     Low,
 }
 
@@ -137,15 +117,20 @@ impl DiskSpace {
 #[derive(Clone, Debug)]
 pub struct DiskSpaceMonitor {
     folder: PathBuf,
-    limits: DiskThresholds,
+    snapshot_bytes: u64,
     state: DiskSpaceState,
     is_full: bool,
 }
 
 impl DiskSpaceMonitor {
-    pub fn new(folder: &Path, limits: DiskThresholds) -> DiskSpaceMonitor {
+    pub fn new(folder: &Path) -> DiskSpaceMonitor {
         let state = DiskSpaceState::Sufficient;
-        DiskSpaceMonitor { folder: folder.to_owned(), limits, state, is_full: false }
+        DiskSpaceMonitor { folder: folder.to_owned(), snapshot_bytes: 0, state, is_full: false }
+    }
+
+    /// Sets the size of the newest snapshot.
+    pub fn set_snapshot_bytes(&mut self, bytes: u64) {
+        self.snapshot_bytes = bytes;
     }
 
     /// Reads the free space. This is a system call: an interval of some seconds suffices.
@@ -164,31 +149,28 @@ impl DiskSpaceMonitor {
     }
 
     pub fn update(&mut self, space: DiskSpace) -> DiskSpaceState {
-        let entered = self.limits.state_for(space.available, space.total);
+        let entered = self.state_for(space.available, space.total);
         let margin = space.available_without_margin();
         self.is_full = (if self.is_full { margin } else { space.available }) < MIN_FREE_BYTES;
-        let with_margin = self.limits.state_for(margin, space.total).min(self.state);
+        let with_margin = self.state_for(margin, space.total).min(self.state);
         self.state = entered.max(with_margin);
         self.state
     }
-}
 
-impl DiskThresholds {
     fn state_for(&self, available: u64, total: u64) -> DiskSpaceState {
-        if available < self.low.bytes_for(total) {
+        // The fixed sizes must not make a small, empty disk look full.
+        let fixed = |bytes: u64| bytes.min(total / 4);
+        // The log grows by half a snapshot before the next one is written, which may be larger.
+        let needed = fixed(LOG_BYTES) + 2 * self.snapshot_bytes;
+        let comfortable = (total / 100 * WARNING_PERCENT).max(fixed(WARNING_BYTES)).max(2 * needed);
+
+        if available < needed {
             DiskSpaceState::Low
-        } else if available < self.warning.bytes_for(total) {
+        } else if available < comfortable {
             DiskSpaceState::Warning
         } else {
             DiskSpaceState::Sufficient
         }
-    }
-}
-
-impl SpaceThreshold {
-    fn bytes_for(self, total: u64) -> u64 {
-        let part = total / 100 * u64::from(self.percent);
-        part.max(self.bytes.min(total / 4))
     }
 }
 
@@ -199,7 +181,7 @@ mod tests {
     const GIB: u64 = 1024 * MIB;
 
     fn watch() -> DiskSpaceMonitor {
-        DiskSpaceMonitor::new(Path::new("."), DiskThresholds::default())
+        DiskSpaceMonitor::new(Path::new("."))
     }
 
     fn state(available: u64, total: u64) -> DiskSpaceState {
@@ -207,12 +189,22 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_of_percentage_and_bytes_applies() {
-        assert_eq!(state(600 * MIB, 8 * GIB), DiskSpaceState::Warning);
-        assert_eq!(state(500 * MIB, 8 * GIB), DiskSpaceState::Low);
-        assert_eq!(state(4 * GIB, 100 * GIB), DiskSpaceState::Low);
-        assert_eq!(state(6 * GIB, 100 * GIB), DiskSpaceState::Warning);
+    fn the_warning_is_early_and_the_refusal_late() {
         assert_eq!(state(11 * GIB, 100 * GIB), DiskSpaceState::Sufficient);
+        assert_eq!(state(9 * GIB, 100 * GIB), DiskSpaceState::Warning);
+        assert_eq!(state(200 * MIB, 100 * GIB), DiskSpaceState::Warning);
+        assert_eq!(state(190 * MIB, 100 * GIB), DiskSpaceState::Low);
+        assert_eq!(state(1000 * MIB, 8 * GIB), DiskSpaceState::Warning);
+    }
+
+    #[test]
+    fn a_large_snapshot_needs_more_space() {
+        let mut watch = watch();
+        watch.set_snapshot_bytes(GIB);
+        let mut judge = |available| watch.update(DiskSpace { available, total: 10 * GIB });
+        assert_eq!(judge(5 * GIB), DiskSpaceState::Sufficient);
+        assert_eq!(judge(4 * GIB), DiskSpaceState::Warning);
+        assert_eq!(judge(2 * GIB), DiskSpaceState::Low);
     }
 
     #[test]
@@ -229,12 +221,12 @@ mod tests {
         let mut judge =
             |available: u64| watch.update(DiskSpace { available: available * MIB, total });
         assert_eq!(judge(2000), DiskSpaceState::Sufficient);
-        assert_eq!(judge(511), DiskSpaceState::Low);
-        assert_eq!(judge(520), DiskSpaceState::Low, "within the margin");
-        assert_eq!(judge(570), DiskSpaceState::Warning);
+        assert_eq!(judge(191), DiskSpaceState::Low);
+        assert_eq!(judge(200), DiskSpaceState::Low, "within the margin");
+        assert_eq!(judge(220), DiskSpaceState::Warning);
         assert_eq!(judge(1030), DiskSpaceState::Warning, "within the margin");
         assert_eq!(judge(1200), DiskSpaceState::Sufficient);
-        assert_eq!(judge(520), DiskSpaceState::Warning, "no margin in this direction");
+        assert_eq!(judge(200), DiskSpaceState::Warning, "no margin in this direction");
         assert_eq!(judge(8000), DiskSpaceState::Sufficient);
     }
 
@@ -251,11 +243,11 @@ mod tests {
     #[test]
     fn existing_folders_can_be_checked_and_missing_ones_fail() {
         let folder = tempfile::tempdir().unwrap();
-        let mut watch = DiskSpaceMonitor::new(folder.path(), DiskThresholds::default());
+        let mut watch = DiskSpaceMonitor::new(folder.path());
         let (state, space) = watch.check().unwrap();
         assert_eq!(watch.state(), state);
         assert!(space.available <= space.total);
         let missing = folder.path().join("missing");
-        DiskSpaceMonitor::new(&missing, DiskThresholds::default()).check().unwrap_err();
+        DiskSpaceMonitor::new(&missing).check().unwrap_err();
     }
 }

@@ -232,7 +232,7 @@ fn dial_problem(error: &DialError) -> String {
         DialError::Untrusted { reason, .. } => {
             format!("the certificate of pachd is not trusted: {reason}")
         }
-        DialError::NoAddress => error.to_string(),
+        DialError::NoAddress | DialError::OnlyProxy { .. } => error.reason(),
         DialError::InvalidOptions { reason, .. } | DialError::TimedOut { reason, .. } => {
             no_response_problem(reason)
         }

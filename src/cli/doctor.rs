@@ -57,13 +57,14 @@ impl Doctor {
             .connect(invocation)
             .await
             .map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
+        server.warn_of_slow_address();
         let response = server.call(server.replica().doctor(DoctorRequest {})).await;
         response.map(|response| response.checks).map_err(|status| {
             let failure = request_failure(&server, "cannot check", &status);
             if status.code() == Code::Unimplemented {
                 failure.hint("upgrade the replicas")
             } else {
-                failure
+                failure.exit_if_unreached(Exit::Down)
             }
         })
     }

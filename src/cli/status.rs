@@ -7,11 +7,13 @@ use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_pachyderm::enterprise_v2::GetStateRequest;
 use muster_proto::v1::{
-    ClusterState, FleetCluster, GroupHealth, GroupStatus, GroupStatusRequest, HealthLevel,
-    ListIncidentsRequest, ListIncidentsResponse, SummaryRequest, SummaryResponse,
+    ClusterState, FleetCluster, GroupHealth, GroupStatus, GroupStatusRequest, HealthEffect,
+    HealthFinding, HealthLevel, ListIncidentsRequest, ListIncidentsResponse, SummaryRequest,
+    SummaryResponse,
 };
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::{STATES, state_name};
+use muster_views::group_health::findings::has_outside_failure;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
@@ -42,7 +44,8 @@ const SHOWN_MAX: u8 = 3;
 /// printed, and the exit code is not 0.
 #[derive(Debug, Args)]
 pub(crate) struct ShowStatus {
-    /// First wait until the group is healthy, for at most this time.
+    /// First wait until the replicas are healthy, for at most this time. A failing connector, directory
+    /// or public address then does not change the exit code.
     #[arg(
         long,
         value_name = "DURATION",
@@ -66,11 +69,16 @@ impl ShowStatus {
         if matches!(self.remote.output, Format::Table) {
             server.announce();
         }
+        server.warn_of_slow_address();
         let group = match group {
             Ok(group) => group,
             Err(status) => return self.show_without_group(&server, &status).await,
         };
-        let health = health_of(&group);
+        let of_replicas = health_of(&group);
+        let mut health = of_replicas.clone();
+        if health.level() == HealthLevel::Healthy && has_outside_failure(&health) {
+            health.set_level(HealthLevel::Degraded);
+        }
         if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);
         }
@@ -109,7 +117,7 @@ impl ShowStatus {
             }
         })?;
 
-        self.check_group(&health)?;
+        self.check_group(if self.wait.is_some() { &of_replicas } else { &health })?;
         fleet.map(drop).map_err(|status| {
             request_failure(&server, "cannot get the state of the fleet from", &status)
         })
@@ -279,13 +287,17 @@ fn problems(
     fleet: Option<&SummaryResponse>,
     incidents: Option<&ListIncidentsResponse>,
 ) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let group_lines: Vec<&str> =
-        health.problems.iter().chain(&health.notices).map(String::as_str).collect();
-    if !group_lines.is_empty() {
-        let command = "muster replica status".to_owned();
-        problems.push(Problem { text: group_lines.join("\n"), command });
+    // Findings with the same command share a paragraph.
+    let mut problems = Vec::<Problem>::new();
+    let mut findings: Vec<_> = health.findings.iter().collect();
+    findings.sort_by_key(|finding| finding.effect() == HealthEffect::Notice);
+    for HealthFinding { text, command, .. } in findings {
+        match problems.iter_mut().find(|problem| problem.command == *command) {
+            Some(problem) => problem.text.extend(["\n", text]),
+            None => problems.push(Problem { text: text.clone(), command: command.clone() }),
+        }
     }
+
     if let Some(incidents) = incidents {
         problems.extend(incident_problems(incidents));
         problems.extend(fleet.and_then(suppressed_problem));

@@ -112,6 +112,7 @@ fn annotations(
     let until_us = end.map_or(now.0, |end| end.time_us);
     let silent_seconds = until_us.saturating_sub(incident.last_seen_us) / 1_000_000;
     let was_seen = incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0;
+    let sentence = |event| Problem::update_sentence(incident, event);
     let agent_label_keys = incident.reported_labels.join(",");
 
     let annotations = [
@@ -121,8 +122,8 @@ fn annotations(
         ("address", non_empty(incident.address.clone())),
         ("from_agent_ignored_by_policies", non_empty(agent_label_keys)),
         ("last_heartbeat_age", was_seen.then(|| format_seconds(silent_seconds))),
-        ("acknowledgement", incident.acknowledgement().map(event_sentence)),
-        ("resolution", end.map(event_sentence)),
+        ("acknowledgement", incident.acknowledgement().map(sentence)),
+        ("resolution", end.map(sentence)),
     ];
     annotations.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }

@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use super::links::{self, Links};
 use super::message::Notice;
 use super::problem::Problem;
+use super::summary::Summary;
 
 const REMINDER_TYPE: &str = "muster.IncidentReminder";
 /// The type of the sample that `muster notification test` sends.
@@ -133,9 +134,13 @@ impl CloudEvent {
 
 fn data(notice: &Notice, links: &Links) -> Value {
     let event = notice.event();
+    let message = match notice.incident() {
+        Some(incident) => Problem::update_sentence(incident, event),
+        None => event_sentence(event),
+    };
     let data = json!({
         "severity": severity_name(event.severity()),
-        "message": event_sentence(event),
+        "message": message,
         "region": event.region,
         "tier": event.tier,
         "previous": event.previous,
@@ -152,6 +157,7 @@ fn incident(incident: &Incident, change: IncidentChange) -> Value {
     let labels: BTreeMap<_, _> = incident.labels.iter().map(|it| (&it.key, &it.value)).collect();
     json!({
         "id": incident.id,
+        "title": Summary::of(incident).title,
         "change": change_name(change),
         "severity": severity_name(incident.severity()),
         "opened": clock::rfc3339(incident.opened().0),

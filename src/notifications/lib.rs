@@ -19,12 +19,14 @@ mod packing;
 mod pagerduty;
 mod pages;
 pub mod problem;
+pub mod quorum_alarm;
 mod retries;
 #[cfg(test)]
 mod samples;
 pub mod sender;
 mod slack;
 mod smtp;
+pub mod summary;
 mod teams;
 mod text;
 pub mod webhook_secret;

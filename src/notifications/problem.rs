@@ -1,10 +1,13 @@
 //! The name of each problem, and what an operator should do about it.
 
 use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
+use muster_replica::health::RecordedProblem;
 use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::management::conditions;
 use muster_state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_seconds};
+
+use crate::summary::{CertificateOwner, Summary};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Problem {
@@ -22,13 +25,17 @@ const CHECK_PACHD: &str =
 const REGISTER_AGAIN: &str = "Register the cluster again.";
 const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
     the connector, and set it with muster idp update-connector.";
+const RENEW_ALL: &str = "Renew the certificates with muster tls renew, or with create-secrets \
+    --renew for the Helm chart, and install the new files. muster status lists them.";
+const RENEW_PUBLIC_CERTIFICATE: &str =
+    "Install a new certificate where TLS ends, such as at the proxy or the load balancer.";
 const RENEW_LICENSE: &str = "Activate a new license with muster license activate.";
 const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
 
 /// The columns are the kind of the event, and the alert, title and advice of its [`Problem`].
 #[rustfmt::skip]
-const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
+const PROBLEMS: [(Kind, &str, &str, &str); 24] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
@@ -41,13 +48,14 @@ const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
     (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
+    (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond."),
     (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Apply the remedy that the problem names, then check muster replica list."),
     (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
     (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
     (Kind::QuotaNear, "MusterQuotaNear", "quota near", "Delete unused registrations, or activate a license for more clusters."),
-    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Replace the certificate file. The replica reloads it."),
+    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Renew it with muster tls renew, or with create-secrets --renew for the Helm chart, and install the new files. The replica reloads it."),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
     (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, repeat the lost locks and changes, then run muster restore confirm."),
@@ -73,9 +81,15 @@ impl Problem {
         let is_missing_or_lost = [Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind());
         let has_reported_cause = is_missing_or_lost && !event.reason.is_empty();
 
-        // The subject of a certificate's event is a replica, or empty for a connector.
-        let advice = if event.kind() == Kind::CertificateExpiring && event.subject.is_empty() {
-            REPLACE_CONNECTOR_CERTIFICATE
+        let advice = if event.kind() == Kind::ReplicaProblem {
+            RecordedProblem::of(incident).map_or(problem.advice, |it| it.kind.wording().remedy)
+        } else if event.kind() == Kind::CertificateExpiring {
+            match CertificateOwner::of(event) {
+                CertificateOwner::Replica => problem.advice,
+                CertificateOwner::Installation => RENEW_ALL,
+                CertificateOwner::PublicAddress => RENEW_PUBLIC_CERTIFICATE,
+                CertificateOwner::Connector => REPLACE_CONNECTOR_CERTIFICATE,
+            }
         } else if event.kind() == Kind::ClusterUnprotected {
             conditions::remedy(&event.current).unwrap_or(problem.advice)
         } else if !has_reported_cause {
@@ -103,8 +117,20 @@ impl Problem {
         } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
             event_sentence(&FleetEvent { duration_us, ..problem.clone() })
         } else {
-            event_sentence(problem)
+            Problem::update_sentence(incident, problem)
         }
+    }
+
+    /// Describes an update of the incident as of its own time. The acknowledgement and the end of an
+    /// incident about Muster name its title, because the kind of its event says little.
+    pub fn update_sentence(incident: &Incident, event: &FleetEvent) -> String {
+        let is_general =
+            [Kind::IncidentAcknowledged, Kind::IncidentResolved].contains(&event.kind());
+        if !is_general || incident.is_about_cluster() {
+            return event_sentence(event);
+        }
+        let previous = Summary::of(incident).title;
+        event_sentence(&FleetEvent { previous, subject: String::new(), ..event.clone() })
     }
 
     /// What to do about an incident, with the command that shows more.

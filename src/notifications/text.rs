@@ -17,6 +17,7 @@ use serde_json::Value;
 use super::links::Links;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::problem::Problem;
+use super::summary::Summary;
 
 /// The most notices that a message shows in full.
 pub(super) const DETAILS_MAX: usize = 5;
@@ -139,7 +140,8 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
             String::new()
         };
     let since = format_time(incident.opened().0);
-    lines.push(format!("Incident {} ({severity}) since {since}{last_heartbeat}", incident.id));
+    let number = if incident.id == 0 { String::new() } else { format!(" {}", incident.id) };
+    lines.push(format!("Incident{number} ({severity}) since {since}{last_heartbeat}"));
     if incident.merged > 0 {
         lines.push(format!("Earlier incidents like it that were not sent: {}", incident.merged));
     }
@@ -192,9 +194,10 @@ fn label_lines(incident: &Incident) -> Vec<String> {
 /// Describes a notice in a sentence. Only the subject is shortened, so callers must clip the result.
 pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
     let event = FleetEvent { subject: shorten(&notice.event().subject), ..notice.event().clone() };
-    match notice.incident().zip(now) {
-        Some((incident, now)) => Problem::sentence(incident, &event, now),
-        None => event_sentence(&event),
+    match (notice.incident(), now) {
+        (Some(incident), Some(now)) => Problem::sentence(incident, &event, now),
+        (Some(incident), None) => Problem::update_sentence(incident, &event),
+        (None, _) => event_sentence(&event),
     }
 }
 
@@ -271,16 +274,33 @@ fn tag(notice: &Notice) -> &str {
 
 fn problem_title(notice: &Notice) -> String {
     let Some(incident) = notice.incident() else { return kind_name(notice.event().kind()) };
-    if !notice.is_start() {
-        return Problem::of(incident.problem().kind()).title.to_owned();
-    }
-    let suffix = if incident.acknowledgement().is_some() { ", acknowledged" } else { "" };
-    format!("{}{suffix}", Problem::of(notice.event().kind()).title)
+    let title = if has_own_heading(notice) {
+        shorten(&Summary::of(incident).title)
+    } else if notice.is_start() {
+        Problem::of(notice.event().kind()).title.to_owned()
+    } else {
+        Problem::of(incident.problem().kind()).title.to_owned()
+    };
+
+    let is_acknowledged = notice.is_start() && incident.acknowledgement().is_some();
+    if is_acknowledged { format!("{title}, acknowledged") } else { title }
+}
+
+/// Clusters and regions can be many, so they are listed below a common heading. An incident about
+/// Muster itself has its title as the heading, which names its subject.
+fn has_own_heading(notice: &Notice) -> bool {
+    notice.incident().is_some_and(|incident| {
+        !incident.is_about_cluster() && incident.kind() != IncidentKind::RegionDisrupted
+    })
 }
 
 /// The subject as a list shows it. A shortened subject is followed by the ID of its incident.
 /// Returns `None` without a subject, as for the license or the whole fleet.
 fn listed_name(notice: &Notice) -> Option<String> {
+    if has_own_heading(notice) {
+        return None;
+    }
+
     let subject = notice.incident().map_or(&notice.event().subject, |it| &it.subject);
     let short = shorten(subject);
     if short.is_empty() {

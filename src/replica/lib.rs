@@ -85,6 +85,8 @@ pub struct Expiry {
 
 impl Expiry {
     const DAY: i64 = 24 * 60 * 60;
+    /// The name of the certificate that clients get at the public address, wherever TLS ends.
+    pub const PUBLIC_CERTIFICATE: &str = "the certificate of the public address";
 
     /// How long before the expiry it is reported. Automatic renewals begin with a third of the
     /// lifetime left.
@@ -322,7 +324,9 @@ impl Replica {
     }
 
     pub fn certificate_expiries(&self) -> Vec<Expiry> {
-        self.flags.expiries.lock().clone()
+        let mut expiries = self.flags.expiries.lock().clone();
+        expiries.extend(self.public_address().expiry);
+        expiries
     }
 
     /// Marks the replica as shutting down.

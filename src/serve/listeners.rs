@@ -9,6 +9,8 @@ use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+use super::shared_port;
+
 /// The ports for clients.
 pub(super) struct ClientPorts {
     pub(super) api: TcpListener,
@@ -50,7 +52,7 @@ pub(super) fn serve(
     diagnostics: DiagnosticsSource,
 ) -> std::io::Result<Servers> {
     let ServerContext { config, supervisor, .. } = server;
-    let listener = |name, tcp, connections: &Connections, tls, versions| Listener {
+    let listener = move |name, tcp, connections: &Connections, tls, versions| Listener {
         name,
         tcp,
         connections: connections.clone(),
@@ -79,16 +81,21 @@ pub(super) fn serve(
     let grpc = listener("api", ports.api, &limits.api, ports.api_tls, Versions::Http2);
     let (local_api, grpc) = muster_api::serve(server, grpc, diagnostics, stop.clone());
     let login_pages = muster_web::start(server, local_api.clone())?;
-    let shared = ports.shared.map(|tcp| {
+    let shared_address = ports.shared.as_ref().map(TcpListener::local_addr).transpose()?;
+    let shared = ports.shared.zip(shared_address).map(|(tcp, address)| {
         let routes = SharedPort {
             server,
             api: local_api,
             login: LimitedPages { pages: login_pages.clone(), connections: limits.login.clone() },
             provider: LimitedPages { pages: provider_pages, connections: limits.identity.clone() },
         };
-        let shared = listener("shared", tcp, &limits.api, ports.shared_tls, Versions::Both);
-        let without_tls = Some(SharedPort::redirect_to_https(server));
-        Listener { without_tls, ..shared }.serve(routes.handler(), stop.clone())
+        let connections = limits.api.clone();
+        let tls = ports.shared_tls;
+        let shared = move |tcp| Listener {
+            without_tls: Some(SharedPort::redirect_to_https(server)),
+            ..listener("shared", tcp, &connections, tls.clone(), Versions::Both)
+        };
+        shared_port::serve(&server.replica, tcp, address, shared, routes.handler(), stop.clone())
     });
     let served = join(grpc, OptionFuture::from(shared));
     let api = Server { stop, task: Some(supervisor.essential("api", served)) };

@@ -11,12 +11,14 @@ mod error;
 mod expiry;
 mod join;
 mod listeners;
+mod login_clock;
 mod membership_log;
 mod new_group;
 mod reload;
 mod resources;
 mod restore;
 mod reused_volume;
+mod shared_port;
 mod shutdown;
 mod startup;
 mod startup_config;
@@ -205,6 +207,7 @@ async fn start(
         replica.expect_auth(expected);
     }
     resources.expiry.report(&replica);
+    resources.login_clock.follow(replica.clone());
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
 

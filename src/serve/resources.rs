@@ -2,9 +2,11 @@
 //! the start before the replica joins its group.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use muster_api::ApiTls;
 use muster_base::license::TrustRoots;
+use muster_base::runtime::clock::Clock;
 use muster_cluster::net::PeerTls;
 use muster_config::Config;
 use muster_identity::connectors::ConnectorOptions;
@@ -15,6 +17,7 @@ use tokio::net::TcpListener;
 use super::certificates::CertificateReloader;
 use super::expiry::ExpiryMonitor;
 use super::listeners::ClientPorts;
+use super::login_clock::LoginClock;
 use super::{ServeError, startup};
 
 /// Any free port.
@@ -25,6 +28,7 @@ pub(super) struct Resources {
     pub(super) trust_roots: TrustRoots,
     pub(super) relying_party: RelyingParty,
     pub(super) connectors: ConnectorOptions,
+    pub(super) login_clock: Arc<LoginClock>,
     pub(super) notifications: NotificationSender,
     pub(super) certificates: CertificateReloader,
     pub(super) expiry: ExpiryMonitor,
@@ -86,7 +90,10 @@ impl Resources {
 
         let loopback = startup::listen("identity-listen", LOOPBACK_ADDRESS)?;
         let roots = startup::issuer_roots(config)?;
-        let relying_party = startup::relying_party(config, &roots, loopback.local_addr()?)?;
+        let login_clock = Arc::new(LoginClock::default());
+        let clock: Arc<dyn Clock> = Arc::<LoginClock>::clone(&login_clock);
+        let relying_party =
+            startup::relying_party(config, &roots, loopback.local_addr()?, Arc::clone(&clock))?;
         let console =
             ConsoleSettings { is_enabled: config.console, url: config.console_url.clone() };
         let notifications = NotificationSender::new(&roots, config.data_key.clone());
@@ -110,7 +117,8 @@ impl Resources {
         let resources = Resources {
             trust_roots,
             relying_party,
-            connectors: startup::connector_options(config, roots),
+            connectors: startup::connector_options(config, roots, clock),
+            login_clock,
             notifications: notifications.map_err(ServeError::RelyingParty)?,
             certificates,
             expiry,

@@ -11,7 +11,7 @@ use muster_actors::audit_sink::{Sink, SinkOptions};
 use muster_api::ApiTls;
 use muster_base::license::{TrustRoot, TrustRoots};
 use muster_base::net::client_tls::TrustedRoots;
-use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{
     self, BootstrapOptions, BootstrapSettings, BootstrappedReplica, TokenDigest,
@@ -44,7 +44,9 @@ pub(crate) fn check_files(config: &Config) -> Vec<ServeError> {
         load_shared_tls(config).err(),
         load_peer_tls(config).err(),
         issuer_roots(config)
-            .and_then(|roots| relying_party(config, &roots, config.identity_listen.address))
+            .and_then(|roots| {
+                relying_party(config, &roots, config.identity_listen.address, Arc::new(SystemClock))
+            })
             .err(),
         check_audit_folder(config).err(),
     ];
@@ -136,7 +138,7 @@ pub(super) fn listen(
     bind(address).map_err(|source| ServeError::Listen { setting, address, source })
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
@@ -180,20 +182,25 @@ pub(super) fn relying_party(
     config: &Config,
     roots: &TrustedRoots,
     own: SocketAddr,
+    clock: Arc<dyn Clock>,
 ) -> Result<RelyingParty, ServeError> {
     let own = config.localhost_issuer.clone().unwrap_or_else(|| format!("http://{own}"));
-    RelyingParty::new(roots, &own, Arc::new(SystemClock)).map_err(ServeError::RelyingParty)
+    RelyingParty::new(roots, &own, clock).map_err(ServeError::RelyingParty)
 }
 
 /// The options that all connectors share.
-pub(super) fn connector_options(config: &Config, roots: TrustedRoots) -> ConnectorOptions {
+pub(super) fn connector_options(
+    config: &Config,
+    roots: TrustedRoots,
+    clock: Arc<dyn Clock>,
+) -> ConnectorOptions {
     if config.allow_mock_connectors {
         tracing::warn!(
             "--allow-mock-connectors is set: any user can log in through a mock connector"
         );
     }
     let allow_mocks = config.allow_mock_connectors;
-    ConnectorOptions { allow_mocks, roots, clock: Arc::new(SystemClock) }
+    ConnectorOptions { allow_mocks, roots, clock }
 }
 
 /// The certificate authorities for identity providers and LDAP servers.

@@ -87,6 +87,8 @@ pub enum Feature {
     RetiredRootToken,
     /// Volumes that have gone back in time count as a restore.
     Rollbacks,
+    /// The incident of an unreachable replica or region stays open while its link is unsteady.
+    UnsteadyLinks,
 }
 
 impl Feature {
@@ -124,7 +126,7 @@ impl Feature {
             | Self::PolicyTakeover
             | Self::ComposedEmoji
             | Self::Directories => 5,
-            Self::RetiredRootToken | Self::Rollbacks => 6,
+            Self::RetiredRootToken | Self::Rollbacks | Self::UnsteadyLinks => 6,
         }
     }
 }

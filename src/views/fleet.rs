@@ -114,6 +114,10 @@ pub fn marked_region(cluster: &FleetCluster) -> String {
     marked(&cluster.region, cluster.region_reported)
 }
 
+pub fn is_about_cluster(incident: &FleetIncident) -> bool {
+    incident.alert.starts_with("MusterCluster")
+}
+
 pub fn marked_region_of_incident(incident: &FleetIncident) -> String {
     marked(&incident.region, incident.reported_labels.iter().any(|key| key == "region"))
 }

@@ -27,7 +27,7 @@ def shell(command):
     return result.stdout
 
 
-def create():
+def create(public_addresses):
     assert os.getppid() == 1, "start the test with tests/hosts/run, which isolates it"
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "work", WORK], check=True)
     os.chdir(WORK)
@@ -39,12 +39,19 @@ def create():
     os.environ["PATH"] = f"{WORK}/bin:{os.environ['PATH']}"
     os.environ["HOST_PATH"] = f"/usr/sbin:/usr/bin:/sbin:/bin:{sys.base_prefix}/bin"
 
-    names = REPLICAS | {"localhost": "127.0.0.1", "muster.example": PROXIES[0]}
-    Path("names").write_text("".join(f"{address} {name}\n" for name, address in names.items()))
+    names = [*REPLICAS.items(), ("localhost", "127.0.0.1"), *(("muster.example", it) for it in public_addresses)]
+    Path("names").write_text("".join(f"{address} {name}\n" for name, address in names))
     shell("mount --bind names /etc/hosts")
     shell("ip link set lo up")
     shell(f"ip link add switch address {hardware_address(OWN_ADDRESS)} up type bridge")
     shell(f"ip address add {OWN_ADDRESS}/24 dev switch")
+    shell(fixed_neighbours("switch"))
+
+
+def fixed_neighbours(device):
+    """Without ARP, a dead host is silent, as behind a router. With it, callers would get an error in 3 seconds."""
+    entries = [f"{address} lladdr {hardware_address(address)}" for address in REPLICAS.values()]
+    return " && ".join(f"ip neighbour replace {entry} dev {device} nud permanent" for entry in entries)
 
 
 def hardware_address(address):
@@ -70,6 +77,20 @@ class Host:
         self.run("ip link set lo up")
         self.run(f"ip link set eth0 address {hardware_address(self.address)} up")
         self.run(f"ip address add {self.address}/24 dev eth0")
+        self.learn_routes()
+
+    def learn_routes(self):
+        self.run(f"'{fixed_neighbours('eth0')}'")
+
+    def lose_route_to(self, hosts):
+        for host in hosts:
+            self.run(f"ip neighbour replace {host.address} lladdr {hardware_address('10.0.0.99')} dev eth0")
+
+    def unplug(self):
+        shell(f"ip link set {self.port} nomaster")
+
+    def plug_in(self):
+        shell(f"ip link set {self.port} master switch")
 
     def run(self, command):
         return shell(f"ssh {self.name} {command}")

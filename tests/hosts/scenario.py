@@ -134,7 +134,7 @@ def print_logs(hosts):
 
 
 def main():
-    network.create()
+    network.create(public_addresses=PROXIES[:1])
     replicas = [Host(name, address) for name, address in REPLICAS.items()]
     proxies = [Host(address, address) for address in PROXIES]
     page.write_files(Provider(network.OWN_ADDRESS, network.WORK))

@@ -242,9 +242,9 @@ def both_sources(group, monitoring, processes):
     lose_cluster(group, monitoring, processes)
     monitoring.wait("[FIRING:1] MusterClusterLost", f"Muster: [critical] lost: {CLUSTER}")
     leader = lose_majority(group, monitoring)
-    monitoring.wait("[FIRING:1] MusterReplicaUnreachable", f"Muster: [warning] replica unreachable: r{leader}")
+    monitoring.wait("[FIRING:1] MusterReplicaUnreachable", f"Muster: [warning] Replica r{leader} is unreachable")
     group.restart(leader)
-    monitoring.wait("[RESOLVED] MusterReplicaUnreachable", f"Muster: [resolved] replica unreachable: r{leader}")
+    monitoring.wait("[RESOLVED] MusterReplicaUnreachable", f"Muster: [resolved] Replica r{leader} is unreachable")
     earlier = [
         "[FIRING:1] MusterClusterMissing",
         "[FIRING:1] MusterClusterLost",
@@ -260,8 +260,8 @@ def both_sources(group, monitoring, processes):
     assert monitoring.subjects() == [
         f"Muster: [warning] missing: {CLUSTER}",
         f"Muster: [critical] lost: {CLUSTER}",
-        f"Muster: [warning] replica unreachable: r{leader}",
-        f"Muster: [resolved] replica unreachable: r{leader}",
+        f"Muster: [warning] Replica r{leader} is unreachable",
+        f"Muster: [resolved] Replica r{leader} is unreachable",
         f"Muster: [resolved] lost: {CLUSTER}",
     ], monitoring.subjects()
     loss = monitoring.mail.inbox(OFFICE)[1].get_content()

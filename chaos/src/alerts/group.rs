@@ -248,6 +248,7 @@ impl<'a> Group<'a> {
             name: format!("muster-{region}"),
             votes: true,
             unreachable: stopped == Some(region),
+            unsteady: false,
             region: region.to_owned(),
         };
         REGIONS.map(member).into()

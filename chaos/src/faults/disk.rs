@@ -15,7 +15,7 @@ use crate::simulation::simulator::{Event, ProcessEvent, Simulation};
 const MISSING_PERMILLE: u64 = 30;
 
 /// Free space of a full disk, bytes: rejects everything, growing commands (twice), or nothing.
-const FREE_BYTES: [u64; 4] = [0, 40 << 20, 2 << 30, 8 << 30];
+const FREE_BYTES: [u64; 4] = [0, 40 << 20, 150 << 20, 8 << 30];
 
 impl Simulation {
     /// Lets the next write or sync fail.

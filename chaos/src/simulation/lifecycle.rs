@@ -3,7 +3,7 @@ use std::path::Path;
 
 use muster_cluster::client_sessions::ReplicatedState;
 use muster_cluster::core::{Core, CoreConfig, CoreError, Leadership, SnapshotPolicy, reconcile};
-use muster_cluster::disk::{DiskSpaceMonitor, DiskThresholds};
+use muster_cluster::disk::DiskSpaceMonitor;
 use muster_cluster::log::{FileLog, LoadedLog, LogError, LogStore};
 use muster_cluster::pending::{PendingProposals, PendingRequests};
 use muster_cluster::snapshot::SnapshotStore;
@@ -292,7 +292,7 @@ fn create_process(
         core,
         store,
         snapshots,
-        watch: DiskSpaceMonitor::new(Path::new(""), DiskThresholds::default()),
+        watch: DiskSpaceMonitor::new(Path::new("")),
         is_disk_low: false,
         is_disk_full: false,
         stall: StallMonitor::default(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::shared::ReplicaShared;
 use crate::core::Input;
-use crate::disk::{DiskSpace, DiskSpaceMonitor, DiskSpaceState, DiskThresholds};
+use crate::disk::{DiskSpace, DiskSpaceMonitor, DiskSpaceState};
 use crate::folder::DataFolder;
 use crate::group::StartError;
 use crate::log::{EntryId, LogBatch, LogStore};
@@ -44,7 +44,7 @@ impl<M: StateMachine> LogWriter<M> {
         log: Box<dyn LogStore>,
         folder: DataFolder,
     ) -> Self {
-        let disk = DiskSpaceMonitor::new(folder.path(), DiskThresholds::default());
+        let disk = DiskSpaceMonitor::new(folder.path());
         Self { shared, jobs, log, disk, logged_state: DiskSpaceState::Sufficient, folder }
     }
 
@@ -111,6 +111,7 @@ impl<M: StateMachine> LogWriter<M> {
     }
 
     fn check_disk(&mut self) -> io::Result<()> {
+        self.disk.set_snapshot_bytes(self.shared.snapshot_bytes.load(Ordering::Relaxed));
         let (state, space) = self.disk.check()?;
         let free = space.available;
         self.shared.disk_free.store(free, Ordering::Relaxed);
@@ -122,6 +123,7 @@ impl<M: StateMachine> LogWriter<M> {
             self.logged_state = state;
         }
 
+        self.shared.disk_filling.store(state == DiskSpaceState::Warning, Ordering::Relaxed);
         let low = state == DiskSpaceState::Low;
         self.shared.disk_low.store(low, Ordering::Relaxed);
         let full = self.disk.is_full();

@@ -32,6 +32,10 @@ pub(crate) struct TimedCoreStatus {
 }
 
 impl TimedCoreStatus {
+    pub(crate) fn at_start(core: CoreStatus) -> TimedCoreStatus {
+        TimedCoreStatus { core, last_tick: Instant::now(), last_leader_contact: None }
+    }
+
     pub(crate) fn log_time(&self) -> Option<Timestamp> {
         let passed = u64::try_from(self.last_tick.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.core.time.map(|time| Timestamp(time.0.saturating_add(passed)))
@@ -66,6 +70,10 @@ pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) bulletins: Bulletins,
     /// Free disk space in bytes.
     pub(crate) disk_free: AtomicU64,
+    /// Free space is below the threshold of the warning, but not low yet.
+    pub(crate) disk_filling: AtomicBool,
+    /// The size of the newest snapshot.
+    pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) exit: ExitNotifier,
     /// Returns the status of this replica, for peers that request it.
     pub(crate) status_report: OnceLock<StatusReport>,

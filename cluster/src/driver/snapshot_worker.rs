@@ -143,6 +143,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
         let path = self.newest.as_ref().and_then(|meta| self.store.path(meta.index));
         let Some(file) = path.and_then(|path| fs::metadata(path).ok()) else { return };
         metrics::gauge!("muster_raft_snapshot_size_bytes").set(file.len() as f64);
+        self.shared.snapshot_bytes.store(file.len(), std::sync::atomic::Ordering::Relaxed);
         self.shared.inbox.push(Input::SnapshotSize(file.len()));
     }
 

@@ -121,6 +121,8 @@ pub struct GroupStatus {
     /// Free disk space in bytes.
     pub disk_free: u64,
     pub disk: DiskHealth,
+    /// Free space is running out, but nothing is rejected yet.
+    pub is_disk_filling: bool,
     /// Several writes in a row have taken long.
     pub is_disk_slow: bool,
     /// Time since the last tick of the core.
@@ -414,6 +416,7 @@ impl<M: StateMachine> Group<M> {
             log_bytes: status.core.log_bytes,
             disk_free: shared.disk_free.load(Ordering::Relaxed),
             disk: status.core.disk,
+            is_disk_filling: shared.disk_filling.load(Ordering::Relaxed),
             is_disk_slow: shared.disk_slow.load(Ordering::Relaxed),
             tick_age,
             leader_age: status.last_leader_contact.map(|heard| heard.elapsed()),

@@ -10,6 +10,7 @@
 
 mod presence;
 mod rollback;
+mod share;
 
 use std::time::Duration;
 
@@ -281,6 +282,7 @@ impl Backups {
     async fn open(&self) -> Result<(BackupStore, Vec<StoredBackup>), BackupError> {
         let destination = &self.options.destination;
         let mut opening = Box::pin(async {
+            share::check_is_mounted(self.server, destination).await?;
             let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
             let store = store.with_keys(self.server.config.backup_keys.clone());
             let backups = self.own_backups(&store).await?;
@@ -441,7 +443,8 @@ impl Backups {
 /// The cause of the error if it is a usual one, or else an empty text. Probes show the cause
 /// without authentication, and the whole error could name the bucket and its account.
 fn public_cause(error: &BackupError) -> &'static str {
-    const CAUSES: [&str; 12] = [
+    const CAUSES: [&str; 13] = [
+        share::NOT_MOUNTED,
         "No space left on device",
         "Disk quota exceeded",
         "Read-only file system",

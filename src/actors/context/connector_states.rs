@@ -2,6 +2,9 @@
 //!
 //! A result is *doubted* if there is a sign that it may be out of date, such as a login with the
 //! opposite outcome. The next check then comes early.
+//!
+//! A check is no real login, and some providers answer it with an error. Such an error is *disproved*
+//! once a login succeeds despite it, here or at a peer, and until a login fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +14,7 @@ use muster_identity::connectors::{CheckReport, Connector, ConnectorOptions};
 use muster_identity::validation::callback_url;
 use muster_log as log;
 use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_state::secret::token_digest;
 use muster_state::{LogTime, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -41,11 +45,25 @@ struct Entry {
     /// The number of peers at which the connector fails.
     failing_peers: usize,
     result: Option<CheckResult>,
+    evidence: Evidence,
+}
+
+/// What logins have shown about the error of the last check.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Evidence {
+    #[default]
+    None,
+    Confirmed,
+    Disproved,
 }
 
 impl Entry {
     fn failed_last_check(&self) -> bool {
         self.result.as_ref().is_some_and(|result| result.error.is_some())
+    }
+
+    fn error(&self) -> Option<&str> {
+        self.result.as_ref()?.error.as_deref()
     }
 
     fn passed_last_check(&self) -> bool {
@@ -63,6 +81,19 @@ fn failing_problem(connector: &str) -> Problem {
     })
 }
 
+/// Its object has a digest of the error, so that it excuses only the same error at a peer.
+fn disproved_problem(connector: &str, error: &str) -> Problem {
+    let digest = hex::encode(token_digest(error).get(..4).unwrap_or_default());
+    Problem::about(
+        ProblemKind::ConnectorCheckUnreliable,
+        &format!("{digest} {connector}"),
+        |object| {
+            let id = object.split_once(' ').map_or(object, |(_, id)| id);
+            format!("the check of the connector {id} fails, but logins through it work")
+        },
+    )
+}
+
 pub struct ConnectorStates {
     pub cache: ConnectorCache,
     entries: Mutex<BTreeMap<String, Entry>>,
@@ -73,10 +104,15 @@ impl ConnectorStates {
         ConnectorStates { cache: ConnectorCache::new(options), entries: Mutex::default() }
     }
 
-    /// None if this version was not checked yet, or has nothing to check.
+    /// None if this version was not checked yet, or has nothing to check. A disproved error is left out.
     pub fn result(&self, connector: &log::Connector) -> Option<CheckResult> {
         let entries = self.entries.lock();
-        entries.get(&connector.id).filter(|it| it.version == connector.version)?.result.clone()
+        let entry = entries.get(&connector.id).filter(|it| it.version == connector.version)?;
+        let mut result = entry.result.clone()?;
+        if entry.evidence == Evidence::Disproved {
+            result.error = None;
+        }
+        Some(result)
     }
 
     /// Keeps the result of a check of the stored connector.
@@ -90,15 +126,18 @@ impl ConnectorStates {
         });
 
         let error = result.as_ref().and_then(|it| it.error.as_deref());
-        match (self.result(connector).and_then(|it| it.error), error) {
+        let mut entries = self.entries.lock();
+        let previous = entries.get(&connector.id);
+        let previous_error = previous.and_then(Entry::error);
+        match (previous_error, error) {
             (None, Some(error)) => tracing::warn!(id = connector.id, error, "connector fails"),
             (Some(_), None) => tracing::info!(id = connector.id, "connector works again"),
             _ => (),
         }
 
-        let mut entries = self.entries.lock();
-        let previous = entries.get(&connector.id);
+        let is_same_error = error.is_some() && error == previous_error;
         let entry = Entry {
+            evidence: previous.filter(|_| is_same_error).map(|it| it.evidence).unwrap_or_default(),
             version: connector.version,
             since: Instant::now(),
             // One more check follows soon, so that a moment's failure has no consequences.
@@ -128,7 +167,15 @@ impl ConnectorStates {
                 entry.is_doubted = true;
             }
 
+            let disproof = entry.error().map(|error| disproved_problem(id, error));
+            if entry.evidence == Evidence::None
+                && disproof.as_ref().is_some_and(|it| peers.iter().any(|peer| peer.has(it)))
+            {
+                entry.evidence = Evidence::Disproved;
+            }
+
             match &entry.result {
+                Some(_) if entry.evidence == Evidence::Disproved => problems.extend(disproof),
                 Some(result) if result.prevents_logins => problems.push(problem),
                 // An incident is open, as after a restart, and only a check shows if it still holds.
                 None if server.replica.has_incident(&problem) => entry.is_doubted = true,
@@ -141,7 +188,12 @@ impl ConnectorStates {
     /// Brings the next check forward if the last one has failed.
     pub fn note_successful_login(&self, connector: &str) {
         if let Some(entry) = self.entries.lock().get_mut(connector) {
-            entry.is_doubted |= entry.failed_last_check();
+            if entry.result.as_ref().is_some_and(|result| result.prevents_logins) {
+                entry.is_doubted |= entry.evidence != Evidence::Disproved;
+                entry.evidence = Evidence::Disproved;
+            } else {
+                entry.is_doubted |= entry.failed_last_check();
+            }
         }
     }
 
@@ -149,6 +201,7 @@ impl ConnectorStates {
     pub fn note_failed_login(&self, connector: &str) {
         if let Some(entry) = self.entries.lock().get_mut(connector) {
             entry.is_doubted |= !entry.failed_last_check();
+            entry.evidence = Evidence::Confirmed;
         }
     }
 
@@ -178,7 +231,14 @@ impl ConnectorStates {
         for connector in stored.iter() {
             let version = connector.version;
             let since = Instant::now();
-            let new = Entry { version, since, is_doubted: false, failing_peers: 0, result: None };
+            let new = Entry {
+                version,
+                since,
+                is_doubted: false,
+                failing_peers: 0,
+                result: None,
+                evidence: Evidence::None,
+            };
             let entry = entries.entry(connector.id.clone()).or_insert(new);
 
             let wait = if entry.is_doubted { RECHECK_INTERVAL.min(interval) } else { interval };

@@ -5,6 +5,8 @@ pub mod connector_states;
 pub mod console_sessions;
 pub mod local_api;
 pub mod mailbox;
+pub(crate) mod notes;
+pub mod public_address;
 
 use std::fmt;
 use std::time::Duration;

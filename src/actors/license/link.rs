@@ -251,7 +251,7 @@ async fn request_license(
         let limit = deadline.saturating_duration_since(Instant::now()).min(DIAL_TIMEOUT);
         let channel = dial::connect_outbound(&registration.address, limit)
             .await
-            .map_err(|error| CallError::LicenseServer(error.reason().to_owned()))?;
+            .map_err(|error| CallError::LicenseServer(error.reason()))?;
         let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         client.heartbeat(request).await.map_err(|status| heartbeat_error(&registration.id, &status))
     };

@@ -6,6 +6,9 @@ use std::time::Duration;
 use muster_cluster::group::GroupStatus;
 use muster_cluster::types::ReplicaId;
 use muster_log::GroupMemberState;
+use muster_replica::health::{Delays, Episodes};
+use muster_state::State;
+use muster_state::level::Feature;
 use tokio::time::Instant;
 
 /// The least time without an answer after which a replica is unreachable.
@@ -19,6 +22,8 @@ pub(super) struct MemberReports {
     leading_since: Instant,
     /// When each replica was last known to answer.
     last_answers: BTreeMap<ReplicaId, Instant>,
+    /// When each replica was unreachable, by its ID.
+    links: BTreeMap<String, Episodes>,
     /// The replicas at the last check.
     observed: Vec<GroupMemberState>,
     /// When `observed` last changed.
@@ -30,6 +35,7 @@ impl MemberReports {
         MemberReports {
             leading_since: now,
             last_answers: BTreeMap::new(),
+            links: BTreeMap::new(),
             observed: Vec::new(),
             observed_since: now,
         }
@@ -48,16 +54,22 @@ impl MemberReports {
         }
     }
 
-    /// The replicas of the group, ordered by ID, once they differ from the `reported` ones and have
+    /// The replicas of the group, ordered by ID, once they differ from those in the state and have
     /// settled. The first report does not wait. An empty list means that no report is due.
     pub(super) fn due_report(
         &mut self,
         status: GroupStatus,
-        reported: &[GroupMemberState],
+        state: &State,
+        delays: Delays,
         now: Instant,
     ) -> Vec<GroupMemberState> {
+        let reported = state.fleet().monitoring().members();
         self.note_answers(&status, now);
-        let members = self.member_states(status, reported, now);
+        let mut members = self.member_states(status, reported, now);
+        if state.has(Feature::UnsteadyLinks) {
+            self.mark_unsteady(&mut members, reported, delays, now);
+        }
+
         if members != self.observed {
             self.observed = members;
             self.observed_since = now;
@@ -66,6 +78,31 @@ impl MemberReports {
         let has_settled = now - self.observed_since >= SETTLE_TIME;
         let is_due = self.observed != reported && (reported.is_empty() || has_settled);
         if is_due { self.observed.clone() } else { Vec::new() }
+    }
+
+    fn mark_unsteady(
+        &mut self,
+        members: &mut [GroupMemberState],
+        reported: &[GroupMemberState],
+        delays: Delays,
+        now: Instant,
+    ) {
+        self.links.retain(|id, _| members.iter().any(|member| member.id == *id));
+        for member in members {
+            // A new leader does not know for how long the link has worked.
+            let is_inherited = !self.links.contains_key(&member.id)
+                && reported
+                    .iter()
+                    .any(|old| old.id == member.id && (old.unsteady || old.unreachable));
+
+            let link = self.links.entry(member.id.clone()).or_default();
+            if member.unreachable || is_inherited {
+                link.note_present(now);
+            } else {
+                link.note_absent(now, delays);
+            }
+            member.unsteady = !member.unreachable && !link.has_settled(now, delays);
+        }
     }
 
     fn member_states(
@@ -92,6 +129,7 @@ impl MemberReports {
                 name: replica.member.name,
                 votes: replica.is_voter,
                 unreachable,
+                unsteady: false,
                 region: replica.placement.region,
             });
         }

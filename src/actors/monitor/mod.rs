@@ -3,13 +3,14 @@
 //!
 //! Messages: [`BackupWritten`], and the commands that set attributes, start and end maintenance, declare
 //! an outage and acknowledge incidents.
-//! Timers: on all replicas, the checks of their own health and state; on the leader, the incidents
+//! Timers: on all replicas, the checks of their own health and state, and of the public address; on the leader, the incidents
 //! about replicas, and the evaluation of the clusters that are due. An evaluation also reports that
 //! the group is available, and starts and ends maintenance windows.
 //!
 //! The *grace period* is the least time without heartbeats before a cluster is LATE.
 
 mod member_reports;
+mod outside_view;
 mod replica_health;
 mod server_events;
 
@@ -26,6 +27,7 @@ use muster_state::State;
 use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
+use self::outside_view::{CheckPublicAddress, OutsideView, SearchSurroundings};
 use self::replica_health::{Compare, ReplicaHealth, UpdateIncidents, WatchHealth};
 pub use self::server_events::{BackupFailed, BackupWritten};
 use self::server_events::{ServerEvents, WriteEvents};
@@ -44,6 +46,7 @@ pub struct MonitorActor {
     leadership: Option<Leadership>,
     events: ServerEvents,
     health: ReplicaHealth,
+    outside: OutsideView,
 }
 
 /// What the leader of one term knows.
@@ -67,6 +70,7 @@ impl MonitorActor {
             leadership: None,
             events: ServerEvents::default(),
             health: ReplicaHealth::default(),
+            outside: OutsideView::default(),
         }
     }
 }
@@ -85,6 +89,8 @@ impl ReplicaActor for MonitorActor {
         self.server.monitor.every(TICK, On::AllReplicas, WatchHealth, self.server, context);
         self.server.monitor.every(TICK, On::AllReplicas, UpdateIncidents, self.server, context);
         self.server.monitor.every(TICK, On::AllReplicas, Compare, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, CheckPublicAddress, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, SearchSurroundings, self.server, context);
     }
 }
 
@@ -142,7 +148,7 @@ impl Leadership {
         }
 
         let status = server.replica.group().status();
-        let members = self.members.due_report(status, monitoring.members(), Instant::now());
+        let members = self.members.due_report(status, &state, server.delays(), Instant::now());
         let has_due_window = monitoring.maintenance().is_due(now);
         // `self` moves to a blocking thread, and comes back as `this`.
         let evaluation = move || {

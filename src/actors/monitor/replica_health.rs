@@ -6,7 +6,9 @@
 use actix::{Handler, Message, ResponseFuture};
 use muster_base::runtime::supervisor;
 use muster_log::CompareStates;
-use muster_replica::health::{HealthWatch, MemberHealth, ProblemIncidents, StateDigest};
+use muster_replica::health::{
+    CertificateIncidents, HealthWatch, MemberHealth, ProblemIncidents, StateDigest,
+};
 use muster_state::State;
 use muster_state::level::Feature;
 use tokio::time::Instant;
@@ -36,6 +38,7 @@ pub(super) struct ReplicaHealth {
     watch: HealthWatch,
     members: Vec<MemberHealth>,
     incidents: ProblemIncidents,
+    certificates: CertificateIncidents,
     last_comparison: Option<Instant>,
 }
 
@@ -54,7 +57,7 @@ impl Handler<UpdateIncidents> for MonitorActor {
 
     fn handle(&mut self, _: UpdateIncidents, _: &mut Self::Context) -> Self::Result {
         let server = self.server;
-        let ReplicaHealth { members, incidents, .. } = &mut self.health;
+        let ReplicaHealth { members, incidents, certificates, .. } = &mut self.health;
         if members.is_empty() {
             return Box::pin(async {});
         }
@@ -63,11 +66,16 @@ impl Handler<UpdateIncidents> for MonitorActor {
         // delays no incident.
         let state = server.reader.local();
         let changes = incidents.changes(members, &state, server.delays(), Instant::now());
+        let expiries = certificates.changes(members, &state, Instant::now());
         Box::pin(async move {
-            if let Some(changes) = changes
-                && may_propose(server)
-            {
+            if !may_propose(server) {
+                return;
+            }
+            if let Some(changes) = changes {
                 propose(server, changes).await;
+            }
+            for expiry in expiries {
+                propose(server, expiry).await;
             }
         })
     }

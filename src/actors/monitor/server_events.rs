@@ -1,11 +1,11 @@
-//! Proposes the events about this replica's backups, audit file and certificates. Its other
+//! Proposes the events about this replica's backups and audit file. Its other
 //! problems become incidents in `replica_health`.
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
-use muster_log::{FleetEventKind, IncidentKind, Internal, RecordServerEvent, Severity};
+use muster_log::{FleetEventKind, Internal, RecordServerEvent, Severity};
 use muster_replica::health::Check;
-use muster_replica::{CallError, Expiry, Replica};
+use muster_replica::{CallError, Replica};
 use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::level::Feature;
@@ -59,7 +59,7 @@ impl Handler<WriteEvents> for MonitorActor {
 
     fn handle(&mut self, _: WriteEvents, _: &mut Self::Context) -> Self::Result {
         let state = self.server.reader.local();
-        let mut events = self.events.current(&self.server.replica, &state);
+        let mut events = self.events.current(&self.server.replica);
         self.events.recorded.retain(|recorded| events.contains(recorded));
         events.retain(|event| self.events.is_due(event, &state));
 
@@ -73,7 +73,7 @@ impl Handler<WriteEvents> for MonitorActor {
 
 impl ServerEvents {
     /// The events that describe this replica now. An event without a severity ends its incident.
-    fn current(&self, replica: &Replica, state: &State) -> Vec<RecordServerEvent> {
+    fn current(&self, replica: &Replica) -> Vec<RecordServerEvent> {
         let mut events = Vec::new();
         let mut add = |kind: FleetEventKind, name: &str, severity: Severity| {
             events.push(RecordServerEvent {
@@ -98,24 +98,6 @@ impl ServerEvents {
             let severity = if is_failing { Severity::Critical } else { Severity::None };
             add(FleetEventKind::AuditSinkFailed, "", severity);
         }
-
-        let certificates = replica.certificate_expiries();
-        for certificate in &certificates {
-            add(
-                FleetEventKind::CertificateExpiring,
-                certificate.name,
-                expiry_severity(certificate),
-            );
-        }
-        // The incident of a certificate ends when this replica no longer uses the certificate.
-        for incident in state.incidents().open_of(IncidentKind::Certificate) {
-            let problem = incident.problem();
-            let certificate_name = &problem.current;
-            let is_in_use = certificates.iter().any(|used| used.name == *certificate_name);
-            if problem.subject == replica.name() && !is_in_use {
-                add(FleetEventKind::CertificateExpiring, certificate_name, Severity::None);
-            }
-        }
         events
     }
 
@@ -136,16 +118,6 @@ impl ServerEvents {
             // This feature level has no incidents, so only the start of a problem is recorded.
             Some(_) => !is_recorded && event.severity() != Severity::None,
         }
-    }
-}
-
-fn expiry_severity(certificate: &Expiry) -> Severity {
-    if certificate.seconds_left <= certificate.critical_seconds() {
-        Severity::Critical
-    } else if certificate.seconds_left <= certificate.warning_seconds() {
-        Severity::Warning
-    } else {
-        Severity::None
     }
 }
 

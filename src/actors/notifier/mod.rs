@@ -2,9 +2,11 @@
 //!
 //! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
 //! Timers: on the leader, it keeps one task running for each receiver and recipient, so that a slow one
-//! delays no other. On all replicas, it probes the receivers that some replica cannot reach.
+//! delays no other. On all replicas, it probes the receivers that some replica cannot reach,
+//! and reports a lost quorum.
 
 mod delivery;
+mod lost_quorum;
 mod receiver_checks;
 
 use std::collections::BTreeMap;
@@ -25,6 +27,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::delivery::{DeliveryTask, Target};
+use self::lost_quorum::{QuorumWatch, WatchQuorum};
 use self::receiver_checks::{CheckReceivers, ReceiverChecks};
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
@@ -42,6 +45,7 @@ pub struct NotifierActor {
     term: Option<u64>,
     deliveries: BTreeMap<Target, AbortOnDropHandle<()>>,
     checks: ReceiverChecks,
+    quorum: QuorumWatch,
 }
 
 accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
@@ -65,6 +69,7 @@ impl ReplicaActor for NotifierActor {
         // The timers run on all replicas, because a former leader must stop its deliveries.
         self.server.notifier.every(TICK, On::AllReplicas, UpdateDeliveries, self.server, context);
         self.server.notifier.every(TICK, On::AllReplicas, CheckReceivers, self.server, context);
+        self.server.notifier.every(TICK, On::AllReplicas, WatchQuorum, self.server, context);
     }
 }
 
@@ -105,6 +110,7 @@ impl NotifierActor {
             term: None,
             deliveries: BTreeMap::new(),
             checks: ReceiverChecks::default(),
+            quorum: QuorumWatch::default(),
         }
     }
 

@@ -46,7 +46,7 @@ use super::server_dialer::ServerDialer;
 use super::{AgentCredentials, Pachd, RecordError};
 
 /// How long a sync asks the server to wait for a change. The server allows no more.
-const SYNC_WAIT: Duration = Duration::from_secs(25);
+const SYNC_WAIT: Duration = Duration::from_secs(12);
 
 /// The work that can fail. If several tasks fail, the report names the first one in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

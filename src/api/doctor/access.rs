@@ -3,15 +3,13 @@
 use muster_proto::v1::DoctorFinding;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
-use muster_views::group_health::expired_license_problem;
 use muster_views::shell::quote;
 
 use super::{Facts, advice, clusters};
 
 pub(super) fn license(Facts { state, group, .. }: &Facts) -> Vec<DoctorFinding> {
-    if let Some(health) = &group.health
-        && health.problems.contains(&expired_license_problem())
-    {
+    let seconds_left = group.health.as_ref().and_then(|health| health.license_seconds_left);
+    if seconds_left.is_some_and(|seconds| seconds <= 0) {
         let finding = advice(
             "The license has expired.",
             "Enter a new activation code.",

@@ -3,16 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use muster_log::FleetEventKind;
+use muster_log::{FleetEventKind, Incident, ReceiverKind};
 use muster_notifications::problem::Problem;
-use muster_proto::v1::{DoctorFinding, HealthLevel};
+use muster_proto::v1::{DoctorFinding, HealthEffect, HealthFinding, HealthLevel};
+use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::evaluation::resembles_production;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::Route;
-use muster_views::group_health::expired_license_problem;
+use muster_views::group_health::findings;
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
 
@@ -68,30 +69,65 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     findings.collect()
 }
 
+pub(super) fn watchdog(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let enabled = state.receivers().iter().filter(|receiver| !receiver.disabled);
+    let mut kinds = enabled.filter_map(|receiver| Some(receiver.settings.as_ref()?.kind()));
+    if kinds.any(|kind| kind == ReceiverKind::Watchdog) {
+        return Vec::new();
+    }
+    vec![advice(
+        "Nobody would learn that all replicas have stopped.",
+        "Add a watchdog: a service that raises an alarm when Muster's sign of life stays away.",
+        "muster notification add watchdog NAME URL",
+    )]
+}
+
 pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFinding> {
-    let mut health = group.health.clone().unwrap_or_default();
-    // The incident of an expired license has the right severity and remedy.
-    health.problems.retain(|problem| *problem != expired_license_problem());
-    let severity = if health.level() == HealthLevel::Down { "critical" } else { "warning" };
-    let of_group = health.problems.iter().map(|problem| DoctorFinding {
-        severity: severity.to_owned(),
-        ..advice(problem, "This command shows the details.", "muster replica status")
+    let health = group.health.clone().unwrap_or_default();
+    let mut incidents: Vec<_> = state.open_incidents().collect();
+    incidents.sort_by_key(|incident| Reverse(incident.severity()));
+
+    // The health of the group shows a problem sooner than its incident, and so replaces that. The
+    // license has a check of its own.
+    let mut current = health.findings.clone();
+    current.retain(|it| it.effect() != HealthEffect::Notice && it.kind != findings::LICENSE_EXPIRY);
+    let is_about = |incident: &Incident, finding: &HealthFinding| {
+        finding_kind(incident) == Some(finding.kind.as_str())
+    };
+
+    let default_severity = if health.level() == HealthLevel::Down { "critical" } else { "warning" };
+    let of_group = current.iter().map(|finding| {
+        let incident = incidents.iter().find(|incident| is_about(incident, finding));
+        let severity = incident.map_or(default_severity, |it| severity_name(it.severity()));
+        let remedy = match (incident, ProblemKind::with_label(&finding.kind)) {
+            (Some(incident), _) => Problem::of_incident(incident).advice,
+            (None, Some(kind)) => kind.wording().remedy,
+            (None, None) => "This command shows the details.",
+        };
+        DoctorFinding {
+            severity: severity.to_owned(),
+            ..advice(&finding.text, remedy, &finding.command)
+        }
     });
 
-    // The health of the group has these already, and sooner.
-    let repeated = [
-        FleetEventKind::ReplicaProblem,
-        FleetEventKind::MemberUnreachable,
-        FleetEventKind::RestoreQuarantined,
-    ];
-    let mut incidents: Vec<_> =
-        state.open_incidents().filter(|open| !repeated.contains(&open.problem().kind())).collect();
-    incidents.sort_by_key(|incident| Reverse(incident.severity()));
-    let of_incidents = incidents.into_iter().take(FINDINGS_MAX).map(|incident| DoctorFinding {
+    let others = incidents.iter().filter(|it| !current.iter().any(|finding| is_about(it, finding)));
+    let of_incidents = others.take(FINDINGS_MAX).map(|incident| DoctorFinding {
         severity: severity_name(incident.severity()).to_owned(),
-        text: Problem::sentence(&incident, incident.problem(), *now),
-        remedy: Problem::of_incident(&incident).advice.to_owned(),
+        text: Problem::sentence(incident, incident.problem(), *now),
+        remedy: Problem::of_incident(incident).advice.to_owned(),
         command: format!("muster incident describe {}", incident.id),
     });
     of_group.chain(of_incidents).collect()
+}
+
+/// The kind of the finding that describes the same problem as the incident.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most incidents are no part of the health")]
+fn finding_kind(incident: &Incident) -> Option<&'static str> {
+    match incident.problem().kind() {
+        FleetEventKind::MemberUnreachable => Some(findings::REPLICA_ABSENT),
+        FleetEventKind::RestoreQuarantined => Some(findings::QUARANTINE),
+        FleetEventKind::BackupFailed => Some(ProblemKind::BackupsFailing.label()),
+        FleetEventKind::ServerUnregistered => Some(ProblemKind::Unregistered.label()),
+        _ => RecordedProblem::of(incident).map(|problem| problem.kind.label()),
+    }
 }

@@ -16,6 +16,31 @@ use super::{FINDINGS_MAX, Facts, advice, clusters};
 /// With a longer time between two backups, a restore loses too many locks and enrollments.
 const BACKUP_GAP_SECONDS_MAX: i64 = 8 * 24 * 60 * 60;
 
+/// An address that has worked and now fails as a whole is an incident instead.
+pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> Vec<DoctorFinding> {
+    if checked.unreached.is_empty() || checked.failure.is_some() {
+        return Vec::new();
+    }
+
+    let unreached = checked.unreached.join("; ");
+    if checked.is_reached {
+        return vec![advice(
+            &format!("A part of the public address does not lead to Muster ({unreached})."),
+            "Repair the proxy or the host with that IP address, or remove it from the DNS.",
+            "",
+        )];
+    }
+    vec![advice(
+        &format!(
+            "This replica has never reached the public address ({unreached}), so nobody watches it \
+             or its certificate."
+        ),
+        "Check the proxy and the DNS, and let the replicas connect to that address. If your network \
+         forbids that, watch it by other means, and use --ignore public_address.",
+        "",
+    )]
+}
+
 pub(super) fn voters(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
     if group.replicas.iter().filter(|replica| replica.voter).count() >= 3 {
         return Vec::new();

@@ -7,6 +7,7 @@ mod availability;
 
 use muster_config::Config;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
+use muster_replica::health::PublicAddress;
 use muster_replica::{Call, CallError};
 use muster_state::{LogTime, State, rpcs};
 use muster_views::effects::clusters_text;
@@ -25,6 +26,7 @@ struct Facts {
     group: GroupStatus,
     /// The addresses in use that lead to a single replica.
     single_addresses: Vec<String>,
+    public_address: PublicAddress,
 }
 
 struct Check {
@@ -44,8 +46,10 @@ const CHECKS: &[Check] = &[
     Check { name: "voters", goal: "The group survives the loss of a replica", find: availability::voters },
     Check { name: "zones", goal: "The voters are not known to share one zone", find: availability::zones },
     Check { name: "addresses", goal: "No managed cluster depends on one replica", find: availability::addresses },
+    Check { name: "public_address", goal: "No part of a public address is known to fail", find: availability::public_address },
     Check { name: "backups", goal: "All replicas see a recent backup", find: availability::backups },
     Check { name: "receivers", goal: "Problems of Muster reach somebody", find: alerts::receivers },
+    Check { name: "watchdog", goal: "A stop of all replicas reaches somebody", find: alerts::watchdog },
     Check { name: "losses", goal: "The loss of each cluster reaches somebody", find: alerts::losses },
     Check { name: "tiers", goal: "No tier only resembles production", find: alerts::tiers },
     Check { name: "problems", goal: "No problem is open", find: alerts::problems },
@@ -62,7 +66,9 @@ pub(crate) async fn examine(
     state.check_access(Some(&call.caller), rpcs::FLEET_READ, now).map_err(CallError::Rejected)?;
 
     let single_addresses = availability::single_addresses(&state, &group).await;
-    let facts = Facts { config: &server.config, state, now, group, single_addresses };
+    let public_address = server.replica.public_address();
+    let facts =
+        Facts { config: &server.config, state, now, group, single_addresses, public_address };
     let checks =
         admission.search(call, move |_| CHECKS.iter().map(|check| check.run(&facts)).collect());
     Ok(DoctorResponse { checks: checks.await? })

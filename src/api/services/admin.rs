@@ -28,6 +28,7 @@ impl AdminService {
         let read = self.server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
         Discovery {
             group: replica.group_id().to_string(),
+            name: replica.name().to_owned(),
             has_quorum: read.is_ok(),
             is_ready: replica.unready_reason().is_none(),
             replicas: replica.api_addresses(),

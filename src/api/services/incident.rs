@@ -6,6 +6,7 @@ use muster_actors::context::ServerContext;
 use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
 use muster_notifications::cloud_event::change_name;
 use muster_notifications::problem::Problem;
+use muster_notifications::summary::{About, Summary};
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, AcknowledgeIncidentsResponse, DescribeIncidentRequest,
     DescribeIncidentResponse, FleetIncident, IncidentAcknowledgement, IncidentCount,
@@ -13,6 +14,7 @@ use muster_proto::v1::{
     incident_server,
 };
 use muster_replica::StateRead;
+use muster_replica::health::Concern;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
 use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
@@ -20,7 +22,9 @@ use muster_state::level::Feature;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::bit_of;
 use muster_state::{LogTime, State};
+use muster_views::shell::quote;
 use tonic::{Request, Response, Status};
+use url::form_urlencoded;
 
 use super::fleet::event_message;
 use crate::middleware::admission::RequestAdmission;
@@ -67,7 +71,7 @@ impl incident_server::Incident for IncidentService {
         let now = state.time().max(self.server.now());
         let response = DescribeIncidentResponse {
             incident: Some(incident_message(incident, now)),
-            timeline: incident.updates.iter().map(timeline_entry).collect(),
+            timeline: incident.updates.iter().map(|it| timeline_entry(incident, it)).collect(),
             deliveries: state.receivers().iter().filter_map(|it| delivery(incident, it)).collect(),
             time: now.to_proto(),
         };
@@ -187,7 +191,12 @@ fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
 fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
     let event = incident.problem();
     let problem = Problem::of_incident(incident);
+    let Summary { title, about } = Summary::of(incident);
+    let (page, command) = page_and_command(&about);
     FleetIncident {
+        title,
+        page,
+        command,
         id: incident.id,
         alert: problem.alert.to_owned(),
         problem: problem.title.to_owned(),
@@ -212,9 +221,43 @@ fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
     }
 }
 
-fn timeline_entry(update: &IncidentUpdate) -> IncidentTimelineEntry {
+/// Where the console and the command line show the thing that an incident is about.
+fn page_and_command(about: &About) -> (String, String) {
+    let page = |path: &str, key: &str, value: &str| {
+        let query =
+            form_urlencoded::Serializer::new(String::new()).append_pair(key, value).finish();
+        format!("/console/{path}?{query}")
+    };
+    let fixed =
+        |path: &str, command: &str| (format!("/console/{path}"), format!("muster {command}"));
+
+    match about {
+        About::Cluster(id) => {
+            (page("cluster", "id", id), format!("muster fleet describe {}", quote(id)))
+        }
+        About::Region(region) if region.is_empty() => fixed("clusters", "fleet list"),
+        About::Region(region) => (
+            page("clusters", "region", region),
+            format!("muster fleet list --region={}", quote(region)),
+        ),
+        About::Part(Concern::Directory, id) => (
+            page("users/directory", "connector", id),
+            format!("muster directory describe {}", quote(id)),
+        ),
+        About::Part(Concern::Replica, _) => fixed("replicas", "replica list"),
+        About::Part(Concern::Connector, _) => fixed("identity", "idp list-connector"),
+        About::Part(Concern::Receiver, _) => fixed("notifications", "notification list"),
+        About::Part(Concern::Backups, _) => fixed("backups", "backup list"),
+        About::Part(Concern::License, _) => fixed("license", "license get-state"),
+        About::Part(Concern::PublicAddress, _) => fixed("checklist", "doctor"),
+    }
+}
+
+fn timeline_entry(incident: &Incident, update: &IncidentUpdate) -> IncidentTimelineEntry {
     let change = change_name(update.change());
-    IncidentTimelineEntry { change: change.to_owned(), event: Some(event_message(update.event())) }
+    let mut event = event_message(update.event());
+    event.message = Problem::update_sentence(incident, update.event());
+    IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }
 }
 
 /// None if the receiver does not get the incident.

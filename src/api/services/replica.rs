@@ -259,6 +259,7 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         api_port: info.api_port.into(),
         unready: info.unready_reason.is_some(),
         notices: info.notices.iter().map(ToString::to_string).collect(),
+        notice_labels: info.notices.iter().map(|notice| notice.kind.label().to_owned()).collect(),
         state_digest: info
             .state_digest
             .map(|digest| StateDigest { index: digest.index, sha256: hex::encode(digest.sha256) }),

@@ -4,10 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use muster_text::pem::{self, PemError};
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 
 use super::server_certificate::ServerVerifier;
 
@@ -40,6 +43,17 @@ impl TrustedRoots {
     pub fn from_pem(pem: &[u8]) -> Result<TrustedRoots, String> {
         TrustedRoots { all: Arc::new(RootCertStore::empty()), certificates: Arc::default() }
             .with_pem(pem)
+    }
+
+    /// Verifies the chain of a server as a client with these roots would.
+    pub fn verify(&self, chain: &[CertificateDer<'_>], host: &str) -> Result<(), rustls::Error> {
+        let (own, intermediates) =
+            chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        let name = ServerName::try_from(host).map_err(|_| CertificateError::NotValidForName)?;
+        // The verifier cannot be built without any root.
+        let verifier = ServerVerifier::new(Arc::clone(&self.all), Vec::clone(&self.certificates))
+            .map_err(|_| CertificateError::UnknownIssuer)?;
+        verifier.verify_server_cert(own, intermediates, &name, &[], UnixTime::now()).map(drop)
     }
 
     /// These certificates and the certificates in `pem`.
@@ -78,7 +92,6 @@ impl ClientTlsOptions {
 
     pub fn client_config(&self) -> Result<ClientConfig, String> {
         let crypto = rustls::crypto::aws_lc_rs::default_provider();
-        let algorithms = crypto.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(Arc::new(crypto))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?;
@@ -86,7 +99,7 @@ impl ClientTlsOptions {
         let builder = if self.skip_verify {
             builder
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(algorithms)))
+                .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate::default()))
         } else if self.roots.all.is_empty() {
             builder.with_root_certificates(Arc::clone(&self.roots.all))
         } else {
@@ -107,17 +120,31 @@ impl ClientTlsOptions {
 
 /// Accepts every certificate. Only the handshake signature is verified.
 #[derive(Debug)]
-struct AcceptAnyCertificate(WebPkiSupportedAlgorithms);
+pub(super) struct AcceptAnyCertificate {
+    algorithms: WebPkiSupportedAlgorithms,
+    /// The chain of the last handshake, with the server's own certificate first.
+    pub(super) chain: Mutex<Vec<CertificateDer<'static>>>,
+}
+
+impl Default for AcceptAnyCertificate {
+    fn default() -> AcceptAnyCertificate {
+        let crypto = rustls::crypto::aws_lc_rs::default_provider();
+        let algorithms = crypto.signature_verification_algorithms;
+        AcceptAnyCertificate { algorithms, chain: Mutex::default() }
+    }
+}
 
 impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let chain = std::iter::once(own).chain(intermediates);
+        *self.chain.lock() = chain.map(|certificate| certificate.clone().into_owned()).collect();
         Ok(ServerCertVerified::assertion())
     }
 
@@ -127,7 +154,7 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0)
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -136,11 +163,11 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0)
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 

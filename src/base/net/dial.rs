@@ -19,6 +19,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tower::service_fn;
 
 use super::address::{Address, DEFAULT_PORT};
+use super::failover::ProxyAnswer;
 use super::outbound;
 use super::server_certificate::ServerVerifier;
 
@@ -85,22 +86,25 @@ pub enum DialError {
         /// The error of the last attempt.
         reason: String,
     },
+    #[error("no server answers at {address}: {answer}")]
+    OnlyProxy { address: Address, answer: ProxyAnswer },
 }
 
 impl DialError {
     /// The error of the last attempt.
-    pub fn reason(&self) -> &str {
+    pub fn reason(&self) -> String {
         match self {
             DialError::InvalidOptions { reason, .. }
             | DialError::Untrusted { reason, .. }
-            | DialError::TimedOut { reason, .. } => reason,
-            DialError::NoAddress => "no address is given",
+            | DialError::TimedOut { reason, .. } => reason.clone(),
+            DialError::OnlyProxy { answer, .. } => answer.to_string(),
+            DialError::NoAddress => self.to_string(),
         }
     }
 
     /// Whether another attempt would fail in the same way.
     pub(super) fn is_permanent(&self) -> bool {
-        !matches!(self, DialError::TimedOut { .. })
+        !matches!(self, DialError::TimedOut { .. } | DialError::OnlyProxy { .. })
     }
 }
 
@@ -168,7 +172,7 @@ async fn connect_if(
         let mut pause = Duration::from_millis(100);
         loop {
             match connect_once(address, roots, route.clone()).await {
-                Err(error) if !error.is_permanent() => error.reason().clone_into(&mut reason),
+                Err(error) if !error.is_permanent() => reason = error.reason(),
                 result => return result,
             }
             on_failure(&reason);
@@ -261,7 +265,7 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
 }
 
 /// The innermost error of the chain, which has the specific reason.
-fn root_cause(error: &tonic::transport::Error) -> String {
+pub(super) fn root_cause(error: &tonic::transport::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(error) = next {

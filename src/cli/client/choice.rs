@@ -264,10 +264,10 @@ impl Choice<'_> {
 
     fn report(&self, server: &Server, origin: &str) {
         let reached = server.replica_address();
-        if server.has_failed_over() {
+        if let Some(reason) = server.reason_of_failover() {
             let given = &server.address;
             output::write_stderr_line(&format!(
-                "warning: {given}{origin} does not serve, using {reached}"
+                "warning: {given}{origin} does not serve, using {reached}: {reason}"
             ));
         }
         if self.invocation.verbose {

@@ -194,10 +194,21 @@ impl Server {
         self.found.as_ref().map_or(&self.address, |found| &found.address)
     }
 
-    pub(super) fn has_failed_over(&self) -> bool {
-        self.found
-            .as_ref()
-            .is_some_and(|found| found.is_after_failure && found.address != self.address)
+    /// Why another address is in use than the first given one, if that has failed.
+    pub(super) fn reason_of_failover(&self) -> Option<&str> {
+        let found = self.found.as_ref().filter(|found| found.address != self.address)?;
+        found.earlier_failure.as_deref()
+    }
+
+    /// For commands that judge the installation. Others do not mention an address that is only slow.
+    pub(crate) fn warn_of_slow_address(&self) {
+        let reached = self.replica_address();
+        if *reached != self.address && self.reason_of_failover().is_none() {
+            let given = &self.address;
+            output::write_stderr_line(&format!(
+                "warning: {given} has not answered within a second, using {reached}"
+            ));
+        }
     }
 
     pub(crate) fn server_id(&self) -> &str {

@@ -20,6 +20,9 @@ use crate::output::{self, Failure};
 /// The additional time of a lookup if the first name server does not respond, see resolv.conf(5).
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(super) const PROXY_HINT: &str =
+    "check that the replicas run, and that the proxy forwards gRPC to them";
+
 /// For what the learnt addresses are kept.
 #[derive(Debug)]
 pub(crate) enum Learning {
@@ -122,6 +125,7 @@ pub(crate) fn failure(error: &DialError, context: Option<&str>) -> Failure {
         DialError::TimedOut { .. } => {
             failure.hint("check the address, or name other replicas with --address A,B,C")
         }
+        DialError::OnlyProxy { .. } => failure.hint(PROXY_HINT),
         DialError::Untrusted { reason, .. } => failure.hint(tls_hint(reason, context)),
         DialError::InvalidOptions { .. } | DialError::NoAddress => failure,
     }
@@ -139,6 +143,9 @@ pub(super) fn pachctl_failure(error: &DialError, context: Option<&str>) -> Failu
             )),
         DialError::Untrusted { address, reason } => {
             failure(address, reason).next_step(tls_hint(reason, context))
+        }
+        DialError::OnlyProxy { address, answer } => {
+            failure(address, &answer.to_string()).hint(PROXY_HINT)
         }
         DialError::InvalidOptions { address, reason } => failure(address, reason),
         DialError::NoAddress => Failure::pachctl(error.to_string()),

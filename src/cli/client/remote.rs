@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use muster_base::net::dial::TrustedCertificates;
+use muster_base::net::failover::ProxyAnswer;
 use muster_text::file_name;
 use muster_text::pem::PemError;
 use tonic::{Code, Status};
@@ -82,6 +83,9 @@ pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure 
         // The text of tonic for a connection that broke before the response.
         Code::Unknown if status.message() == "transport error" => {
             failure.hint("the connection broke: check whether the change was made, then retry")
+        }
+        Code::Unavailable if ProxyAnswer::behind(status).is_some() => {
+            failure.hint(super::dial::PROXY_HINT).no_response()
         }
         Code::Unavailable => failure.hint("check muster status, then retry"),
         Code::Unauthenticated => {

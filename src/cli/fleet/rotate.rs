@@ -115,8 +115,9 @@ fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<
     };
     check_found(Some(filter), &found)?;
     if plan.clusters == 0 {
-        return Err(Failure::new(format!("no agent manages {}", skipped.text()))
-            .hint("muster fleet enrollment-token create --cluster ID prints how to enroll a cluster"));
+        return Err(Failure::new(format!("no agent manages {}", skipped.text())).hint(
+            "muster fleet enrollment-token create --cluster ID prints how to enroll a cluster",
+        ));
     }
     Ok(())
 }

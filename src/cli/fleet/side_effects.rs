@@ -28,7 +28,9 @@ impl SpelledOut {
 
     fn is_surprise(&self, effect: &Effect) -> bool {
         match effect.kind() {
-            EffectKind::RolesBegin | EffectKind::RolesEnd | EffectKind::RolesMayEnd => !self.policies.contains(&effect.name),
+            EffectKind::RolesBegin | EffectKind::RolesEnd | EffectKind::RolesMayEnd => {
+                !self.policies.contains(&effect.name)
+            }
             EffectKind::RoutingEnds => !self.receivers.contains(&effect.name),
             EffectKind::MaintenanceBegins => !self.maintenance.contains(&effect.name),
             EffectKind::IncidentsEnd => !self.silences,

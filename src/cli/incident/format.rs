@@ -5,7 +5,7 @@ use muster_proto::v1::{
     ListIncidentsResponse,
 };
 use muster_text::format_duration;
-use muster_views::fleet::{marked_labels, marked_region_of_incident};
+use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -36,12 +36,18 @@ pub(super) fn format_list(response: &ListIncidentsResponse) -> String {
 fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
     let times = incident.opened_at.zip(incident.resolved_at);
     let lasted = times.map(|(start, end)| format_duration(milliseconds_between(&start, &end)));
+    // The title of an incident about Muster names its subject. An earlier release sends no title.
+    let (problem, subject) = if is_about_cluster(incident) || incident.title.is_empty() {
+        (incident.problem.clone(), shorten(&incident.subject))
+    } else {
+        (incident.title.clone(), String::new())
+    };
     [
         if incident.id == 0 { "-".to_owned() } else { incident.id.to_string() },
         incident.severity.clone(),
         state_name(incident).to_owned(),
-        incident.problem.clone(),
-        or_dash(&shorten(&incident.subject)),
+        problem,
+        or_dash(&subject),
         or_dash(&incident.region),
         ago(incident.opened_at.as_ref(), now),
         ago(incident.resolved_at.as_ref(), now),
@@ -121,6 +127,7 @@ fn property_lines(
         ("labels", marked_labels(&incident.labels, &incident.reported_labels)),
         ("address", incident.address.clone()),
         ("next step", next_step.to_owned()),
+        ("see also", incident.command.clone()),
     ];
     lines.retain(|(_, value)| !value.is_empty());
     lines
@@ -176,6 +183,7 @@ fn incident_json(incident: &FleetIncident) -> Value {
         "severity": incident.severity,
         "alert": incident.alert,
         "problem": incident.problem,
+        "title": incident.title,
         "subject": incident.subject,
         "message": incident.message,
         "next_step": incident.next_step,

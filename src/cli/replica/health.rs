@@ -7,9 +7,12 @@ use serde_json::{Value, json};
 
 use crate::output::{Exit, Failure};
 
-/// The health in a response. An older release sends none, so it is evaluated here.
+/// The health in a response. An older release sends none, or no findings, so it is evaluated here.
 pub fn health_of(group: &GroupStatus) -> GroupHealth {
-    group.health.clone().unwrap_or_else(|| group_health::evaluate(group))
+    let is_complete = |health: &GroupHealth| {
+        health.findings.len() >= health.problems.len() + health.notices.len()
+    };
+    group.health.clone().filter(is_complete).unwrap_or_else(|| group_health::evaluate(group))
 }
 
 pub(crate) fn level_name(health: &GroupHealth) -> &'static str {

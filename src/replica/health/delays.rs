@@ -47,6 +47,27 @@ impl Delays {
         (self.grace * 2).max(Duration::from_secs(10))
     }
 
+    /// 10 min within which the bad times of a problem are added up.
+    pub(super) fn window(self) -> Duration {
+        5 * self.incident()
+    }
+
+    /// 5 min without a problem until it counts as ended, if it has come more than once.
+    pub(super) fn steadiness(self) -> Duration {
+        self.window() / 2
+    }
+
+    /// 2 min without a leader until the first replica tells the receivers. Each further `position`
+    /// waits 20 s longer, and tells only those that have not been told.
+    pub fn quorum_alarm(self, position: usize) -> Duration {
+        self.incident() + 2 * self.leadership() * u32::try_from(position).unwrap_or(0)
+    }
+
+    /// 1 min between two checks of something that works.
+    pub fn routine(self) -> Duration {
+        self.grace.max(Duration::from_secs(2))
+    }
+
     /// 15 min between two steps of a rolling change of settings.
     pub(super) fn rolling_change(self) -> Duration {
         (self.grace * 15).max(Duration::from_secs(15))

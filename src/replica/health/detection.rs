@@ -9,16 +9,17 @@ use muster_cluster::group::GroupStatus;
 use muster_log::IncidentKind;
 use muster_state::State;
 
-use super::{MemberHealth, Problem, ProblemKind as Kind};
+use super::Surroundings;
+use super::{Problem, ProblemKind as Kind};
 use crate::Replica;
 
 /// An election must not remove all endpoints from the load balancer.
 const LEADERLESS_MAX: Duration = Duration::from_secs(15);
+/// The same, if the other voters serve or cannot be reached at all. That is no election.
+const LEFT_BEHIND_MAX: Duration = Duration::from_secs(3);
 const UNHEARD_MAX: Duration = Duration::from_secs(3);
 const API_TICK_AGE_MAX: Duration = Duration::from_secs(5);
 const LAG_MAX: u64 = 10_000;
-/// The maximum difference between this machine's clock and the group's time, in milliseconds.
-pub const CLOCK_SKEW_MAX_MS: i64 = 1_000;
 
 impl Replica {
     pub(super) fn process_problems(&self) -> Vec<Problem> {
@@ -95,37 +96,23 @@ impl Replica {
         }
         problems
     }
-
-    pub(super) fn clock_problem(
-        &self,
-        status: &GroupStatus,
-        peers: &[MemberHealth],
-    ) -> Option<Problem> {
-        if let Some(clocks) = status.unaccepted_clock {
-            let text = format!(
-                "the clocks of the voters say {}, more than a week ahead of the group's time, so \
-                 new ID tokens have already expired: if the clocks are right, run muster replica \
-                 configure --accept-clock with a time shortly after the present",
-                prost_types::Timestamp { nanos: 0, ..clock::to_message(clocks) }
-            );
-            return Some(Problem::new(Kind::TimeBehind, text));
-        }
-
-        let ahead_ms = self.clock_ahead();
-        let is_group_behind = peers.iter().any(|peer| peer.has_kind(Kind::TimeBehind));
-        if ahead_ms.abs() <= CLOCK_SKEW_MAX_MS || is_group_behind {
-            return None;
-        }
-        let seconds = ahead_ms.unsigned_abs() / 1000;
-        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        let text = format!(
-            "the machine's clock is {seconds} s {direction} the group's time: correct the clock"
-        );
-        Some(Problem::new(Kind::ClockSkew, text))
-    }
 }
 
-pub(super) fn contact_problems(status: &GroupStatus) -> Vec<Problem> {
+pub(super) fn time_problem(status: &GroupStatus) -> Option<Problem> {
+    let clocks = status.unaccepted_clock?;
+    let text = format!(
+        "the clocks of the voters say {}, more than a week ahead of the group's time, so new ID \
+         tokens have already expired: if the clocks are right, run muster replica configure \
+         --accept-clock with a time shortly after the present",
+        prost_types::Timestamp { nanos: 0, ..clock::to_message(clocks) }
+    );
+    Some(Problem::new(Kind::TimeBehind, text))
+}
+
+pub(super) fn contact_problems(
+    status: &GroupStatus,
+    surroundings: Option<&Surroundings>,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
     if status.superseded {
         let text = "superseded: a copy of the data folder was started later, so peers reject this \
@@ -134,7 +121,9 @@ pub(super) fn contact_problems(status: &GroupStatus) -> Vec<Problem> {
     }
 
     let leads = status.leader == Some(status.me);
-    let has_leader = leads || status.leader_age.is_some_and(|age| age <= LEADERLESS_MAX);
+    let is_left_behind = surroundings.is_some_and(Surroundings::may_serve_without_this_replica);
+    let age_max = if is_left_behind { LEFT_BEHIND_MAX } else { LEADERLESS_MAX };
+    let has_leader = leads || status.leader_age.is_some_and(|age| age <= age_max);
     if !has_leader {
         problems.push(Problem::new(Kind::NoLeader, "no leader"));
     } else if status.time_since_leader_contact > UNHEARD_MAX {
@@ -159,7 +148,13 @@ pub(super) fn disk_problems(status: &GroupStatus) -> Vec<Problem> {
     if status.disk == DiskHealth::Full {
         problems.push(Problem::new(Kind::DiskFull, "disk full: free some space"));
     } else if status.disk == DiskHealth::Low {
-        problems.push(Problem::new(Kind::DiskLow, "little free disk space: free some space"));
+        let text = "little free disk space: free some space; logins and new clusters fail if no \
+                    voter has more";
+        problems.push(Problem::new(Kind::DiskLow, text));
+    } else if status.is_disk_filling {
+        let text = "disk space is running out: free some space, because logins and new clusters \
+                    will fail when the disks of all voters are almost full";
+        problems.push(Problem::new(Kind::DiskFilling, text));
     }
 
     // A very slow disk seems to stall during each write, which must not toggle the readiness.

@@ -10,18 +10,22 @@ use muster_state::incidents::IncidentExt as _;
 use tokio::time::Instant;
 
 use super::kinds::Alarm;
-use super::{Delays, MemberHealth, Problem, ProblemKind};
+use super::{Delays, Episodes, MemberHealth, Problem, ProblemKind};
 
 /// The timers of one leader, by the subjects of incidents.
 #[derive(Default)]
 pub struct ProblemIncidents {
-    wanted_since: BTreeMap<(String, Severity), Instant>,
-    absent_since: BTreeMap<String, Instant>,
+    /// When each incident that is not open was wanted.
+    wanted: BTreeMap<(String, Severity), Episodes>,
+    /// When each problem was present, for the end of its incident.
+    present: BTreeMap<String, Episodes>,
 }
 
-/// An incident that opens if its problem lasts for the delay.
+/// An incident that opens if its problem is present for the delay, within one window.
 struct Wanted {
     incident: LastingProblem,
+    /// The subject that it would have if all replicas had the problem.
+    common_subject: String,
     delay: Duration,
 }
 
@@ -46,9 +50,8 @@ impl ProblemIncidents {
             }
         }
 
-        let mut changes =
-            RecordProblems { lasting: self.due(wanted, state, now), ..Default::default() };
-        let absent_before = std::mem::take(&mut self.absent_since);
+        let mut changes = RecordProblems::default();
+        let mut remaining = Vec::new();
         for incident in state.incidents().open_of(IncidentKind::ReplicaProblem) {
             let subject = &incident.subject;
             let mut concerned =
@@ -57,18 +60,23 @@ impl ProblemIncidents {
                 changes.removed.push(subject.clone());
                 continue;
             }
-            // A replica that says nothing has not recovered.
-            if present.contains(subject) || !concerned.any(|member| member.has_reported) {
-                continue;
-            }
 
-            let since = absent_before.get(subject).copied().unwrap_or(now);
-            self.absent_since.insert(subject.clone(), since);
-            if now - since >= delays.recovery() {
-                changes.ended.push(subject.clone());
+            // A replica that says nothing has not recovered. Nor is anything known after a start.
+            if !concerned.any(|member| member.has_reported) || !self.present.contains_key(subject) {
+                present.insert(subject.clone());
             }
+            remaining.push(subject);
         }
+
+        observe(&mut self.present, &present, delays, now);
+        changes.ended =
+            remaining.into_iter().filter(|it| self.has_settled(it, delays, now)).cloned().collect();
+        changes.lasting = self.due(wanted, state, delays, now);
         (changes != RecordProblems::default()).then_some(changes)
+    }
+
+    fn has_settled(&self, subject: &str, delays: Delays, now: Instant) -> bool {
+        self.present.get(subject).is_none_or(|episodes| episodes.has_settled(now, delays))
     }
 
     /// The incidents that have been wanted for long enough, and are not open with their severity.
@@ -76,25 +84,53 @@ impl ProblemIncidents {
         &mut self,
         wanted: BTreeMap<String, Wanted>,
         state: &State,
+        delays: Delays,
         now: Instant,
     ) -> Vec<LastingProblem> {
-        let wanted_before = std::mem::take(&mut self.wanted_since);
-        let mut due = Vec::new();
-        for (subject, Wanted { incident, delay }) in wanted {
-            let open = state.incidents().find_open(IncidentKind::ReplicaProblem, &subject);
-            if open.is_some_and(|open| open.severity() == incident.severity()) {
-                continue;
-            }
+        let key_of =
+            |wanted: &Wanted| (wanted.incident.subject.clone(), wanted.incident.severity());
+        let keys = wanted.values().map(key_of).collect();
+        observe(&mut self.wanted, &keys, delays, now);
+        // Bad time that an incident has reported must not open the next one.
+        self.wanted.retain(|(subject, severity), _| {
+            let open = state.incidents().find_open(IncidentKind::ReplicaProblem, subject);
+            open.is_none_or(|open| open.severity() != *severity)
+        });
 
-            let key = (subject, incident.severity());
-            let since = wanted_before.get(&key).copied().unwrap_or(now);
-            self.wanted_since.insert(key, since);
-            if now - since >= delay {
-                due.push(incident);
+        let mut due = Vec::new();
+        for wanted in wanted.into_values() {
+            let Some(episodes) = self.wanted.get(&key_of(&wanted)) else { continue };
+            // Replicas notice the start and the end of a common problem some seconds apart. Those
+            // seconds must not add up to an incident about one of them.
+            let may_be_common = wanted.incident.subject != wanted.common_subject
+                && !self.has_settled(&wanted.common_subject, delays, now);
+            let time = if may_be_common {
+                episodes.unbroken_time()
+            } else {
+                episodes.bad_time(now, delays)
+            };
+            if time >= wanted.delay {
+                due.push(wanted.incident);
             }
         }
         due
     }
+}
+
+/// Notes which problems are present now, and forgets those that have been absent for a whole window.
+fn observe<K: Clone + Ord>(
+    problems: &mut BTreeMap<K, Episodes>,
+    present: &BTreeSet<K>,
+    delays: Delays,
+    now: Instant,
+) {
+    for key in present {
+        problems.entry(key.clone()).or_default().note_present(now);
+    }
+    for (_, episodes) in problems.iter_mut().filter(|(key, _)| !present.contains(key)) {
+        episodes.note_absent(now, delays);
+    }
+    problems.retain(|_, episodes| !episodes.is_empty());
 }
 
 fn incident_for(
@@ -106,9 +142,14 @@ fn incident_for(
     if is_consequence(problem.kind, member) {
         return None;
     }
-    let mut voters = members.iter().filter(|member| member.is_voter && member.has_reported);
-    let have_all = voters
-        .all(|voter| voter.problems.iter().any(|own| own.subject(None) == problem.subject(None)));
+    let common_subject = problem.subject(None);
+    let voters = members.iter().filter(|member| member.is_voter && member.has_reported);
+    let degrees: Option<Vec<&Problem>> = voters
+        .map(|voter| voter.problems.iter().find(|own| own.subject(None) == common_subject))
+        .collect();
+    let have_all = degrees.is_some();
+    let is_outage = degrees.iter().flatten().all(|it| it.kind.rule().alarm != Alarm::Forecast);
+    let is_common = degrees.is_some_and(|degrees| degrees.len() > 1);
 
     let delays = if problem.kind == ProblemKind::ConnectorFailing {
         delays.for_connectors()
@@ -119,28 +160,37 @@ fn incident_for(
     let (replica, severity, delay) = match problem.kind.rule().alarm {
         Alarm::Notice | Alarm::Status => return None,
         Alarm::WarningUnlessAll if have_all => return None,
-        Alarm::Outage if have_all => (None, Severity::Critical, delays.incident()),
-        Alarm::Warning | Alarm::WarningUnlessAll | Alarm::Outage => {
+        Alarm::Outage if have_all && is_outage => (None, Severity::Critical, delays.incident()),
+        Alarm::Warning | Alarm::Forecast | Alarm::Outage if is_common => {
+            (None, Severity::Warning, delays.incident())
+        }
+        Alarm::Warning | Alarm::Forecast | Alarm::WarningUnlessAll | Alarm::Outage => {
             (own, Severity::Warning, delays.incident())
         }
+        Alarm::GroupOutage => (None, Severity::Critical, delays.incident()),
         Alarm::LateWarning => (own, Severity::Warning, 2 * delays.incident()),
         Alarm::Critical => (own, Severity::Critical, Duration::ZERO),
         Alarm::GroupCritical => (None, Severity::Critical, delays.leadership()),
         Alarm::GroupWarning => (None, Severity::Warning, delays.leadership()),
     };
 
+    let is_about_group = matches!(
+        problem.kind.rule().alarm,
+        Alarm::GroupCritical | Alarm::GroupWarning | Alarm::GroupOutage
+    );
+    let place = if replica.is_none() && !is_about_group { "all replicas: " } else { "" };
     let mut incident = LastingProblem {
         subject: problem.subject(replica),
         replica: replica.unwrap_or_default().to_owned(),
         label: problem.kind.label().to_owned(),
-        text: problem.text.clone(),
+        text: format!("{place}{}", problem.text),
         severity: severity.into(),
         connector: String::new(),
     };
     if problem.kind == ProblemKind::ConnectorFailing && replica.is_none() {
         incident.connector.clone_from(&problem.object);
     }
-    Some(Wanted { incident, delay })
+    Some(Wanted { incident, common_subject, delay })
 }
 
 /// Whether a wrong data key explains the problem. That incident has the right remedy.
@@ -160,7 +210,9 @@ mod tests {
     use muster_log::{Caller, Command, Internal, caller, command};
     use muster_state::{LogTime, level};
 
-    use super::ProblemKind::{DiskFull, DiskLow, ReceiverUnreachable};
+    use super::ProblemKind::{
+        ConnectorFailing, DiskFilling, DiskFull, DiskLow, DiskSlow, ReceiverUnreachable,
+    };
     use super::*;
 
     struct Leader {
@@ -217,6 +269,47 @@ mod tests {
         leader.incidents = ProblemIncidents::default();
         assert_eq!(leader.observe(300, &silent), OPEN);
         assert_eq!(leader.observe(31, &group(&[], &[])), "");
+    }
+
+    #[test]
+    fn a_problem_that_comes_and_goes_is_one_incident_until_it_stays_away() {
+        const OPEN: &str = "1 Critical all replicas: connector_failing";
+        let mut leader = Leader::new();
+        let minute_of_failure = |leader: &mut Leader| {
+            // The first replica notices both changes earlier, which is no problem of its own.
+            leader.observe(15, &group(&[ConnectorFailing], &[]));
+            leader.observe(45, &group(&[ConnectorFailing], &[ConnectorFailing]));
+            leader.observe(15, &group(&[ConnectorFailing], &[]));
+            leader.observe(45, &group(&[], &[]))
+        };
+        assert_eq!(minute_of_failure(&mut leader), "");
+        assert_eq!(minute_of_failure(&mut leader), "");
+        for _ in 0..20 {
+            assert_eq!(minute_of_failure(&mut leader), OPEN);
+        }
+
+        assert_eq!(leader.observe(200, &group(&[], &[])), OPEN);
+        assert_eq!(leader.observe(60, &group(&[], &[])), "");
+        assert_eq!(minute_of_failure(&mut leader), "");
+    }
+
+    #[test]
+    fn rare_and_short_problems_open_no_incident() {
+        let mut leader = Leader::new();
+        for _ in 0..20 {
+            assert_eq!(leader.observe(30, &group(&[DiskSlow], &[])), "");
+            leader.observe(240, &group(&[], &[]));
+        }
+    }
+
+    #[test]
+    fn disks_that_fill_together_are_one_warning_which_becomes_critical() {
+        let mut leader = Leader::new();
+        let warning = "1 Warning all replicas: disk_space";
+        assert_eq!(leader.observe(121, &group(&[DiskFilling], &[DiskFilling])), warning);
+        assert_eq!(leader.observe(300, &group(&[DiskLow], &[DiskFilling])), warning);
+        let critical = "1 Critical all replicas: disk_space";
+        assert_eq!(leader.observe(121, &group(&[DiskLow], &[DiskLow])), critical);
     }
 
     #[test]

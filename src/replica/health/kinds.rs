@@ -20,7 +20,10 @@ pub(super) enum Alarm {
     Notice,
     /// The group is degraded. The problem is intended, or an incident of another kind covers it.
     Status,
+    /// A warning. If all replicas have the problem, they share one incident.
     Warning,
+    /// A warning about what will fail. Until then, the group counts as healthy.
+    Forecast,
     /// A warning after a longer time, because the problem often ends by itself.
     LateWarning,
     /// If all replicas have it, the cause is at the destination, which has its own incident.
@@ -31,6 +34,8 @@ pub(super) enum Alarm {
     /// One critical incident for the group, whichever replicas report it.
     GroupCritical,
     GroupWarning,
+    /// As `GroupCritical`, but only after the usual time, because a restart elsewhere can cause it.
+    GroupOutage,
 }
 
 pub(super) struct Rule {
@@ -95,8 +100,14 @@ kinds! {
     PreviousKeyUsed: "previous_key_used", Ready, NONE, Status;
     DiskFull: "disk_full", Ready, FAILS_ALL_REQUESTS, Outage;
     DiskLow: "disk_low", Ready, FAILS_SOME_REQUESTS, Outage;
+    DiskFilling: "disk_filling", Ready, NONE, Forecast;
     DiskSlow: "disk_slow", UnreadyIfMostServe, DELAYS_REQUESTS, Warning;
     ConnectorFailing: "connector_failing", UnreadyIfMostServe, MINOR, Outage;
+    /// The check of a connector fails with an error that successful logins have disproved.
+    ConnectorCheckUnreliable: "connector_check_unreliable", Ready, NONE, Notice;
+    /// No replica gets an answer at the address of the clients, although they did before.
+    PublicAddressFailing: "public_address_failing", Ready, NONE, GroupOutage;
+    PublicCertificateInvalid: "public_certificate_invalid", Ready, NONE, GroupCritical;
     /// A process with a copy of a member's data folder keeps calling.
     CopyRunning: "copy_running", Ready, NONE, GroupWarning;
     /// The same for a folder that has gone back in time, while no original answers.
@@ -142,11 +153,15 @@ impl ProblemKind {
         self.rule().label
     }
 
+    pub fn with_label(label: &str) -> Option<ProblemKind> {
+        ProblemKind::ALL.iter().copied().find(|kind| kind.label() == label)
+    }
+
     /// Its name in the subject of an incident. Degrees of one problem share an incident.
     #[expect(clippy::wildcard_enum_match_arm, reason = "most problems have one degree")]
     pub(super) fn topic(self) -> &'static str {
         match self {
-            Self::DiskFull | Self::DiskLow => "disk_space",
+            Self::DiskFull | Self::DiskLow | Self::DiskFilling => "disk_space",
             Self::DiskStalled | Self::DiskSlow => "disk_speed",
             Self::LicenseUndecryptable | Self::SecretsUndecryptable => "data_key",
             Self::Lagging | Self::LogStuck => "replication",

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
+use super::certificates::ExpiringCertificate;
+use super::clocks::ClockReport;
 use super::kinds::Readiness;
 use super::{Problem, ProblemKind};
 
@@ -27,6 +29,7 @@ pub struct StateDigest {
 #[derive(Clone, Debug, Default)]
 pub struct MemberHealth {
     pub(super) name: String,
+    pub(super) region: String,
     pub(super) is_voter: bool,
     /// It answers this replica's messages.
     pub(super) responds: bool,
@@ -36,6 +39,22 @@ pub struct MemberHealth {
     pub(super) settings: SharedSettings,
     pub(super) digest: Option<StateDigest>,
     pub(super) api_port: u16,
+    /// `None` for a release that reports none.
+    pub(super) observations: Option<Observations>,
+}
+
+/// What only a comparison of all members turns into a problem or an incident.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Observations {
+    #[prost(message, required, tag = "1")]
+    pub(super) clock: ClockReport,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) expiring: Vec<ExpiringCertificate>,
+    #[prost(bool, tag = "3")]
+    pub(super) reaches_public_address: bool,
+    /// The IDs of the receivers that it has told of a lost quorum.
+    #[prost(uint64, repeated, tag = "4")]
+    pub(super) alerted_receivers: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -48,6 +67,8 @@ struct Bulletin {
     digest: Option<StateDigest>,
     #[prost(uint32, tag = "4")]
     api_port: u32,
+    #[prost(message, optional, tag = "5")]
+    observations: Option<Observations>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -72,6 +93,7 @@ impl MemberHealth {
             settings: self.settings.clone(),
             digest: self.digest.clone(),
             api_port: self.api_port.into(),
+            observations: self.observations.clone(),
         };
         bulletin.encode_to_vec().into()
     }
@@ -82,9 +104,10 @@ impl MemberHealth {
         self.has_reported = true;
         self.settings = bulletin.settings;
         self.digest = bulletin.digest;
+        self.observations = bulletin.observations;
         self.api_port = bulletin.api_port.try_into().unwrap_or_default();
         for ReportedProblem { label, object, text } in bulletin.problems {
-            if let Some(&kind) = ProblemKind::ALL.iter().find(|kind| kind.label() == label) {
+            if let Some(kind) = ProblemKind::with_label(&label) {
                 self.problems.push(Problem { kind, object, text });
             }
         }
@@ -92,6 +115,20 @@ impl MemberHealth {
 
     pub fn has(&self, problem: &Problem) -> bool {
         self.problems.iter().any(|own| own.is_same(problem))
+    }
+
+    pub fn reaches_public_address(&self) -> bool {
+        self.observations.as_ref().is_some_and(|own| own.reaches_public_address)
+    }
+
+    /// Whether it has told this receiver of a lost quorum.
+    pub fn has_alerted(&self, receiver: u64) -> bool {
+        self.observations.as_ref().is_some_and(|own| own.alerted_receivers.contains(&receiver))
+    }
+
+    /// Whether it could report a lost quorum, and would do so before the replica with this name.
+    pub fn alerts_before(&self, name: &str) -> bool {
+        self.observations.is_some() && self.name.as_str() < name
     }
 
     pub(super) fn has_kind(&self, kind: ProblemKind) -> bool {

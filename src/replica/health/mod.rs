@@ -7,11 +7,14 @@
 //!                                 └─► status, console, metrics
 //! ```
 //!
-//! `kinds.rs` has one row for each kind of problem.
+//! `kinds.rs` has one row for each kind of problem, and `wording.rs` its title and remedy.
 
+mod certificates;
+mod clocks;
 mod copies;
 mod delays;
 mod detection;
+mod episodes;
 mod expected_auth;
 mod incidents;
 mod kinds;
@@ -21,25 +24,33 @@ mod problem;
 mod readiness;
 mod settings;
 mod states;
+mod surroundings;
 mod watch;
+mod wording;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_cluster::types::Timestamp;
 use muster_log::IncidentKind;
 use parking_lot::Mutex;
 
+pub use self::certificates::{CertificateIncidents, INSTALLATION, PUBLIC_ADDRESS};
+pub use self::clocks::CLOCK_SKEW_MAX_MS;
 pub use self::delays::Delays;
-pub use self::detection::CLOCK_SKEW_MAX_MS;
+pub use self::episodes::Episodes;
 pub use self::expected_auth::{ExpectedAuth, Opening};
 pub use self::incidents::ProblemIncidents;
 use self::kinds::Alarm;
 pub use self::kinds::ProblemKind;
 pub use self::member::{MemberHealth, SharedSettings, StateDigest};
-pub use self::problem::Problem;
+pub use self::problem::{Problem, RecordedProblem};
 pub use self::settings::lacks_majority;
+pub use self::surroundings::{PublicAddress, Sighting, Surroundings};
 pub use self::watch::HealthWatch;
+pub use self::wording::{Concern, Wording};
 use crate::Replica;
 
 /// The status of a replica must fit into 12 KiB, also if all connectors and receivers fail.
@@ -51,11 +62,13 @@ pub enum Check {
     AuditFile,
     Backups,
     Certificates,
+    Clock,
     Configuration,
     Connectors,
     Directories,
     Drill,
     Log,
+    PublicAddress,
     Receivers,
     Secrets,
     Settings,
@@ -67,7 +80,13 @@ pub enum Check {
 pub(crate) struct Findings {
     problems: Mutex<BTreeMap<Check, Vec<Problem>>>,
     digest: Mutex<Option<StateDigest>>,
+    /// Other replicas do better, which makes this one unready if that lasts.
+    has_better_peers: AtomicBool,
     is_outdone: AtomicBool,
+    is_clock_outlier: AtomicBool,
+    public_address: Mutex<PublicAddress>,
+    surroundings: Mutex<Option<Surroundings>>,
+    alerted_receivers: Mutex<Vec<u64>>,
     expected_auth: OnceLock<ExpectedAuth>,
     has_seen_auth: AtomicBool,
     /// The last reported port of each peer by its name, which outlasts a partition.
@@ -94,16 +113,16 @@ impl Replica {
     /// All problems of this replica, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
         self.report(Check::Secrets, self.secret_problems());
-        self.known_problems(&self.peers())
+        self.known_problems()
     }
 
-    fn known_problems(&self, peers: &[MemberHealth]) -> Vec<Problem> {
+    fn known_problems(&self) -> Vec<Problem> {
         let status = self.group.status();
         let mut problems = self.process_problems();
-        problems.extend(detection::contact_problems(&status));
+        problems.extend(detection::contact_problems(&status, self.surroundings().as_ref()));
         problems.extend(detection::disk_problems(&status));
         problems.extend(copies::problems(&status, &self.group.excluded_processes()));
-        problems.extend(self.clock_problem(&status, peers));
+        problems.extend(detection::time_problem(&status));
         problems.extend(self.group.with_local(|state| self.state_problems(state)));
         problems.extend(self.flags.health.problems.lock().values().flatten().cloned());
         problems.sort();
@@ -114,7 +133,54 @@ impl Replica {
     pub fn unready_reason(&self) -> Option<Problem> {
         let peers = self.peers();
         let is_outdone = self.flags.health.is_outdone.load(Ordering::Relaxed);
-        readiness::unready_reason(&self.known_problems(&peers), &peers, is_outdone)
+        readiness::unready_reason(&self.known_problems(), &peers, is_outdone)
+    }
+
+    /// Whether this replica should find out if others can take its clients.
+    pub fn needs_surroundings(&self) -> bool {
+        let has_better_peers = self.flags.health.has_better_peers.load(Ordering::Relaxed);
+        let is_leaderless = self.group.status().leader.is_none();
+        has_better_peers || is_leaderless || self.unready_reason().is_some()
+    }
+
+    /// `None` until a search has ended, and while none is needed.
+    pub fn surroundings(&self) -> Option<Surroundings> {
+        self.flags.health.surroundings.lock().clone()
+    }
+
+    pub fn set_surroundings(&self, surroundings: Option<Surroundings>) {
+        *self.flags.health.surroundings.lock() = surroundings;
+    }
+
+    /// Why this replica should close its shared port, so that its clients use other replicas.
+    pub fn reason_to_step_aside(&self) -> Option<Problem> {
+        if self.is_draining() || !self.surroundings()?.should_step_aside(self.name()) {
+            return None;
+        }
+        self.unready_reason()
+    }
+
+    pub fn public_address(&self) -> PublicAddress {
+        self.flags.health.public_address.lock().clone()
+    }
+
+    pub fn set_public_address(&self, checked: PublicAddress) {
+        *self.flags.health.public_address.lock() = checked;
+    }
+
+    /// Tells the peers which receivers know of the lost quorum.
+    pub fn set_alerted_receivers(&self, ids: Vec<u64>) {
+        *self.flags.health.alerted_receivers.lock() = ids;
+    }
+
+    /// The best guess of the real time, by which tokens of identity providers are checked. The
+    /// group's time is not always that, because it follows a correction of the clocks slowly.
+    pub fn real_time(&self) -> Timestamp {
+        if self.flags.health.is_clock_outlier.load(Ordering::Relaxed) {
+            self.time()
+        } else {
+            SystemClock.now()
+        }
     }
 
     /// Whether the group counts as healthy despite the problem.
@@ -125,7 +191,7 @@ impl Replica {
             let mut voters = peers.iter().filter(|peer| peer.is_voter && peer.has_reported);
             return voters.all(|voter| voter.has(problem));
         }
-        alarm == Alarm::Notice
+        matches!(alarm, Alarm::Notice | Alarm::Forecast)
     }
 
     /// All other members of the group.
@@ -135,6 +201,7 @@ impl Replica {
         for other in status.members.into_iter().filter(|other| other.member.id != status.me) {
             let mut peer = MemberHealth {
                 name: other.member.name,
+                region: other.placement.region,
                 is_voter: other.is_voter,
                 responds: other.round_trip.is_some() || status.leader == Some(other.member.id),
                 ..MemberHealth::default()

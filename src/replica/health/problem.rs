@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use muster_log::{Incident, IncidentKind};
+use muster_state::incidents::IncidentExt as _;
 use muster_text::escape::escape_line;
 
 use super::ProblemKind;
@@ -18,6 +20,38 @@ pub struct Problem {
     pub(super) object: String,
     /// What is wrong, and the remedy. It has no secrets, because probes show it to anybody.
     pub(super) text: String,
+}
+
+/// The problem that an incident has recorded.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordedProblem<'a> {
+    pub kind: ProblemKind,
+    /// `None` for the whole group.
+    pub replica: Option<&'a str>,
+    /// The connector or receiver; empty for other kinds.
+    pub object: &'a str,
+}
+
+impl RecordedProblem<'_> {
+    /// The inverse of [`Problem::subject`]. `None` for other incidents, and for the problems of a
+    /// newer release.
+    pub fn of(incident: &Incident) -> Option<RecordedProblem<'_>> {
+        if incident.kind() != IncidentKind::ReplicaProblem {
+            return None;
+        }
+        let kind = ProblemKind::with_label(&incident.problem().current)?;
+        let (replica, rest) = incident.subject.split_once(": ")?;
+        let object = rest.strip_prefix(kind.topic())?.trim_start();
+        Some(RecordedProblem {
+            kind,
+            replica: (replica != ALL_REPLICAS).then_some(replica),
+            object,
+        })
+    }
+
+    pub fn title(&self) -> String {
+        self.kind.wording().title(self.replica, self.object)
+    }
 }
 
 impl Problem {
@@ -37,7 +71,7 @@ impl Problem {
     }
 
     /// The subject of its incident: for the replica with this name, or for the whole group.
-    pub(super) fn subject(&self, replica: Option<&str>) -> String {
+    pub fn subject(&self, replica: Option<&str>) -> String {
         let topic = format!("{} {}", self.kind.topic(), self.object);
         format!("{}: {}", replica.unwrap_or(ALL_REPLICAS), topic.trim_end())
     }

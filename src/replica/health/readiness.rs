@@ -21,14 +21,20 @@ pub(super) fn unready_reason(
     reason.cloned()
 }
 
-/// Whether a majority of the voters serves everything that `own` serves, and more.
+/// Whether a majority of the voters does better than `own`, and so does a replica of its region. A
+/// region may have a balancer of its own, which must not become empty.
 pub(super) fn most_do_better(own: &MemberHealth, members: &[MemberHealth]) -> bool {
-    most_voters(members, |voter| {
-        voter.has_reported
-            && voter.serves()
-            && partial_failures(voter).all(|problem| own.has(problem))
-            && partial_failures(own).any(|problem| !voter.has(problem))
-    })
+    let mut neighbours = members.iter().filter(|member| member.region == own.region);
+    most_voters(members, |voter| does_better(voter, own))
+        && neighbours.any(|neighbour| does_better(neighbour, own))
+}
+
+/// Whether `other` serves everything that `own` serves, and more.
+pub(super) fn does_better(other: &MemberHealth, own: &MemberHealth) -> bool {
+    other.has_reported
+        && other.serves()
+        && partial_failures(other).all(|problem| own.has(problem))
+        && partial_failures(own).any(|problem| !other.has(problem))
 }
 
 fn partial_failures(member: &MemberHealth) -> impl Iterator<Item = &Problem> {
@@ -63,6 +69,21 @@ mod tests {
             ready(&[&[LicenseUndecryptable], &[LicenseUndecryptable], &[DiskSlow]]),
             [false, false, true]
         );
+    }
+
+    #[test]
+    fn a_region_keeps_a_ready_replica() {
+        let member = |region: &str, kinds| MemberHealth {
+            region: region.to_owned(),
+            ..MemberHealth::voter("r", kinds)
+        };
+        let own = member("eu", &[ConnectorFailing]);
+        let mut members = [&own, &own, &member("us", &[]), &member("us", &[]), &member("ap", &[])]
+            .map(MemberHealth::clone);
+        assert!(!most_do_better(&own, &members));
+
+        members[1] = member("eu", &[]);
+        assert!(most_do_better(&own, &members));
     }
 
     #[test]

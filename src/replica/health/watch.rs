@@ -4,14 +4,22 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use muster_cluster::group::GroupStatus;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_cluster::group::{GroupStatus, RaftRole};
+use muster_cluster::impairment::Impairment;
 use muster_state::level::Feature;
 use tokio::time::Instant;
 
+use super::certificates::ExpiringCertificate;
+use super::clocks::{self, ClockReading, ClockReport, ClockWatch};
 use super::leadership::RecentProblems;
+use super::member::Observations;
 use super::settings::SettingsComparison;
 use super::states::Verdict;
-use super::{Check, Delays, MemberHealth, Problem, ProblemKind, SharedSettings, readiness};
+use super::surroundings::Alternative;
+use super::{
+    Check, Delays, Episodes, MemberHealth, Problem, ProblemKind, SharedSettings, readiness,
+};
 use crate::Replica;
 
 /// Election timeouts for which entries may wait while none is applied.
@@ -29,6 +37,9 @@ pub struct HealthWatch {
     waiting_since: Option<Instant>,
     /// Since when most voters have served more than this replica.
     outdone_since: Option<Instant>,
+    clock: ClockWatch,
+    /// The times without contact to the leader.
+    link: Episodes,
 }
 
 impl HealthWatch {
@@ -48,34 +59,112 @@ impl HealthWatch {
         }
 
         let mut members = replica.peers();
+        let me = status.members.iter().find(|own| own.member.id == status.me);
         let own = MemberHealth {
             name: replica.name().to_owned(),
-            is_voter: status.members.iter().any(|own| own.member.id == status.me && own.is_voter),
+            region: me.map(|me| me.placement.region.clone()).unwrap_or_default(),
+            is_voter: me.is_some_and(|me| me.is_voter),
             responds: true,
             has_reported: true,
-            problems: replica.known_problems(&members),
+            problems: replica.known_problems(),
             settings,
             digest: replica.state_digest(),
             api_port: replica.identity.api_port,
+            observations: Some(self.observations(replica, &members, now)),
         };
+        replica.report(Check::PublicAddress, replica.public_address().problems(&members));
         members.push(own.clone());
+
         replica.report(Check::Settings, self.settings.problems(&own, &members, delays, now));
+        replica.report(Check::Clock, clocks::problem(&own, replica.clock_ahead(), &members));
+        let is_outlier = clocks::is_outlier(&own, &members);
+        replica.flags.health.is_clock_outlier.store(is_outlier, Ordering::Relaxed);
         self.judge_state(replica, &own, &members);
+        self.judge_readiness(replica, &own, &members, delays, now);
 
-        if readiness::most_do_better(&own, &members) {
-            self.outdone_since.get_or_insert(now);
-        } else {
-            self.outdone_since = None;
-        }
-        let is_outdone = self.outdone_since.is_some_and(|since| now - since >= delays.readiness());
-        replica.flags.health.is_outdone.store(is_outdone, Ordering::Relaxed);
-
-        replica.group.set_impairment(self.recent.weigh(&own.problems, status.role, delays, now));
+        let problems = self.recent.weigh(&own.problems, status.role, delays, now);
+        let link = self.weigh_link(&own, status.role, delays, now);
+        replica.group.set_impairment([problems, link].into_iter().sum());
         // An older release would take a bulletin for a sign that Raft works.
         if replica.group.with_local(|state| state.has(Feature::ReplicaProblems)) {
             replica.group.publish_bulletin(own.bulletin());
         }
         members
+    }
+
+    fn observations(
+        &mut self,
+        replica: &Replica,
+        peers: &[MemberHealth],
+        now: Instant,
+    ) -> Observations {
+        let mut clock = ClockReport::default();
+        if replica.group.time().is_some() {
+            let reading = ClockReading {
+                wall_us: SystemClock.now().0,
+                monotonic: now,
+                ahead_of_group_ms: replica.clock_ahead(),
+            };
+            clock = self.clock.report(reading, peers);
+        }
+
+        let expiries = replica.certificate_expiries();
+        Observations {
+            clock,
+            expiring: expiries.iter().filter_map(ExpiringCertificate::of).collect(),
+            reaches_public_address: replica.public_address().is_reached,
+            alerted_receivers: replica.flags.health.alerted_receivers.lock().clone(),
+        }
+    }
+
+    /// A replica that fails only some requests becomes unready if its clients get a better one.
+    fn judge_readiness(
+        &mut self,
+        replica: &Replica,
+        own: &MemberHealth,
+        members: &[MemberHealth],
+        delays: Delays,
+        now: Instant,
+    ) {
+        let has_better_peers = readiness::most_do_better(own, members);
+        let is_better = |name: &str| {
+            members.iter().any(|other| other.name == name && readiness::does_better(other, own))
+        };
+        let alternative = replica.surroundings().map(|found| found.alternative(is_better));
+
+        if has_better_peers {
+            self.outdone_since.get_or_insert(now);
+        } else {
+            self.outdone_since = None;
+        }
+        let has_lasted = self.outdone_since.is_some_and(|since| now - since >= delays.readiness());
+        let is_outdone = has_lasted && alternative != Some(Alternative::None);
+
+        let findings = &replica.flags.health;
+        findings.has_better_peers.store(has_better_peers, Ordering::Relaxed);
+        findings.is_outdone.store(is_outdone, Ordering::Relaxed);
+    }
+
+    /// Keeps leadership away from a follower whose link has failed recently, even in a preferred region.
+    fn weigh_link(
+        &mut self,
+        own: &MemberHealth,
+        role: RaftRole,
+        delays: Delays,
+        now: Instant,
+    ) -> Impairment {
+        let is_cut_off = own.has_kind(ProblemKind::Unheard) || own.has_kind(ProblemKind::NoLeader);
+        if is_cut_off && !own.has_kind(ProblemKind::Starting) {
+            self.link.note_present(now);
+        } else {
+            self.link.note_absent(now, delays);
+        }
+
+        if role == RaftRole::Leader || self.link.has_settled(now, delays) {
+            Impairment::NONE
+        } else {
+            Impairment::MINOR
+        }
     }
 
     fn stuck_log(&mut self, status: &GroupStatus, now: Instant) -> Option<Problem> {

@@ -199,12 +199,25 @@ impl Monitoring {
 
     fn update_member_incidents(&mut self) {
         use FleetEventKind as Event;
-        let regions = disconnected(&self.members);
-        // The incident of a disconnected region covers its replicas.
+        let is_open = |kind, subject: &str| self.incidents.find_open(kind, subject).is_some();
+
+        // An open incident lasts until its link is steady, so that a flapping link pages once.
+        let mut regions = disconnected(&self.members);
+        for region in self.members.iter().map(|member| member.region.as_str()) {
+            let mut members = self.members.iter().filter(|member| member.region == region);
+            if is_open(IncidentKind::RegionDisconnected, region)
+                && members.all(|member| member.unreachable || member.unsteady)
+            {
+                regions.insert(region);
+            }
+        }
+
         let replicas = self.members.iter().filter(|it| {
-            let is_open =
-                self.incidents.find_open(IncidentKind::ReplicaUnreachable, &it.name).is_some();
-            it.unreachable && (is_open || !regions.contains(it.region.as_str()))
+            if is_open(IncidentKind::ReplicaUnreachable, &it.name) {
+                return it.unreachable || it.unsteady;
+            }
+            // The incident of a disconnected region covers its replicas.
+            it.unreachable && !regions.contains(it.region.as_str())
         });
         let replicas =
             replicas.map(|it| member_event(Event::MemberUnreachable, Severity::Warning, it));

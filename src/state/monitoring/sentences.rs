@@ -170,9 +170,16 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         }
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
         Kind::ReceiverFailing => format!("receiver {subject} misses notifications{because}"),
-        Kind::ReplicaProblem if subject.is_empty() => format!("all replicas{because}"),
+        Kind::ReplicaProblem if subject.is_empty() => reason.clone(),
         Kind::ReplicaProblem => format!("replica {subject}{because}"),
         Kind::ConnectorFailing => format!("nobody can sign in through the connector {subject}"),
+        Kind::QuorumLost => format!(
+            "replica {current} finds no majority of the voters, so logins, heartbeats and alerts \
+             have stopped"
+        ),
+        Kind::QuorumRestored => {
+            format!("Muster has a majority of its voters again after {duration}")
+        }
         Kind::IncidentAcknowledged => {
             let by = if principal.is_empty() { String::new() } else { format!(" by {principal}") };
             format!("incident {incident} ({}) was acknowledged{by}{because}", topic(event))

@@ -126,6 +126,7 @@ fn members(text: &str) -> Vec<GroupMemberState> {
             name,
             votes: text.contains('+'),
             unreachable: text.contains('!'),
+            unsteady: false,
             region: region.to_owned(),
         }
     };

@@ -32,7 +32,7 @@ fn problems_open_and_end_incidents() {
     let sentences: Vec<String> = events.map(|event| event_sentence(event)).collect();
     expect![[r#"
         replica a: repair it
-        all replicas: repair it
+        repair it
         nobody can sign in through the connector company
         incident 2 (ReplicaProblem) is resolved after 10s: the problem has ended
         incident 1 (ReplicaProblem a) ends without a recovery after 10s: the replica was removed"#]]

@@ -50,7 +50,10 @@ impl List {
     }
 }
 
-async fn ask_server(remote: &Remote, invocation: &Invocation) -> Result<Vec<StoredBackup>, Failure> {
+async fn ask_server(
+    remote: &Remote,
+    invocation: &Invocation,
+) -> Result<Vec<StoredBackup>, Failure> {
     let server = remote.connect(invocation).await?;
     let listed = server.call(server.backup().list(ListBackupsRequest {})).await;
     let listed =

@@ -9,14 +9,11 @@ use clap::{Args, Subcommand};
 use muster_backup::disaster_recovery::RestorableSnapshot;
 use muster_backup::lineage::Predecessor;
 use muster_backup::{
-    BackupError, BackupKind, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery,
-    lineage,
+    BackupError, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery, lineage,
 };
-use muster_base::runtime::clock;
 use muster_base::secrets::data_key::DataKey;
 use muster_cli::client::connect::{Invocation, Server};
 use muster_cli::client::remote::{Format, Remote, request_failure};
-use muster_cli::format::relative_time::whole_seconds;
 use muster_cli::format::table::table;
 use muster_cli::key_files::{BackupKeyFiles, DataKeyFiles};
 use muster_cli::output;
@@ -24,7 +21,6 @@ use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
 use muster_proto::v1::{ListBackupsRequest, SaveSnapshotRequest};
-use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Status;
 

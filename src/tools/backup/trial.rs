@@ -15,7 +15,7 @@ use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use serde_json::{Map, Value, json};
 
-use super::{LATEST, List, cannot_verify, load};
+use super::{LATEST, Source, cannot_verify, load};
 
 #[derive(Debug, Args)]
 pub(crate) struct Trial {
@@ -31,12 +31,15 @@ pub(crate) struct Trial {
     #[command(flatten)]
     keys: BackupKeyFiles,
     #[command(flatten)]
-    list: List,
+    source: Source,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
 }
 
 impl Trial {
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let source = &self.list.source;
+        let source = &self.source;
         let (store, backups) = source.list().await?;
         let store = store.with_keys(self.keys.read()?);
         let name = source.select_one(&store, &backups, &self.backup).await?;
@@ -52,7 +55,7 @@ impl Trial {
 
         let mut facts = vec![("backup", json!(name.to_string())), ("time", json!(time))];
         facts.extend(contents(&state));
-        output::data(&match self.list.output {
+        output::data(&match self.output {
             Format::Json => {
                 let object: Map<_, _> =
                     facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();

@@ -21,7 +21,7 @@ use super::load::{Load, Measurement, in_parallel};
 use super::session::{read_token, request_failure, signed};
 
 const ENROLLMENTS_IN_FLIGHT: usize = 64;
-const WAIT: Duration = Duration::from_secs(25);
+const WAIT: Duration = Duration::from_secs(12);
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_mins(1);
 

@@ -76,7 +76,9 @@ pub(super) async fn run(
 
     match &demo.delivery {
         None => {}
-        Some(Ok(())) => demo.chapter.step("the receiver of --notify has accepted all notifications"),
+        Some(Ok(())) => {
+            demo.chapter.step("the receiver of --notify has accepted all notifications");
+        }
         Some(Err(error)) => {
             return Err(Failure::new("the receiver of --notify did not accept a notification")
                 .cause(error)

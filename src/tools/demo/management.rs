@@ -258,5 +258,7 @@ async fn set_connector(
     };
 
     let connector = IdpConnector { config_version: stored.config_version + 1, ..connector };
-    api.update_idp_connector(UpdateIdpConnectorRequest { connector: Some(connector) }).await.map(drop)
+    api.update_idp_connector(UpdateIdpConnectorRequest { connector: Some(connector) })
+        .await
+        .map(drop)
 }

@@ -223,8 +223,11 @@ impl Demo {
         }
 
         let kept = if self.data.is_some() { "" } else { ", until the demo stops" };
-        lines.push(format!("Data, logs and the file root-token are in {}{kept}.", folder.display()));
-        lines.push("Killed replicas are restarted, and `muster console` makes another link.".to_owned());
+        lines
+            .push(format!("Data, logs and the file root-token are in {}{kept}.", folder.display()));
+        lines.push(
+            "Killed replicas are restarted, and `muster console` makes another link.".to_owned(),
+        );
         output::lines(lines)
     }
 }

@@ -73,7 +73,8 @@ impl StandIn {
     pub(super) async fn sign_in(&self, browser: &mut Browser) -> Result<Option<String>, Failure> {
         let login = self.state.lock().login.clone();
         let issuer = login.issuer.trim_end_matches('/');
-        let client = [("client_id", login.client_id.as_str()), ("redirect_uri", &login.redirect_uri)];
+        let client =
+            [("client_id", login.client_id.as_str()), ("redirect_uri", &login.redirect_uri)];
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(client)
             .extend_pairs([("response_type", "code"), ("scope", "openid email profile groups")])
@@ -99,7 +100,8 @@ impl StandIn {
         let form = [client.as_slice(), &grant].concat();
         let tokens = browser.post_form(&format!("{issuer}/token"), &form).await?;
         let token = tokens.get("access_token").and_then(Value::as_str).unwrap_or_default();
-        let user = browser.call(reqwest::Method::GET, &format!("{issuer}/userinfo"), token, None).await?;
+        let user =
+            browser.call(reqwest::Method::GET, &format!("{issuer}/userinfo"), token, None).await?;
         let email = user.get("email").and_then(Value::as_str);
         let email = email.ok_or_else(|| Failure::new("the provider names no e-mail address"))?;
         Ok(Some(self.state.lock().issue(&format!("user:{email}"))))

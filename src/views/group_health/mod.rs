@@ -1,13 +1,17 @@
 //! Evaluates the health of a group from the status of its replicas.
 
+pub mod findings;
 mod layout;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use muster_proto::v1::{
-    Expiry, GroupHealth, GroupStatus, HealthLevel, ReplicaStatus, Report, Role,
+    Expiry, GroupHealth, GroupStatus, HealthEffect, HealthFinding, HealthLevel, ReplicaStatus,
+    Report, Role,
 };
 use muster_text::format_duration;
+
+use self::findings::{notice, problem};
 
 /// The number of entries that a replica may be behind the leader.
 const LAG_MAX: u64 = 10_000;
@@ -16,7 +20,9 @@ const LAG_MAX: u64 = 10_000;
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 
 /// Problems that concern the whole group, and are listed without the name of a replica.
-const OF_GROUP: [&str; 8] = [
+const OF_GROUP: [&str; 10] = [
+    "removals_held",
+    "directory_failing",
     "unregistered",
     "backups_failing",
     "time_behind",
@@ -36,17 +42,9 @@ const DESCRIBED_HERE: [&str; 6] = [
     "peer_certificate_expired",
 ];
 
-/// The license in [`Expiry`].
+/// The values of [`Expiry::what`] for the two things that all replicas report.
 const LICENSE: &str = "the license";
-
-/// The problem that an expired license adds to the health of the group.
-pub fn expired_license_problem() -> String {
-    expiry_problem(LICENSE)
-}
-
-fn expiry_problem(subject: &str) -> String {
-    format!("{subject} has expired: renew it")
-}
+const PUBLIC_CERTIFICATE: &str = "the certificate of the public address";
 
 /// The value of `group.health`. It depends only on the other fields, so a client can also evaluate
 /// the response of an older release.
@@ -56,41 +54,47 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let quorum = total / 2 + 1;
     let leader = leader_with_quorum(group, quorum);
 
-    let mut problems = Vec::new();
+    let mut findings = Vec::new();
     if leader.is_none() {
-        problems.push(if responding < quorum {
+        let text = if responding < quorum {
             format!("{responding} of {total} voters respond, {quorum} are needed for a quorum")
         } else {
             "no leader is followed by a majority of the voters".to_owned()
-        });
+        };
+        findings.push(problem(findings::NO_QUORUM, text));
     }
-    for report in &group.replicas {
-        problems.extend(replica_problem(report, leader));
-    }
-    problems.extend(with_replica_names(group, own_problems));
-    problems.extend(license_key_problems(group));
-    problems.extend(leader.into_iter().flat_map(group_problems));
+    let absent = group.replicas.iter().filter_map(|report| replica_problem(report, leader));
+    findings.extend(absent.map(|text| problem(findings::REPLICA_ABSENT, text)));
+    findings.extend(with_replica_names(group, own_problems, problem));
+    let closed = license_key_problems(group).into_iter();
+    findings.extend(closed.map(|text| problem(findings::DATA_KEY, text)));
+    findings.extend(leader.into_iter().flat_map(group_problems));
 
-    let (expired, mut notices) = expiries(group);
-    notices.extend(with_replica_names(group, |status| status.notices.iter().collect()));
-    notices.extend(layout::warnings(group));
-    problems.extend(expired);
+    findings.extend(expiries(group));
+    findings.extend(with_replica_names(group, own_notices, notice));
+    findings.extend(layout::warnings(group).into_iter().map(|text| notice(findings::LAYOUT, text)));
     if leader.is_some_and(|leader| leader.quarantined) {
         let text = "in quarantine after a restore: run muster restore status";
-        problems.push(text.to_owned());
+        findings.push(problem(findings::QUARANTINE, text.to_owned()));
     }
 
+    let is_degraded = findings.iter().any(|finding| finding.effect() == HealthEffect::Degrades);
     let level = match leader {
         None => HealthLevel::Down,
-        Some(_) if problems.is_empty() => HealthLevel::Healthy,
-        Some(_) => HealthLevel::Degraded,
+        Some(_) if is_degraded => HealthLevel::Degraded,
+        Some(_) => HealthLevel::Healthy,
     };
+    let (notices, problems): (Vec<_>, Vec<_>) =
+        findings.iter().partition(|finding| finding.effect() == HealthEffect::Notice);
+    let texts = |findings: Vec<&HealthFinding>| findings.iter().map(|it| it.text.clone()).collect();
+
     let available = count(voters(group).filter(|voter| is_available(voter)));
     let tolerated_failures = available.checked_sub(quorum);
     GroupHealth {
         level: level.into(),
-        problems,
-        notices,
+        problems: texts(problems),
+        notices: texts(notices),
+        findings,
         leader: leader.map(|leader| leader.id.clone()),
         voters: total,
         quorum,
@@ -151,60 +155,78 @@ fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<St
     (lag > LAG_MAX).then(|| format!("{name} is {lag} entries behind"))
 }
 
-fn own_problems(status: &ReplicaStatus) -> Vec<&String> {
+/// The label and the text of a problem or a notice.
+type Labelled<'a> = (&'a str, &'a str);
+
+fn labelled_problems(status: &ReplicaStatus) -> impl Iterator<Item = Labelled<'_>> {
+    status.problem_labels.iter().map(String::as_str).zip(status.problems.iter().map(String::as_str))
+}
+
+fn own_problems(status: &ReplicaStatus) -> Vec<Labelled<'_>> {
     let is_own = |label: &str| !DESCRIBED_HERE.contains(&label) && !OF_GROUP.contains(&label);
-    let problems = status.problem_labels.iter().zip(&status.problems);
-    problems.filter(|(label, _)| is_own(label)).map(|(_, text)| text).collect()
+    labelled_problems(status).filter(|(label, _)| is_own(label)).collect()
+}
+
+/// An earlier release sends no labels for them.
+fn own_notices(status: &ReplicaStatus) -> Vec<Labelled<'_>> {
+    let labels = status.notice_labels.iter().map(String::as_str).chain(std::iter::repeat(""));
+    labels.zip(status.notices.iter().map(String::as_str)).collect()
 }
 
 /// Each text of the replicas once, after the names of those that report it.
 fn with_replica_names(
     group: &GroupStatus,
-    texts: fn(&ReplicaStatus) -> Vec<&String>,
-) -> Vec<String> {
-    let mut lines: Vec<(&String, Vec<&str>)> = Vec::new();
+    reported: fn(&ReplicaStatus) -> Vec<Labelled<'_>>,
+    finding: fn(&str, String) -> HealthFinding,
+) -> Vec<HealthFinding> {
+    let mut lines: Vec<(Labelled<'_>, Vec<&str>)> = Vec::new();
     for report in &group.replicas {
-        for text in report.status.iter().flat_map(texts) {
-            match lines.iter_mut().find(|(known, _)| *known == text) {
+        for line in report.status.iter().flat_map(reported) {
+            match lines.iter_mut().find(|(known, _)| *known == line) {
                 Some((_, names)) => names.push(&report.name),
-                None => lines.push((text, vec![&report.name])),
+                None => lines.push((line, vec![&report.name])),
             }
         }
     }
-    lines.iter().map(|(text, names)| format!("{}: {text}", names.join(", "))).collect()
+
+    let lines = lines.into_iter();
+    lines
+        .map(|((label, text), names)| finding(label, format!("{}: {text}", names.join(", "))))
+        .collect()
 }
 
-fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = String> {
-    let problems = leader.problem_labels.iter().zip(&leader.problems);
-    problems
-        .filter(|(label, _)| OF_GROUP.contains(&label.as_str()))
-        .map(|(_, problem)| problem.clone())
+fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = HealthFinding> {
+    labelled_problems(leader)
+        .filter(|(label, _)| OF_GROUP.contains(label))
+        .map(|(label, text)| problem(label, text.to_owned()))
 }
 
-/// What has expired, and what will soon. The license, which all
-/// replicas report, is listed once.
-fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
-    let mut expired = BTreeSet::new();
-    let mut soon = BTreeSet::new();
+/// What has expired, and what will soon. What all replicas report is listed once.
+fn expiries(group: &GroupStatus) -> Vec<HealthFinding> {
+    let mut by_subject = BTreeMap::new();
     for report in &group.replicas {
         for Expiry { what, seconds_left, warning_seconds } in
             report.status.iter().flat_map(|it| &it.expiries)
         {
-            let subject = match what.as_str() {
-                LICENSE => what.clone(),
-                _ => format!("{what} of {}", report.name),
+            let (kind, subject) = match what.as_str() {
+                LICENSE => (findings::LICENSE_EXPIRY, what.clone()),
+                PUBLIC_CERTIFICATE => (findings::PUBLIC_CERTIFICATE_EXPIRY, what.clone()),
+                _ => (findings::CERTIFICATE_EXPIRY, format!("{what} of {}", report.name)),
             };
-            let notice =
+            let notice_seconds =
                 if *warning_seconds == 0 { EXPIRY_NOTICE_SECONDS } else { *warning_seconds };
+
             if *seconds_left <= 0 {
-                expired.insert(expiry_problem(&subject));
-            } else if *seconds_left <= notice {
+                let finding = problem(kind, format!("{subject} has expired: renew it"));
+                by_subject.insert(subject, finding);
+            } else if *seconds_left <= notice_seconds {
                 let left = format_duration(seconds_left.unsigned_abs().saturating_mul(1000));
-                soon.insert(format!("{subject} expires in {left}: renew it"));
+                let finding = notice(kind, format!("{subject} expires in {left}: renew it"));
+                by_subject.entry(subject).or_insert(finding);
             }
         }
     }
-    (expired.into_iter().collect(), soon.into_iter().collect())
+    by_subject.into_values().collect()
 }
 
 /// Seconds until the license expires; none if there is no license.
@@ -341,6 +363,25 @@ mod tests {
         }
         for label in OF_GROUP.iter().chain(&DESCRIBED_HERE) {
             assert!(ProblemKind::ALL.iter().any(|kind| kind.label() == *label), "{label}");
+        }
+    }
+
+    #[test]
+    fn a_failure_of_another_system_is_a_problem_of_a_healthy_group() {
+        for kind in [
+            ProblemKind::ConnectorFailing,
+            ProblemKind::RemovalsHeld,
+            ProblemKind::DirectoryFailing,
+        ] {
+            let health = evaluate(&group(vec![report_with("a", kind)]));
+            assert_eq!((health.level(), health.problems.len()), (HealthLevel::Healthy, 1));
+            assert!(findings::has_outside_failure(&health), "{kind:?}");
+        }
+
+        assert_eq!(PUBLIC_CERTIFICATE, muster_replica::Expiry::PUBLIC_CERTIFICATE);
+        for (kind, _) in findings::OUTSIDE {
+            let is_own = kind == findings::PUBLIC_CERTIFICATE_EXPIRY;
+            assert!(is_own || ProblemKind::with_label(kind).is_some(), "{kind}");
         }
     }
 

@@ -7,6 +7,7 @@ mod disk_and_clock;
 mod failover;
 mod health;
 mod membership;
+mod outages;
 mod regions;
 mod restart_settings;
 mod sick_replica;

@@ -30,8 +30,8 @@ use crate::support::wait;
 
 const ANN: &str = "user:ann@x.example";
 
-/// Less than the 25 seconds of a long poll, and the 30 between the agent's checks.
-const AT_ONCE: Duration = Duration::from_secs(20);
+/// Less than the 12 seconds of a long poll, and the 30 between the agent's checks.
+const AT_ONCE: Duration = Duration::from_secs(11);
 
 fn root<T>(message: T) -> Request<T> {
     with_token(message, ROOT_TOKEN)

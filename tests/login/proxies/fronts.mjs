@@ -20,7 +20,6 @@ class ReverseProxy extends Server {
     let text = blocks.map((it) => it[1]).join('\0');
     for (const [from, to] of Object.entries({
       ...Object.fromEntries(this.group.members.map((it) => [`10.0.0.1${it.at + 1}:31660`, `127.0.0.1:${it.shared}`])),
-      '/etc/ssl/muster': this.group.file('tls/issuer/api'),
       ...replacements,
     })) {
       assert.ok(text.includes(from), `the manual's configuration has no ${from}`);
@@ -32,14 +31,19 @@ class ReverseProxy extends Server {
 
 class Nginx extends ReverseProxy {
   async start() {
-    const [http] = this.blocks('nginx', {
+    const files = this.group.file('tls/issuer/api');
+    const blocks = this.blocks('nginx', {
+      'ssl_certificate /etc/nginx/conf.d/muster.pem': `ssl_certificate ${files}.crt`,
+      '/etc/nginx/conf.d/muster.pem': `${files}.key`,
+      '/etc/nginx/conf.d/muster-ca.crt': `${files}.crt`,
+      'grpcs://': 'grpc://',
       'listen 80': `listen 127.0.0.1:${this.plainPort}`,
       'listen 443': `listen 127.0.0.1:${this.port}`,
-      'muster.example': `127.0.0.1:${this.port}`,
+      'https://muster.example': `https://127.0.0.1:${this.port}`,
     });
     const folders = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((it) => `${it}_temp_path ${this.file(it)};`).join('\n');
     const process = `daemon off; master_process off; pid ${this.file('pid')}; error_log stderr; events {}`;
-    const file = this.write('nginx.conf', `${process}\nhttp {\naccess_log off;\n${folders}\n${http}}`);
+    const file = this.write('nginx.conf', `${process}\nhttp {\naccess_log off;\n${folders}\n${blocks.join('')}}`);
     await this.launch(`${INSTALLED}/nginx/usr/sbin/nginx`, ['-e', 'stderr', '-c', file]);
   }
 }
@@ -47,6 +51,7 @@ class Nginx extends ReverseProxy {
 class Traefik extends ReverseProxy {
   async start() {
     const [settings, routes] = this.blocks('yaml', {
+      '/etc/ssl/muster': this.group.file('tls/issuer/api'),
       '":80"': `127.0.0.1:${this.plainPort}`,
       '":443"': `127.0.0.1:${this.port}`,
       '/etc/traefik/muster.yaml': this.file('muster.yaml'),

@@ -47,6 +47,8 @@ spec:
     - backendRefs: [{group: "", kind: Service, name: {{ quote $route.service }}, port: {{ $port }}, weight: 1}]
       {{- if eq $route.kind "HTTPRoute" }}
       matches: [{path: {type: PathPrefix, value: {{ $path }}}}]
+      {{- /* A login or a watch has no response for minutes, and Envoy's default is 15 seconds. */}}
+      timeouts: {request: 0s}
       {{- end }}
     {{- end }}
 {{- end }}

@@ -23,8 +23,8 @@ use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::CallerLimits;
 use crate::middleware::rate_limit::ClientAddress;
 
-/// Below the idle timeout of usual proxies.
-const WAIT_MAX: Duration = Duration::from_secs(25);
+/// Envoy ends a request after 15 seconds, unless its route says otherwise.
+const WAIT_MAX: Duration = Duration::from_secs(12);
 /// Reports that wait in the actor: half of its mailbox, so that operators still get through when all
 /// agents report at once. Further ones wait here.
 const REPORTS_MAX: usize = 512;

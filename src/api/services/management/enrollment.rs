@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_actors::context::ServerContext;
-use muster_base::net::address::Address;
 use muster_base::secrets::entropy;
 use muster_identity::secrets;
 use muster_log as log;
@@ -260,8 +259,8 @@ pub(super) async fn create_token(
 }
 
 fn shared_address(server: &ServerContext, state: &State) -> Option<String> {
-    server.config.shared_listen?;
-    Some(Address::of_url(&state.identity().config()?.issuer)?.to_string())
+    state.identity().config()?;
+    Some(server.public_address()?.to_string())
 }
 
 pub(super) async fn revoke_token(

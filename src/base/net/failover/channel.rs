@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Status};
 use tower::{BoxError, Service, ServiceExt as _};
 
-use super::{Found, Servers};
+use super::{Found, ProxyAnswer, Servers};
 use crate::net::dial::DialError;
 
 /// A replica that has not answered for this long is checked before the next request. It may have
@@ -107,7 +107,12 @@ impl Service<Request<Body>> for ServerChannel {
 }
 
 async fn send_once(channel: Channel, request: Request<Body>) -> Result<Response<Body>, Status> {
-    channel.oneshot(request).await.map_err(|error| Status::from_error(BoxError::from(error)))
+    let response = channel.oneshot(request).await;
+    let response = response.map_err(|error| Status::from_error(BoxError::from(error)))?;
+    match ProxyAnswer::of_response(&response) {
+        Some(answer) => Err(answer.into()),
+        None => Ok(response),
+    }
 }
 
 impl Failover {
@@ -149,8 +154,11 @@ impl Failover {
         {
             return Ok(last.channel);
         }
-        let found = self.search().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(found.channel)
+        match self.search().await {
+            Ok(found) => Ok(found.channel),
+            Err(DialError::OnlyProxy { answer, .. }) => Err(answer.into()),
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        }
     }
 
     async fn search(&self) -> Result<Found, DialError> {

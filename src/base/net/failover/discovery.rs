@@ -8,9 +8,12 @@ use std::error::Error as _;
 use muster_pachyderm::admin_v2::InspectClusterRequest;
 use muster_pachyderm::admin_v2::api_client::ApiClient;
 use serde::{Deserialize, Serialize};
+use tonic::codegen::http::StatusCode;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
+
+use super::{ProxyAnswer, ServerChannel};
 
 /// The metadata key with which a request asks for a [`Discovery`].
 pub const DISCOVER: &str = "muster-discover";
@@ -22,6 +25,8 @@ const DISCOVERY: &str = "muster-discovery-bin";
 pub struct Discovery {
     /// The ID of the Raft group. A restored copy has another one.
     pub group: String,
+    /// The name of the replica that answers.
+    pub name: String,
     /// A majority has just confirmed this replica's state.
     pub has_quorum: bool,
     pub is_ready: bool,
@@ -49,18 +54,22 @@ pub(super) struct Answer {
 }
 
 /// Fails if no server has answered. The kernel also accepts connections for a frozen process, and a
-/// proxy for a dead one.
-pub(super) async fn ask(channel: Channel) -> Result<Answer, Status> {
+/// proxy for a dead one. `is_muster` says that the address is known to lead to Muster.
+pub(super) async fn ask(channel: Channel, is_muster: bool) -> Result<Answer, Status> {
     let mut request = Request::new(InspectClusterRequest::default());
     request.metadata_mut().insert(DISCOVER, MetadataValue::from_static("true"));
 
-    match ApiClient::new(channel).inspect_cluster(request).await {
+    match ApiClient::new(ServerChannel::fixed(channel)).inspect_cluster(request).await {
         Ok(response) => {
             let discovery = Discovery::read(response.metadata());
             Ok(Answer { server_id: response.into_inner().id, discovery })
         }
         Err(status) if status.code() == Code::Unavailable || status.source().is_some() => {
             Err(status)
+        }
+        // Proxies that speak gRPC translate their 404 in this way.
+        Err(status) if is_muster && status.code() == Code::Unimplemented => {
+            Err(ProxyAnswer(StatusCode::NOT_FOUND).into())
         }
         // A refusal, such as by a rate limit, need not apply to the caller's own request.
         Err(_) => Ok(Answer::default()),

@@ -6,9 +6,12 @@
 mod channel;
 mod discovery;
 mod known_replicas;
+mod proxy_answer;
 mod search;
+pub mod visit;
 
 pub use self::channel::{IsRepeatable, ServerChannel};
 pub use self::discovery::{DISCOVER, Discovery};
 pub use self::known_replicas::{KnownReplicas, ReplicaCache};
+pub use self::proxy_answer::ProxyAnswer;
 pub use self::search::{Found, Servers};

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::Channel;
 
 use super::discovery::{self, Answer};
-use super::{Discovery, KnownReplicas, ReplicaCache};
+use super::{Discovery, KnownReplicas, ProxyAnswer, ReplicaCache};
 use crate::net::address::Address;
 use crate::net::dial::{self, DialError, NO_RESPONSE, Route, TrustedCertificates, UsedSockets};
 use crate::net::outbound;
@@ -48,8 +48,8 @@ pub struct Found {
     /// A pachd and earlier releases send none.
     pub discovery: Option<Discovery>,
     pub known: KnownReplicas,
-    /// A given address has failed, or has answered that it cannot serve.
-    pub is_after_failure: bool,
+    /// Why a given address has failed, or cannot serve.
+    pub earlier_failure: Option<String>,
     pub channel: Channel,
 }
 
@@ -58,6 +58,16 @@ enum Fitness {
     NoQuorum,
     Unready,
     Serves,
+}
+
+impl Fitness {
+    fn defect(self) -> Option<&'static str> {
+        match self {
+            Fitness::NoQuorum => Some("the replica there has no quorum"),
+            Fitness::Unready => Some("the replica there is not ready"),
+            Fitness::Serves => None,
+        }
+    }
 }
 
 impl Found {
@@ -90,7 +100,8 @@ struct Search<'a> {
     candidates: Vec<Candidate>,
     deadline: Instant,
     best: Option<Found>,
-    has_given_failed: bool,
+    /// Why a given address has failed first.
+    first_failure: Option<String>,
     /// The most telling error of a given address.
     error: Option<DialError>,
 }
@@ -113,7 +124,7 @@ impl Servers {
             candidates: Vec::new(),
             deadline: Instant::now() + limit,
             best: None,
-            has_given_failed: false,
+            first_failure: None,
             error: None,
         };
         search.run(on_failure).await;
@@ -129,15 +140,18 @@ impl Servers {
         search.result()
     }
 
-    async fn attempt(&self, address: &Address) -> Result<Found, DialError> {
+    async fn attempt(&self, address: &Address, is_muster: bool) -> Result<Found, DialError> {
         let mut route = Route { is_allowed: |_| true, used: self.used.clone() };
         if !self.given.contains(address) {
             route.is_allowed = outbound::is_allowed_address;
         }
         let channel = dial::connect_once(address, &self.roots, route).await?;
 
-        let answer = discovery::ask(channel.clone()).await;
+        let answer = discovery::ask(channel.clone(), is_muster).await;
         let Answer { server_id, discovery } = answer.map_err(|status| {
+            if let Some(answer) = ProxyAnswer::behind(&status) {
+                return DialError::OnlyProxy { address: address.clone(), answer };
+            }
             let may_need_tls = status.source().is_some() && !address.is_secured();
             unanswered(
                 address,
@@ -149,7 +163,7 @@ impl Servers {
             server_id,
             discovery,
             known: KnownReplicas::default(),
-            is_after_failure: false,
+            earlier_failure: None,
             channel,
         })
     }
@@ -164,14 +178,16 @@ impl Search<'_> {
 
         while !self.is_over() {
             let mut wake_at = self.deadline;
-            if self.has_given_failed || Instant::now() >= head_start_end {
+            if self.first_failure.is_some() || Instant::now() >= head_start_end {
                 self.add_candidates(self.known.addresses());
             } else {
                 wake_at = wake_at.min(head_start_end);
             }
+            let is_muster = !self.known.server_id.is_empty();
             for address in self.start_due_attempts() {
                 attempts.push(async move {
-                    let result = timeout(ATTEMPT_TIMEOUT, servers.attempt(&address)).await;
+                    let result =
+                        timeout(ATTEMPT_TIMEOUT, servers.attempt(&address, is_muster)).await;
                     let result = result.unwrap_or_else(|_| Err(unanswered(&address, NO_RESPONSE)));
                     (address, result)
                 });
@@ -242,13 +258,15 @@ impl Search<'_> {
 
         match result {
             Ok(found) => {
-                self.has_given_failed |= is_given && found.fitness() != Fitness::Serves;
+                if is_given && self.first_failure.is_none() {
+                    self.first_failure = found.fitness().defect().map(str::to_owned);
+                }
                 self.consider(found);
             }
             Err(error) if is_given => {
-                self.has_given_failed = true;
+                self.first_failure.get_or_insert_with(|| error.reason());
                 if !error.is_permanent() {
-                    on_failure(error.reason());
+                    on_failure(&error.reason());
                 }
                 if !self.error.as_ref().is_some_and(DialError::is_permanent) {
                     self.error = Some(error);
@@ -287,11 +305,7 @@ impl Search<'_> {
 
     fn result(self) -> Result<Found, DialError> {
         if let Some(best) = self.best {
-            return Ok(Found {
-                known: self.known,
-                is_after_failure: self.has_given_failed,
-                ..best
-            });
+            return Ok(Found { known: self.known, earlier_failure: self.first_failure, ..best });
         }
         let silence = self.servers.given.first().map(|address| unanswered(address, NO_RESPONSE));
         Err(self.error.or(silence).unwrap_or(DialError::NoAddress))

@@ -1,5 +1,6 @@
 //! Logs in with a browser, with a code for another device's browser, or with an ID token.
 
+use std::error::Error as _;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -7,6 +8,8 @@ use clap::Args;
 use muster_identity::device_client::{DeviceClient, DeviceError};
 use muster_pachyderm::auth_v2::{AuthenticateRequest, GetOidcLoginRequest, GetOidcLoginResponse};
 use tokio::process::Command;
+use tokio::time::Instant;
+use tonic::{Code, Status};
 
 use super::{IgnoredArgs, ServerArgs, read_secret, store_token};
 use crate::client::connect::{Invocation, Server};
@@ -27,6 +30,10 @@ const BROWSER_COMMANDS: &[&str] = if cfg!(target_os = "macos") {
 };
 /// How long to wait for the failure of such a program.
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A wait that fails sooner was not ended by the timeout of a proxy.
+const PROXY_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// A login has expired at the server by then.
+const LOGIN_TIME_MAX: Duration = Duration::from_mins(3);
 
 /// Log in. Opens the identity provider in a browser and waits until the login is complete.
 #[derive(Debug, Args)]
@@ -126,10 +133,27 @@ impl LoginMethod {
             redacted_state(&login.state)
         );
         let request = AuthenticateRequest { oidc_state: login.state, ..Default::default() };
-        let response = server.call(server.auth().authenticate(request)).await;
-        response
-            .map(|it| it.pach_token)
-            .map_err(|status| failure_without_code(&status).context(&outer))
+        let token = wait_for_login(server, request).await;
+        token.map_err(|status| failure_without_code(&status).context(&outer))
+    }
+}
+
+/// A proxy may end the request long before the user has signed in. Repeating it does no harm, because
+/// a login yields only one token.
+async fn wait_for_login(server: &Server, request: AuthenticateRequest) -> Result<String, Status> {
+    let give_up_at = Instant::now() + LOGIN_TIME_MAX;
+    loop {
+        let sent_at = Instant::now();
+        let status = match server.call(server.auth().authenticate(request.clone())).await {
+            Ok(response) => return Ok(response.pach_token),
+            Err(status) => status,
+        };
+
+        let is_broken = status.code() == Code::Unavailable || status.source().is_some();
+        let was_cut = is_broken && sent_at.elapsed() >= PROXY_TIMEOUT_MIN;
+        if !was_cut || Instant::now() >= give_up_at {
+            return Err(status);
+        }
     }
 }
 

@@ -86,7 +86,7 @@ fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {
             (Tone::Good, format!("Last backup {}", visit.relative(last.written).text()), next)
         }
     };
-    Verdict { subject: "Backups", url: "", tone, headline, detail }
+    Verdict { subject: "Backups", url: String::new(), tone, headline, detail }
 }
 
 fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {

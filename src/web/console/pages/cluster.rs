@@ -8,10 +8,10 @@ use muster_proto::v1::{
 use muster_views::fleet::{assigned_labels, flags, interval_text, marked_region, reported_labels};
 use tonic::Status;
 
-use super::own_registration::is_own;
 use super::events::EventList;
 use super::incidents::{IncidentList, next_step};
 use super::management::cluster::{ManagementCard, drift};
+use super::own_registration::is_own;
 use super::section::Section;
 use super::verdict::{Verdict, worst_open};
 use crate::console::command::muster;
@@ -129,7 +129,7 @@ fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -
     {
         return Verdict {
             subject: "State",
-            url: "",
+            url: String::new(),
             tone: Badge::of_severity(&incident.severity).tone,
             headline: sentence(&incident.problem).trim_end_matches('.').to_owned(),
             detail: wording::message(&incident.message, &incident.subject),
@@ -140,7 +140,7 @@ fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -
     let headline = format!("{text} for {}", span(since));
     Verdict {
         subject: "State",
-        url: "",
+        url: String::new(),
         tone,
         headline,
         detail: wording::message(&cluster.reason, ""),
@@ -149,7 +149,7 @@ fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -
 
 fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>) -> Verdict {
     let subject = "Next deadline";
-    let url = "";
+    let url = String::new();
     if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
         let (tone, headline, detail) = match incident.and_then(next_step) {
             Some(step) => (Tone::Info, "Check the cluster", step),
@@ -173,7 +173,7 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
 
 fn available(availability: Option<&Availability>) -> Verdict {
     let subject = "Availability in 30 days";
-    let url = "";
+    let url = String::new();
     let Some((availability, ppm)) = availability.and_then(|known| Some((known, known.up_ppm?)))
     else {
         let detail = "It is measured from the first heartbeat on.".to_owned();

@@ -145,7 +145,8 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
     let may_delete_clients = visit.may("/identity_v2.API/DeleteOIDCClient");
     let deleted_clients = if may_delete_clients { linked } else { &[] };
     let keeps_clients = deleted_clients.len() < linked.len();
-    let command = muster(if keeps_clients { "fleet delete --keep-clients" } else { "fleet delete" });
+    let command =
+        muster(if keeps_clients { "fleet delete --keep-clients" } else { "fleet delete" });
     let logins = if deleted_clients.is_empty() {
         "Its OIDC client remains, so users can still log in there.".to_owned()
     } else {

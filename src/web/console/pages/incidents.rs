@@ -5,17 +5,17 @@ use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
-use muster_views::fleet::marked_region_of_incident;
+use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
 use tonic::Status;
 
 use super::section::page_size;
-use super::{PAGE_SIZE, Tab};
+use super::{Link, PAGE_SIZE, Tab};
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
-use crate::console::text::{Badge, Time, Tone, cluster_url, count_of, number, or_dash, sentence};
+use crate::console::text::{Badge, Time, Tone, count_of, number, or_dash};
 use crate::console::visit::{Visit, own_page, url};
 use crate::console::{Outcome, wording};
 
@@ -82,7 +82,7 @@ impl Row {
                 None => Badge::of_severity(&incident.severity),
                 Some(_) => Badge::new(Tone::Idle, "Ended"),
             },
-            title: title(incident),
+            title: incident.title.clone(),
             detail: detail(incident, &message),
             message,
             acknowledged: acknowledged.unwrap_or_default(),
@@ -109,21 +109,11 @@ fn detail(incident: &FleetIncident, message: &str) -> String {
 
 /// None if the incident is resolved.
 pub(super) fn next_step(incident: &FleetIncident) -> Option<&str> {
-    if incident.resolved_at.is_some() {
-        return None;
-    }
-    incident.next_step.split(" Details: ").next()
+    incident.resolved_at.is_none().then_some(&incident.next_step)
 }
 
 pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {
     list.counts.iter().filter(|part| part.severity == "critical").map(|part| part.incidents).sum()
-}
-
-pub(super) fn title(incident: &FleetIncident) -> String {
-    if incident.subject.is_empty() {
-        return sentence(&incident.problem).trim_end_matches('.').to_owned();
-    }
-    format!("{}: {}", incident.subject, incident.problem)
 }
 
 #[derive(Template)]
@@ -194,7 +184,8 @@ struct Incident<'a> {
     frame: Frame<'a>,
     row: Row,
     next_step: Option<String>,
-    cluster_url: Option<String>,
+    /// The page of the thing that the incident is about.
+    subject: Link,
     facts: Vec<(&'static str, String)>,
     timeline: Vec<(String, Time)>,
     deliveries: Vec<IncidentDelivery>,
@@ -205,14 +196,15 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let response = find(visit, id).await?;
     let incident = present(response.incident)?;
 
-    let is_about_cluster = incident.alert.starts_with("MusterCluster");
+    let text =
+        if is_about_cluster(&incident) { "Open the cluster" } else { "Show what is affected" };
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
     let time = |time| or_dash(Time::exact(time).text());
     Ok(visit.show(&Incident {
-        frame: visit.frame(&title(&incident), muster("incident describe").argument(id)),
+        frame: visit.frame(&incident.title, muster("incident describe").argument(id)),
         row: Row::new(visit, &incident, visit.may(ACKNOWLEDGE)),
         next_step: next_step(&incident).map(str::to_owned),
-        cluster_url: is_about_cluster.then(|| cluster_url(&incident.subject)),
+        subject: Link { text, url: incident.page.clone() },
         facts: vec![
             ("Incident", incident.id.to_string()),
             ("Severity", incident.severity.clone()),
@@ -254,7 +246,7 @@ pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
             form = form.effect(wording::message(&incident.message, &incident.subject));
         }
         if let Some(text) = acknowledgement(&incident) {
-            earlier.push(format!("{} · {text}. A new note replaces that", title(&incident)));
+            earlier.push(format!("{} · {text}. A new note replaces that", incident.title));
         }
     }
     form = form.with_plan(Plan::of_lines(earlier));

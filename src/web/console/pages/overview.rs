@@ -2,16 +2,16 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest,
-    ListIncidentsRequest, ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
+    EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest, ListIncidentsRequest,
+    ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
 use tonic::{Response, Status};
 
-use super::first_steps::FirstSteps;
-use super::own_registration::{self, is_own};
 use super::events::{self, EventList};
+use super::first_steps::FirstSteps;
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentList, critical};
+use super::own_registration::{self, is_own};
 use super::verdict::Verdict;
 use crate::console::Outcome;
 use crate::console::command::muster;

@@ -7,8 +7,9 @@ use muster_proto::v1::{
 };
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
+use muster_views::group_health::findings::has_outside_failure;
 
-use super::incidents::{next_step, title};
+use super::incidents::next_step;
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
 use crate::console::visit::Visit;
 use crate::console::wording;
@@ -21,7 +22,7 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 #[template(path = "console/verdict.html")]
 pub(super) struct Verdict {
     pub(super) subject: &'static str,
-    pub(super) url: &'static str,
+    pub(super) url: String,
     pub(super) tone: Tone,
     pub(super) headline: String,
     pub(super) detail: String,
@@ -37,7 +38,8 @@ impl Verdict {
         let tone = Badge::of_severity(&incident.severity).tone;
         if tone > self.tone {
             self.tone = tone;
-            self.headline = title(incident);
+            self.headline.clone_from(&incident.title);
+            self.url.clone_from(&incident.page);
             self.detail.clear();
         }
         self.detail = format!("{} {}", self.detail, next_step(incident).unwrap_or_default());
@@ -50,6 +52,9 @@ impl Verdict {
         let (tone, headline) = match level {
             Some(HealthLevel::Down) => (Tone::Bad, "Muster has no quorum"),
             _ if !visit.has_quorum => (Tone::Bad, "This replica has no quorum"),
+            Some(HealthLevel::Healthy) if health.is_some_and(has_outside_failure) => {
+                (Tone::Warn, "Muster is degraded")
+            }
             Some(HealthLevel::Healthy) => (Tone::Good, "Muster is healthy"),
             Some(HealthLevel::Degraded) => (Tone::Warn, "Muster is degraded"),
             Some(HealthLevel::Unspecified) | None => (Tone::Good, "Muster is available"),
@@ -60,7 +65,7 @@ impl Verdict {
         };
         Verdict {
             subject: "Server",
-            url: "/console/replicas",
+            url: "/console/replicas".to_owned(),
             tone,
             headline: headline.into(),
             detail,
@@ -103,7 +108,7 @@ impl Verdict {
             [] => format!("{} in all.", count(summary.total, "cluster")),
             others => sentence(&others.join(", ")),
         };
-        Verdict { subject: "Fleet", url: "/console/clusters", tone, headline, detail }
+        Verdict { subject: "Fleet", url: "/console/clusters".to_owned(), tone, headline, detail }
     }
 
     pub(super) fn of_license(visit: &Visit, license: &LicenseUse) -> Verdict {
@@ -129,7 +134,7 @@ impl Verdict {
             Some((day, _)) => format!("{} {day}; {used}.", if left > 0 { "Ends" } else { "Ended" }),
             None => "Activate one before you register clusters.".to_owned(),
         };
-        Verdict { subject: "License", url: "/console/license", tone, headline, detail }
+        Verdict { subject: "License", url: "/console/license".to_owned(), tone, headline, detail }
     }
 }
 

@@ -279,8 +279,16 @@ impl Installation {
     async fn log_in(&self, at: usize) -> Result<(), String> {
         let query = authorization_query("app", "openid email", &[]);
         let mut browser = Browser::default();
-        let mut page =
-            browser.get(&provider_url(&self.replicas, at, &format!("/auth/mock?{query}"))).await;
+        // Only a real provider's token has times that a wrong clock could refuse.
+        let connector = if self.fault == Fault::WrongClock { "company" } else { "mock" };
+        let start = provider_url(&self.replicas, at, &format!("/auth/{connector}?{query}"));
+        let mut page = browser.get(&start).await;
+        if page.location.starts_with(&self.provider.issuer) {
+            let mut callback =
+                url::Url::parse(&provider_url(&self.replicas, at, "/callback")).unwrap();
+            callback.query_pairs_mut().extend_pairs(self.provider.authorize(&page.location));
+            page = browser.get(callback.as_str()).await;
+        }
         while page.location.contains("/dex/") && !page.location.starts_with(REDIRECT_URI) {
             page = browser.get(&at_replica(&page.location, &self.replicas, at)).await;
         }
@@ -299,6 +307,14 @@ impl Installation {
         };
         let before = newest();
         wait::until("a new backup", || (newest() > before).then_some(()));
+    }
+
+    /// Scripts that replace a host ask about the replicas, whatever else has failed.
+    pub(super) fn require_healthy_replicas(&self) {
+        self.admin.ok(&["status", "--wait", "1m"]);
+        self.admin.ok(&["replica", "list"]);
+        self.admin.ok(&["replica", "status"]);
+        assert_eq!(self.admin.run(&["status"]).code, 7);
     }
 
     /// A client that bypasses the load balancer gets no answer from the replica either.

@@ -50,6 +50,9 @@ async fn check(case: &Case) {
     group.sicken(2).await;
     group.require(case.remaining).await;
     group.wait_for_incident(case.common_incident);
+    if case.fault == Fault::NoRouteToProvider {
+        group.require_healthy_replicas();
+    }
     // A state that a majority has overruled stays out of service.
     group.wait_for_readiness([case.fault != Fault::AlteredState, true, true]);
     group.settled_leader();
@@ -79,7 +82,7 @@ cases! {
         is_ready: false,
         told: "replica r0: the disk needs more than half a second",
         remaining: &[Heartbeat, Login],
-        common_incident: Some("r2: disk_speed"),
+        common_incident: Some("all replicas: disk_speed"),
     };
     wrong_clock: Case {
         fault: Fault::WrongClock,
@@ -135,7 +138,7 @@ cases! {
         is_ready: false,
         told: "certificate of replica r0 expires soon or has expired",
         remaining: EVERYTHING,
-        common_incident: Some("certificate of replica r2"),
+        common_incident: Some("certificates of the installation"),
     };
     altered_state: Case {
         fault: Fault::AlteredState,

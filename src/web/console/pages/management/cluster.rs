@@ -40,7 +40,8 @@ impl ManagementCard {
         let fields =
             cluster.management.iter().flat_map(|management| management_fields(management, ago));
         let failures = cluster.management.iter().flat_map(failed_conditions);
-        let enroll = muster("fleet enrollment-token create --reusable").flag("--cluster", &cluster.id);
+        let enroll =
+            muster("fleet enrollment-token create --reusable").flag("--cluster", &cluster.id);
         (!cluster.enterprise_server).then(|| ManagementCard {
             facts: facts(fields),
             failures: failures

@@ -214,7 +214,13 @@ fn verdict(group: &Group) -> Verdict {
         0 => (Tone::Idle, "None".to_owned(), ""),
         clusters => (group.badge.tone, count(clusters, "cluster"), group.meaning),
     };
-    Verdict { subject: group.badge.text, url: "", tone, headline, detail: detail.to_owned() }
+    Verdict {
+        subject: group.badge.text,
+        url: String::new(),
+        tone,
+        headline,
+        detail: detail.to_owned(),
+    }
 }
 
 fn section(visit: &Visit, group: &Group, all: &[ClusterLock]) -> Section {

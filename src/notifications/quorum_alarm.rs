@@ -1,0 +1,120 @@
+//! The messages about a lost quorum. Nothing can be written then, so their incident is never stored,
+//! and any remaining replica may send them.
+
+use std::sync::Arc;
+
+use muster_log::{
+    FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate,
+    ReceiverKind, ReceiverRecord, Severity,
+};
+use muster_state::notifications::Route;
+use muster_state::{LogTime, State};
+
+use crate::message::{Message, Notice, PageAction};
+
+pub struct QuorumAlarm {
+    incident: Arc<Incident>,
+}
+
+impl QuorumAlarm {
+    /// `since` is the time of the last entry before the loss, which gives the messages of all replicas
+    /// the same ID.
+    pub fn raised(replica: &str, since: LogTime) -> QuorumAlarm {
+        let event = FleetEvent {
+            kind: FleetEventKind::QuorumLost.into(),
+            severity: Severity::Critical.into(),
+            time_us: since.0,
+            current: replica.to_owned(),
+            ..FleetEvent::default()
+        };
+        let incident = Incident {
+            kind: IncidentKind::Quorum.into(),
+            updates: vec![update(IncidentChange::Opened, event)],
+            ..Incident::default()
+        };
+        QuorumAlarm { incident: Arc::new(incident) }
+    }
+
+    pub fn resolved(replica: &str, since: LogTime, now: LogTime) -> QuorumAlarm {
+        let event = FleetEvent {
+            kind: FleetEventKind::QuorumRestored.into(),
+            severity: Severity::Info.into(),
+            time_us: now.0,
+            duration_us: now.0.saturating_sub(since.0),
+            ..FleetEvent::default()
+        };
+        let mut alarm = QuorumAlarm::raised(replica, since);
+        Arc::make_mut(&mut alarm.incident).updates.push(update(IncidentChange::Resolved, event));
+        alarm
+    }
+
+    /// `None` if the receiver does not get critical incidents about Muster.
+    pub fn message_for(&self, receiver: &ReceiverRecord, state: &State) -> Option<Message> {
+        if receiver.disabled || !Route::of(receiver)?.matches(&self.incident, None) {
+            return None;
+        }
+
+        let last = self.incident.updates.len() - 1;
+        let notices = vec![Notice::Update(Arc::clone(&self.incident), last)];
+        match receiver.settings.as_ref()?.kind() {
+            ReceiverKind::Webhook => Some(Message::Events(notices)),
+            ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => {
+                Some(Message::Digest(notices))
+            }
+            ReceiverKind::Alertmanager => Some(Message::Alerts(vec![Arc::clone(&self.incident)])),
+            ReceiverKind::Pagerduty => {
+                let action = if last == 0 { PageAction::Trigger } else { PageAction::Resolve };
+                // All replicas use this key, so the pager joins their messages.
+                let key = format!("quorum-{}", state.server().cluster_id);
+                Some(Message::Page { action, key, notices })
+            }
+            ReceiverKind::Watchdog | ReceiverKind::Unspecified => None,
+        }
+    }
+}
+
+fn update(change: IncidentChange, event: FleetEvent) -> IncidentUpdate {
+    IncidentUpdate { change: change.into(), event: Some(event), ..IncidentUpdate::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_log::ReceiverSettings;
+
+    use super::*;
+
+    fn receiver(kind: ReceiverKind, selector: &str) -> ReceiverRecord {
+        let settings = ReceiverSettings {
+            kind: kind.into(),
+            min_severity: Severity::Critical.into(),
+            selector: selector.to_owned(),
+            ..ReceiverSettings::default()
+        };
+        ReceiverRecord { settings: Some(settings), ..ReceiverRecord::default() }
+    }
+
+    #[test]
+    fn all_replicas_trigger_and_resolve_one_page() {
+        let page = |alarm: QuorumAlarm| match alarm
+            .message_for(&receiver(ReceiverKind::Pagerduty, ""), &State::default())
+        {
+            Some(Message::Page { action, key, .. }) => (action, key),
+            other => panic!("{other:?}"),
+        };
+        let (action, key) = page(QuorumAlarm::raised("a", LogTime(1)));
+        assert_eq!(action, PageAction::Trigger);
+        assert_eq!(page(QuorumAlarm::raised("b", LogTime(2))), (action, key.clone()));
+        let resolved = QuorumAlarm::resolved("b", LogTime(2), LogTime(3));
+        assert_eq!(page(resolved), (PageAction::Resolve, key));
+    }
+
+    #[test]
+    fn a_watchdog_and_the_receiver_of_one_team_get_nothing() {
+        let alarm = QuorumAlarm::raised("a", LogTime(1));
+        for receiver in
+            [receiver(ReceiverKind::Watchdog, ""), receiver(ReceiverKind::Slack, "team=a")]
+        {
+            assert!(alarm.message_for(&receiver, &State::default()).is_none());
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The title of an incident, and where an operator finds the thing that it is about.
+
+use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
+use muster_replica::health::{Concern, INSTALLATION, PUBLIC_ADDRESS, RecordedProblem};
+use muster_state::incidents::IncidentExt as _;
+
+use crate::problem::Problem;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// What is wrong with what. It contains names that users have chosen.
+    pub title: String,
+    pub about: About,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum About {
+    Cluster(String),
+    /// The clusters of a region. An empty name stands for all.
+    Region(String),
+    /// The name is that of a connector or a receiver, and empty for other concerns.
+    Part(Concern, String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CertificateOwner {
+    Replica,
+    Installation,
+    PublicAddress,
+    Connector,
+}
+
+impl CertificateOwner {
+    /// The subject of the event is a replica. Without one, `current` names the owner.
+    pub(crate) fn of(event: &FleetEvent) -> CertificateOwner {
+        match event.current.as_str() {
+            _ if !event.subject.is_empty() => CertificateOwner::Replica,
+            INSTALLATION => CertificateOwner::Installation,
+            PUBLIC_ADDRESS => CertificateOwner::PublicAddress,
+            _ => CertificateOwner::Connector,
+        }
+    }
+}
+
+impl Summary {
+    pub fn of(incident: &Incident) -> Summary {
+        let event = incident.problem();
+        if incident.is_about_cluster() {
+            let title = format!("{}: {}", incident.subject, Problem::of(event.kind()).title);
+            return Summary { title, about: About::Cluster(incident.subject.clone()) };
+        }
+        if event.kind() == Kind::ReplicaProblem
+            && let Some(problem) = RecordedProblem::of(incident)
+        {
+            let about = About::Part(problem.kind.wording().concern, problem.object.to_owned());
+            return Summary { title: problem.title(), about };
+        }
+        Summary::of_event(event)
+    }
+
+    #[rustfmt::skip]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds of events open no incident")]
+    fn of_event(event: &FleetEvent) -> Summary {
+        use Concern::{Backups, Connector, License, PublicAddress, Receiver, Replica};
+        let FleetEvent { subject, current, .. } = event;
+        let part = |concern| About::Part(concern, String::new());
+        let named = |concern| About::Part(concern, subject.clone());
+        let region = || About::Region(subject.clone());
+
+        let (title, about) = match event.kind() {
+            Kind::RegionDisrupted if subject.is_empty() => ("Most clusters without a region have problems".to_owned(), region()),
+            Kind::RegionDisrupted => (format!("Most clusters in region {subject} have problems"), region()),
+            Kind::FleetDisrupted => ("Most clusters have problems".to_owned(), About::Region(String::new())),
+            Kind::RegionDisconnected => (format!("The replicas in region {subject} are unreachable"), part(Replica)),
+            Kind::MemberUnreachable => (format!("Replica {subject} is unreachable"), part(Replica)),
+            Kind::QuorumLost => ("Muster has lost the majority of its replicas".to_owned(), part(Replica)),
+            Kind::ConnectorFailing => (format!("Nobody can sign in through {subject}"), named(Connector)),
+            Kind::LicenseExpiring => ("The license expires soon".to_owned(), part(License)),
+            Kind::LicenseExpired => ("The license has expired".to_owned(), part(License)),
+            Kind::ServerUnregistered => ("Muster refuses all users except administrators".to_owned(), part(License)),
+            Kind::QuotaNear => ("The license allows few further clusters".to_owned(), part(License)),
+            Kind::CertificateExpiring => match CertificateOwner::of(event) {
+                CertificateOwner::Replica => (format!("A certificate of replica {subject} must be renewed"), part(Replica)),
+                CertificateOwner::Installation => ("The certificates of the installation must be renewed".to_owned(), part(Replica)),
+                CertificateOwner::PublicAddress => ("The certificate of the public address must be renewed".to_owned(), part(PublicAddress)),
+                CertificateOwner::Connector => (format!("The certificate of the {current} must be renewed"), part(Connector)),
+            },
+            Kind::BackupFailed => ("Backups cannot be written".to_owned(), part(Backups)),
+            Kind::AuditSinkFailed => (format!("Replica {subject} cannot write its audit file"), part(Replica)),
+            Kind::RestoreQuarantined => ("A restore waits for its confirmation".to_owned(), part(Backups)),
+            Kind::ReceiverFailing => (format!("The receiver {subject} misses notifications"), named(Receiver)),
+            // A newer release has recorded it.
+            _ => ("Muster has a problem".to_owned(), part(Replica)),
+        };
+        Summary { title, about }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_log::{IncidentChange, IncidentKind, IncidentUpdate};
+    use muster_replica::health::{Problem as ReplicaProblem, ProblemKind};
+    use muster_state::monitoring::events::{all_kinds, kind_name};
+
+    use super::*;
+    use crate::message::{Message, Notice};
+    use crate::text::Text;
+
+    fn incident(kind: IncidentKind, subject: String, event: FleetEvent) -> Incident {
+        let change = IncidentChange::Opened.into();
+        let update = IncidentUpdate { change, event: Some(event), ..IncidentUpdate::default() };
+        Incident { id: 1, kind: kind.into(), subject, updates: vec![update], ..Incident::default() }
+    }
+
+    fn every_incident() -> Vec<Incident> {
+        let mut incidents = Vec::new();
+        for kind in ProblemKind::ALL {
+            for replica in [Some("a"), None] {
+                let problem = ReplicaProblem::about(*kind, "okta", |_| "text".to_owned());
+                let event = FleetEvent {
+                    kind: Kind::ReplicaProblem.into(),
+                    subject: replica.unwrap_or_default().to_owned(),
+                    current: kind.label().to_owned(),
+                    ..FleetEvent::default()
+                };
+                incidents.push(incident(
+                    IncidentKind::ReplicaProblem,
+                    problem.subject(replica),
+                    event,
+                ));
+            }
+        }
+
+        let is_other_problem = |kind: &Kind| {
+            let alert = Problem::of(*kind).alert;
+            !["MusterIncident", "MusterReplicaProblem"].contains(&alert)
+        };
+        for kind in all_kinds().filter(is_other_problem) {
+            let event =
+                FleetEvent { kind: kind.into(), subject: "a".to_owned(), ..FleetEvent::default() };
+            let is_cluster = kind_name(kind).starts_with("Cluster");
+            let of = if is_cluster { IncidentKind::ClusterUnheard } else { IncidentKind::License };
+            incidents.push(incident(of, "a".to_owned(), event));
+        }
+        incidents
+    }
+
+    #[test]
+    fn every_problem_has_a_title_and_a_remedy_without_an_internal_name() {
+        for incident in every_incident() {
+            let title = Summary::of(&incident).title;
+            let remedy = Problem::of_incident(&incident).advice;
+            assert_ne!(title, "Muster has a problem", "{incident:?}");
+            assert!(remedy.ends_with('.') && !remedy.contains("the remedy"), "{title}: {remedy}");
+
+            let digest = Message::Digest(vec![Notice::Update(incident.into(), 0)]);
+            let heading = Text::of(&digest, 1, &crate::links::Links::default()).unwrap().title;
+            for text in [&title, remedy, &heading] {
+                let is_constant =
+                    text.contains('_') || text.contains("REPLICA") || text.contains("NAME");
+                let names_event = all_kinds().any(|kind| text.contains(&kind_name(kind)));
+                assert!(
+                    !is_constant && !names_event && !text.contains("replica problem"),
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_held_removal_leads_to_its_directory() {
+        let problem =
+            ReplicaProblem::about(ProblemKind::RemovalsHeld, "ad: NAME", |_| String::new());
+        let event = FleetEvent {
+            kind: Kind::ReplicaProblem.into(),
+            current: "removals_held".to_owned(),
+            ..FleetEvent::default()
+        };
+        let summary =
+            Summary::of(&incident(IncidentKind::ReplicaProblem, problem.subject(None), event));
+        assert_eq!(summary.title, "A mass removal in the directory ad: NAME waits for approval");
+        assert_eq!(summary.about, About::Part(Concern::Directory, "ad: NAME".to_owned()));
+    }
+}

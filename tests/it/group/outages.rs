@@ -1,0 +1,75 @@
+//! Failures that no leader, or no failing request, would report.
+
+use serde_json::Value;
+
+use crate::support::cli::Cli;
+use crate::support::replicas::{Replicas, Setup};
+use crate::support::tmpfs::Tmpfs;
+use crate::support::wait;
+use crate::support::webhook_server::WebhookServer;
+
+const SHORT_DELAYS: &str = "--heartbeat-grace=1s";
+
+async fn add_receiver(replicas: &Replicas) -> WebhookServer {
+    let receiver = WebhookServer::start(|_| Some(200));
+    replicas.client(0).wait_newest_level().await;
+    Cli::connected(&replicas.address(0)).ok(&[
+        "notification",
+        "add",
+        "webhook",
+        "ops",
+        &receiver.url,
+    ]);
+    replicas.wait_same_index().await;
+    receiver
+}
+
+fn events_with(receiver: &WebhookServer, text: &str) -> Vec<Value> {
+    let requests = receiver.requests(Some(200)).into_iter();
+    requests.filter(|request| request.text.contains(text)).map(|request| request.json()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_restart() {
+    let mut replicas = Replicas::start_with(4, Setup::with_flags(&[SHORT_DELAYS]));
+    let receiver = add_receiver(&replicas).await;
+
+    replicas.kill(2);
+    replicas.kill(3);
+    let alarm = wait::until("the alarm", || events_with(&receiver, "QuorumLost").pop());
+    assert!(alarm.to_string().contains("critical"), "{alarm}");
+
+    wait::until("the replica to note what it has sent", || {
+        let notes = (0..2).map(|at| replicas.log_text(at));
+        notes.collect::<String>().contains("reported the loss of the quorum").then_some(())
+    });
+    for at in 0..2 {
+        replicas.terminate(at);
+    }
+    for at in 0..4 {
+        replicas.launch(at);
+    }
+    replicas.wait_ready();
+
+    wait::until("the resolution", || events_with(&receiver, "QuorumRestored").pop());
+    assert_eq!(events_with(&receiver, "QuorumLost").len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_share_that_is_missing_after_a_restart_is_reported_and_not_replaced() {
+    let backups = tempfile::tempdir().unwrap();
+    let Some(share) = Tmpfs::mount(backups.path(), 16) else { return };
+    let destination = format!("--backup-to={}", backups.path().display());
+    let flags = [SHORT_DELAYS, &destination, "--backup-schedule=@every 2s"];
+    let mut replicas = Replicas::start_with(1, Setup::with_flags(&flags));
+    let receiver = add_receiver(&replicas).await;
+    let files = || std::fs::read_dir(backups.path()).unwrap().count();
+    wait::until("a backup", || (files() > 0).then_some(()));
+
+    replicas.terminate(0);
+    drop(share);
+    replicas.launch(0);
+
+    wait::until("the incident", || events_with(&receiver, "is not mounted").pop());
+    assert_eq!(files(), 0, "a backup on the local disk would be lost with the host");
+}
