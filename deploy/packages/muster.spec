@@ -28,8 +28,8 @@ fi
 
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
-  systemctl stop muster.service 'muster@*.service' || true
-  systemctl disable muster.service muster@.service || true
+  systemctl stop muster.service 'muster@*.service' muster-agent.service || true
+  systemctl disable muster.service muster@.service muster-agent.service || true
 fi
 
 %postun
@@ -40,11 +40,13 @@ fi
 %files
 %defattr(-, root, root)
 %dir /etc/muster
-%config(noreplace) /etc/muster/environment
-%config(noreplace) /etc/muster/muster.toml
+# Not in the package. Without these lines, an upgrade from 0.5.0 would rename them.
+%ghost %config(noreplace) %attr(0600, root, root) /etc/muster/environment
+%ghost %config(noreplace) %attr(0600, root, root) /etc/muster/muster.toml
 /usr/bin/muster
 /usr/lib/systemd/system/muster.service
 /usr/lib/systemd/system/muster@.service
+/usr/lib/systemd/system/muster-agent.service
 /usr/lib/sysusers.d/muster.conf
 /usr/share/bash-completion/completions/muster
 /usr/share/fish/vendor_completions.d/muster.fish

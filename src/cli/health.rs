@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use super::output::{self, Failure};
 
-/// The response of a probe is one line.
+/// The response of a probe is one line, or a few for `/healthz`.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
 /// Check one replica, as a health check of a container. It needs no token. The exit code is 0 if the
@@ -63,22 +63,41 @@ impl CheckHealth {
         let address = reachable(self.ops_listen);
         let path = self.probe.path();
         let failed = || Failure::new(format!("the probe {path} of {address} failed"));
-        let response = tokio::time::timeout(self.timeout, get(address, path))
+        match probe(address, path, self.timeout)
             .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()))
-            .map_err(|error| failed().caused_by(&error))?;
-        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-        match head.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)) {
-            Some("200") => output::data(&escape(body)),
-            Some("503") => Err(failed().cause(body)),
-            _ => Err(failed()
+            .map_err(|error| failed().caused_by(&error))?
+        {
+            ProbeResult::Passed(body) => output::data(&escape(&body)),
+            ProbeResult::Failed(body) => Err(failed().cause(body)),
+            ProbeResult::NoReplica => Err(failed()
                 .cause("the response is not that of a replica")
                 .hint("set --ops-listen to the value that muster serve has")),
         }
     }
 }
 
-fn reachable(mut address: SocketAddr) -> SocketAddr {
+/// With the body of the response.
+pub(crate) enum ProbeResult {
+    Passed(String),
+    Failed(String),
+    NoReplica,
+}
+
+pub(crate) async fn probe(
+    address: SocketAddr,
+    path: &str,
+    limit: Duration,
+) -> io::Result<ProbeResult> {
+    let response = tokio::time::timeout(limit, get(address, path)).await??;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    Ok(match head.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)) {
+        Some("200") => ProbeResult::Passed(body.to_owned()),
+        Some("503") => ProbeResult::Failed(body.to_owned()),
+        _ => ProbeResult::NoReplica,
+    })
+}
+
+pub(crate) fn reachable(mut address: SocketAddr) -> SocketAddr {
     match address {
         _ if !address.ip().is_unspecified() => (),
         SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),

@@ -100,7 +100,7 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Config(command) => block_on(contexts::run(command, &invocation)),
         Command::Connect(command) => create_context::connect(&command, &invocation.environment),
         Command::Init(command) => command.run(&invocation.environment),
-        Command::Install(command) => command.run(),
+        Command::Install(command) => block_on(command.run()),
         Command::Bundle(command) => command.run(),
         Command::Login(command) => block_on(command.run(&invocation)),
         Command::Logout(command) => block_on(command.run(&invocation)),

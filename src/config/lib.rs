@@ -12,6 +12,7 @@ mod names;
 #[cfg(test)]
 mod reference;
 mod resolved;
+pub mod revisions;
 mod roles;
 mod secret;
 mod settings;

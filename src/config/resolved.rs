@@ -23,6 +23,8 @@ pub struct Config {
     /// Warnings about probable mistakes, such as a key file that all users can read.
     pub warnings: Vec<String>,
     pub data: PathBuf,
+    /// Where `muster install` notes the bundle of this host, if it has written the settings.
+    pub revisions_file: Option<PathBuf>,
     pub name: String,
     pub grpc_listen: SocketAddr,
     pub login_listen: ListenAddress,

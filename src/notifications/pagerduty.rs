@@ -2,12 +2,14 @@
 
 use muster_base::runtime::clock;
 use muster_log::Severity;
+use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::severity_name;
 use serde_json::{Value, json};
 
 use super::links::{self, Links};
 use super::message::{Message, Notice, PageAction};
 use super::problem::Problem;
+use super::summary::Summary;
 use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
 
 const SUMMARY_BYTES_MAX: usize = 1024;
@@ -68,8 +70,13 @@ pub(super) fn reason(response: &str) -> Option<&'static str> {
 fn payload(notices: &[Notice], group_name: &str) -> Option<Value> {
     let (first, others) = notices.split_first()?;
     let event = first.event();
-    let summary =
-        if others.is_empty() { text::sentence(first, None) } else { text::overview(notices) };
+    let summary = match first.incident() {
+        _ if !others.is_empty() => text::overview(notices),
+        Some(incident) if !incident.is_about_cluster() => {
+            format!("{}: {}", Summary::of(incident).title, text::sentence(first, None))
+        }
+        Some(_) | None => text::sentence(first, None),
+    };
     let has_single_subject = others.is_empty() && !event.subject.trim().is_empty();
     let source = if has_single_subject { event.subject.as_str() } else { group_name };
     let severity = notices.iter().map(|it| it.event().severity()).fold(Severity::Info, Ord::max);

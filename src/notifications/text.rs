@@ -401,7 +401,7 @@ mod tests {
     fn a_title_starts_with_the_worst_and_names_the_subjects_of_each_problem() {
         use FleetEventKind as Event;
         let license = general(IncidentKind::License, Event::LicenseExpiring, Severity::Warning, "");
-        assert_eq!(overview(std::slice::from_ref(&license)), "[warning] license expiring");
+        assert_eq!(overview(std::slice::from_ref(&license)), "[warning] The license expires soon");
         assert_eq!(lists(std::slice::from_ref(&license)), ["[warning] license expiring"]);
         let notices = [
             ended("a", Event::ClusterRecovered, "RECOVERING"),

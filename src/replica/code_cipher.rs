@@ -11,7 +11,7 @@ use muster_state::State;
 use muster_state::license::is_encrypted;
 
 use super::call::CallError;
-use super::secret_counts::SecretCounts;
+use super::secret_counts::{SecretCounts, is_key_of_group};
 
 /// The AEAD purpose, part of the stored format.
 const PURPOSE: &str = "activation code of a license";
@@ -126,6 +126,10 @@ impl ActivationCodeCipher {
     /// Counts the secrets in `state` that are not encrypted with the current key.
     pub(crate) fn count_secrets(&self, state: &State) -> SecretCounts {
         SecretCounts::of(state, self.key.as_ref())
+    }
+
+    pub(crate) fn is_unused(&self, state: &State) -> bool {
+        self.key.as_ref().is_some_and(|key| !is_key_of_group(state, key))
     }
 
     /// Whether this replica cannot decrypt the license that it serves, or the license in the

@@ -18,6 +18,7 @@ mod reload;
 mod resources;
 mod restore;
 mod reused_volume;
+mod revision;
 mod shared_port;
 mod shutdown;
 mod startup;
@@ -287,6 +288,7 @@ fn start_tasks(
         supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
         supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),
         supervisor.restartable("membership-log", server, membership_log::watch),
+        supervisor.restartable("revision", server, revision::follow),
         supervisor.restartable("expiry", expiry, move |expiry| expiry.run(server)),
     ];
     if let Some(volume) = PodVolume::of(&server.config) {

@@ -4,6 +4,7 @@
 //! also ends the open connections, once their requests have been answered.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use muster_actors::context::local_api::Handler;
@@ -31,7 +32,7 @@ pub(super) async fn serve(
     let alternate = async {
         loop {
             let close = stop.child_token();
-            servers.spawn(listener(tcp).serve(handler.clone(), close.clone()));
+            servers.spawn(listener(tcp).serve(Arc::clone(&handler), close.clone()));
             let reason = reason_to_close(replica).await;
             close.cancel();
             tracing::warn!(reason, "closing the shared port, so that clients use other replicas");

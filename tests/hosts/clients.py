@@ -1,4 +1,4 @@
-"""What reaches Muster through the proxy: a browser, a cluster, and a steady stream of requests."""
+"""What reaches Muster through its public address: a browser, a cluster, and a steady stream of requests."""
 
 import re
 import secrets

@@ -18,7 +18,7 @@ from pathlib import Path
 import network
 import page
 from cluster import until
-from network import HERE, PROXIES, REPLICAS, Host, attempt, shell
+from network import PROXIES, REPLICAS, Host, attempt, shell
 from provider import Provider
 from scenario import print_logs, wait_until_ready
 
@@ -69,7 +69,7 @@ def behind_proxies():
     replicas = install(f"--proxy {','.join(PROXIES)}")
     nginx, haproxy = (Host(address, address) for address in PROXIES)
 
-    nginx.run("'tar -xC /etc/nginx/conf.d && nginx' < installation/proxy/nginx.tar")
+    shell(page.commands("With a proxy")[-1].replace(" ".join(PROXIES), nginx.name))
     haproxy.run("'tar -xC /etc/haproxy && haproxy -D -f /etc/haproxy/haproxy.cfg' < installation/proxy/haproxy.tar")
     return replicas, [FrontEnd("nginx", [nginx.address]), FrontEnd("HAProxy", [haproxy.address])]
 
@@ -78,9 +78,7 @@ def without_proxies():
     for address in REPLICAS.values():
         shell(f"echo {address} muster.example >> names")
     replicas = install("")
-    balancer = Host(PROXIES[0], PROXIES[0])
-
-    balancer.run(f"haproxy -D -f {HERE}/tcp-balancer.cfg")
+    balancer = network.tcp_balancer()
     return replicas, [FrontEnd("DNS", list(REPLICAS.values())), FrontEnd("TCP balancer", [balancer.address])]
 
 
@@ -102,8 +100,8 @@ def install(options):
 
 def replace_data_key(host, key):
     host.run(f"'echo {key} > /etc/muster/data-key && systemctl stop muster'")
-    # The start of an unready replica takes longer than the failure may last.
-    host.run("'systemctl restart muster > /dev/null 2>&1 &'")
+    # The start of an unready replica would use up the time that the failure may last.
+    host.run("systemctl start --no-block muster")
 
 
 def lose_majority(group):

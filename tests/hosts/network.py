@@ -4,9 +4,10 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
+
+from cluster import until
 
 HERE = Path(__file__).resolve().parent
 WORK = Path(os.environ["WORK"])
@@ -37,7 +38,6 @@ def create(public_addresses):
     Path("bin/ssh").symlink_to(HERE / "stand-ins/ssh")
     os.environ["HOME"] = str(WORK)
     os.environ["PATH"] = f"{WORK}/bin:{os.environ['PATH']}"
-    os.environ["HOST_PATH"] = f"/usr/sbin:/usr/bin:/sbin:/bin:{sys.base_prefix}/bin"
 
     names = [*REPLICAS.items(), ("localhost", "127.0.0.1"), *(("muster.example", it) for it in public_addresses)]
     Path("names").write_text("".join(f"{address} {name}\n" for name, address in names))
@@ -67,10 +67,11 @@ class Host:
 
     def boot(self):
         disk = tempfile.mkdtemp(prefix="disk-", dir=WORK)
-        command = ["unshare", "--net", "--mount", "--uts", HERE / "boot", self.name, disk]
+        command = ["unshare", "--net", "--mount", HERE / "boot", self.name, disk]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout.readline() == "booted\n"
+        assert self.process.stdout.readline() == "booting\n"
         (WORK / f"{self.name}.pid").write_text(str(self.process.pid))
+        self.wait_for_systemd()
 
         self.port = f"port{self.process.pid}"
         shell(f"ip link add {self.port} master switch up type veth peer name eth0 netns {self.process.pid}")
@@ -78,6 +79,19 @@ class Host:
         self.run(f"ip link set eth0 address {hardware_address(self.address)} up")
         self.run(f"ip address add {self.address}/24 dev eth0")
         self.learn_routes()
+
+    def wait_for_systemd(self):
+        probe = f"ssh {self.name} systemctl is-active multi-user.target"
+        until(f"systemd on {self.name}", lambda: attempt(probe).returncode == 0)
+
+    def reboot(self):
+        def boot_id():
+            return attempt(f"ssh {self.name} cat /proc/sys/kernel/random/boot_id").stdout
+
+        before = boot_id()
+        attempt(f"ssh {self.name} systemctl reboot")
+        until(f"the reboot of {self.name}", lambda: boot_id() not in ("", before))
+        self.wait_for_systemd()
 
     def learn_routes(self):
         self.run(f"'{fixed_neighbours('eth0')}'")
@@ -95,8 +109,8 @@ class Host:
     def run(self, command):
         return shell(f"ssh {self.name} {command}")
 
-    def read(self, path):
-        return Path(f"/proc/{self.process.pid}/root{path}").read_text()
+    def process_id(self):
+        return self.run("systemctl show --property MainPID --value muster")
 
     def die(self):
         """The host is unplugged first, so its packets are dropped, and no peer sees a connection close."""
@@ -107,3 +121,9 @@ class Host:
                 if (process / "ns/net").readlink() == namespace:
                     os.kill(int(process.name), signal.SIGKILL)
         self.process.wait()
+
+
+def tcp_balancer():
+    host = Host(PROXIES[0], PROXIES[0])
+    host.run(f"'cat > balancer.cfg && haproxy -D -f balancer.cfg' < {HERE}/tcp-balancer.cfg")
+    return host

@@ -1,22 +1,19 @@
 """The commands of the page, and the files that it asks for."""
 
 import json
+import os
 import re
-import tarfile
+import subprocess
 from pathlib import Path
 
 import guide
-from network import HERE, shell
+from cluster import until
+from network import HERE, OWN_ADDRESS, attempt, shell
 from provider import CLIENT_ID, CLIENT_SECRET, REDIRECT_URI
 
 ROOT = HERE.parents[1]
 PAGE = ROOT / "docs/guides/installation.md"
-PACKAGE_FILES = {
-    "deploy/systemd/muster.service": "usr/lib/systemd/system/muster.service",
-    "deploy/packages/muster.sysusers": "usr/lib/sysusers.d/muster.conf",
-    "deploy/packages/muster.toml": "etc/muster/muster.toml",
-    "deploy/packages/environment": "etc/muster/environment",
-}
+PACKAGES = Path(os.environ["PACKAGES"])
 
 
 def commands(heading):
@@ -36,15 +33,23 @@ def package_name():
 
 
 def install_package(host):
-    host.run(f"dpkg -i - < {package_name()}")
+    host.run(f"'cat > muster.deb && dpkg -i muster.deb' < {package_name()}")
+
+
+def start_bucket():
+    """Also writes the file with its variables."""
+    endpoint = f"http://{OWN_ADDRESS}:9000"
+    server = [ROOT / "target/python/moto/bin/python", ROOT / "tests/s3/serve.py", "--host", OWN_ADDRESS, "--port", "9000"]
+    with Path("s3.log").open("w") as log:
+        subprocess.Popen(server, stdout=log, stderr=log)
+    until("the bucket", lambda: attempt(f"curl --fail --request PUT {endpoint}/backups").returncode == 0)
+
+    variables = {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "made-up", "AWS_SECRET_ACCESS_KEY": "made-up"}
+    Path("bucket.env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
 
 
 def write_files(provider):
-    # The hosts have the binary already. tests/packages/run tests the real package.
-    with tarfile.open(package_name(), "w") as package:
-        for source, destination in PACKAGE_FILES.items():
-            package.add(ROOT / source, destination)
-
+    Path(package_name()).symlink_to(PACKAGES / "first.deb")
     shell("muster license keygen --out authority")
     shell("muster license issue --key authority.key --expires 2099-01-31 > license.txt")
 

@@ -1,6 +1,6 @@
-"""Follows docs/guides/installation.md from the packages to a restore."""
+"""Follows docs/guides/installation.md from the packages to a restore, with the mishaps of a first year."""
 
-import contextlib
+import re
 import time
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from cluster import until
 from network import PROXIES, REPLICAS, Host, attempt, shell
 from provider import Provider
 
-MAX_COMMANDS = 10
+MAX_COMMANDS = 5
 MAX_FAILED_REQUESTS = 3
 LOCKED_USER = "bob@company.example"
 
@@ -22,10 +22,11 @@ def install(replicas):
     install_packages, init, *steps, login = commands
 
     page.run(install_packages)
-    replicas[0].run("chown muster /mnt/backups")
     # The license of the test is not from Pachyderm.
     page.run(f"{init} --license-public-key authority.pub", *steps)
     clients.log_in(login)
+    assert "clusterAdmin" in shell("muster auth get enterprise | grep group:platform")
+    shell("muster login --token-file installation/root-token")
 
     for host in replicas:
         check_unit(host)
@@ -34,9 +35,72 @@ def install(replicas):
 def check_unit(host):
     complaints = host.run("systemd-analyze verify --man=no muster.service 2>&1")
     assert "muster" not in complaints, complaints
-    host.run("test -e /run/muster.enabled")
-    # The sandbox of the real systemd makes the directory read-only otherwise.
-    host.run("grep '^ReadWritePaths=.*/mnt/backups' /run/muster.loaded")
+    host.run("systemctl is-enabled muster")
+
+
+def add_setting(line):
+    settings = Path("installation/muster.toml")
+    before = settings.read_text()
+    settings.write_text(f"{before}{line}\n")
+    return lambda: settings.write_text(before)
+
+
+def mistype_setting(replicas):
+    """The check before the start cannot find this one: only the unit hides that directory."""
+    for host in replicas:
+        host.run("install --directory --owner muster /home/audit")
+    later_processes = [host.process_id() for host in replicas[1:]]
+    undo = add_setting('audit-file = "/home/audit/audit.jsonl"')
+
+    pack, install_all = page.commands("Change settings")
+    page.run(pack)
+    result = attempt(install_all)
+    print(result.stderr)
+    assert result.returncode == 78 and "runs with its previous files again" in result.stderr
+    assert "/home/audit" in result.stderr, "the error of the replica is missing"
+    assert [host.process_id() for host in replicas[1:]] == later_processes, "the loop has continued"
+    assert "audit.jsonl" in replicas[0].run("journalctl --priority err --identifier muster")
+    assert " INFO " not in replicas[0].run("journalctl --priority warning --identifier muster")
+    shell("muster status --wait 1m")
+    undo()
+
+
+def change_settings(replicas):
+    """The more frequent backups have everything that happens until the restore."""
+    for host in replicas:
+        host.run("install --directory --owner muster /var/log/muster")
+    add_setting('audit-file = "/var/log/muster/audit.jsonl"')
+    shell("sed -i 's/@hourly/@every 5s/' installation/muster.toml")
+
+    pack, install_all = page.commands("Change settings")
+    page.run(pack, "ssh a.example sudo muster install < installation/bundles/a.tar")
+    until("the advice of doctor", lambda: re.search(r"different bundles.* on a\b", attempt("muster doctor").stdout))
+    page.run(install_all, "muster status --wait 2m")
+    for host in replicas:
+        until("the audit file", lambda host=host: attempt(f"ssh {host.name} test -s /var/log/muster/audit.jsonl").returncode == 0)
+
+
+def upgrade_and_reboot(host):
+    """Without a terminal, as in the guide to upgrades."""
+    settings = host.run("cat /etc/muster/muster.toml")
+    host.run(f"'cat > muster.deb && sudo dpkg -i muster.deb' < {page.PACKAGES}/next.deb")
+    assert host.run("cat /etc/muster/muster.toml") == settings
+
+    host.reboot()
+    wait_until_ready(host)
+
+
+def spare_the_quorum(host):
+    """Another host is dead."""
+    process = host.process_id()
+    undo = add_setting('log-level = "debug"')
+    shell("muster bundle installation")
+    result = attempt(f"ssh {host.name} sudo muster install < installation/bundles/a.tar")
+    assert "a restart would stop the group" in result.stderr and "c.example" in result.stderr, result
+    assert host.process_id() == process
+
+    undo()
+    shell("muster bundle installation")
 
 
 def lose_host(host, pachd):
@@ -54,9 +118,14 @@ def lose_host(host, pachd):
     assert len(traffic.failures) <= MAX_FAILED_REQUESTS, traffic.failures
 
 
+def prepare(host):
+    page.install_package(host)
+    host.run("install --directory --owner muster /var/log/muster")
+
+
 def replace_host(host):
     host.boot()
-    page.install_package(host)
+    prepare(host)
     page.run(*page.commands("Replace a host"))
     wait_until_ready(host)
 
@@ -66,13 +135,11 @@ def wait_until_ready(host):
 
 
 def renew(replicas):
-    listeners = [(proxy, 443) for proxy in PROXIES] + [(host.address, 31660) for host in replicas]
-
     def certificates():
-        return {clients.served_certificate(address, port) for address, port in listeners}
+        return {clients.served_certificate(host.address, 443) for host in replicas}
 
     def processes():
-        return [host.read("/run/muster.pid") for host in replicas]
+        return [host.process_id() for host in replicas]
 
     old_certificates = certificates()
     old_processes = processes()
@@ -82,20 +149,11 @@ def renew(replicas):
     shell("muster status --wait 2m")
 
 
-def back_up_more_often(replicas):
-    """Follows "Change settings", and so gets a backup of everything that has happened."""
-
+def wait_for_backups():
     def backups():
-        return set(Path("backups").glob("*.snap"))
+        return set(re.findall(r"(?m)^\S+\.snap", shell("muster backup list")))
 
-    settings = Path("installation/muster.toml")
-    settings.write_text(settings.read_text().replace("@hourly", "@every 5s"))
     earlier = backups()
-
-    page.run("muster bundle installation")
-    for host in replicas:
-        name = host.name.removesuffix(".example")
-        page.run(f"ssh {host.name} sudo muster install < installation/bundles/{name}.tar", "muster status --wait 2m")
     # The first one may have begun earlier.
     until("two new backups", lambda: len(backups() - earlier) >= 2)
 
@@ -105,7 +163,7 @@ def restore(replicas, pachd):
         host.die()
     for host in replicas:
         host.boot()
-        page.install_package(host)
+        prepare(host)
 
     page.run(*page.commands("Restore the group"))
     shell("muster status --wait 5m")
@@ -129,26 +187,30 @@ def step(function, *arguments):
 def print_logs(hosts):
     print(attempt("tail --verbose --lines 20 *.log").stdout)
     for host in hosts:
-        with contextlib.suppress(FileNotFoundError):
-            print(f"==> {host.name} <==", *host.read("/var/log/service.log").splitlines()[-20:], sep="\n")
+        print(f"==> {host.name} <==", attempt(f"ssh {host.name} journalctl --lines 20").stdout, sep="\n")
 
 
 def main():
     network.create(public_addresses=PROXIES[:1])
     replicas = [Host(name, address) for name, address in REPLICAS.items()]
-    proxies = [Host(address, address) for address in PROXIES]
+    balancer = network.tcp_balancer()
+    page.start_bucket()
     page.write_files(Provider(network.OWN_ADDRESS, network.WORK))
 
     try:
         step(install, replicas)
         pachd = step(clients.enroll_cluster)
+        step(mistype_setting, replicas)
+        step(change_settings, replicas)
+        step(upgrade_and_reboot, replicas[1])
         step(lose_host, replicas[-1], pachd)
+        step(spare_the_quorum, replicas[0])
         step(replace_host, replicas[-1])
         step(renew, replicas)
-        step(back_up_more_often, replicas)
+        step(wait_for_backups)
         step(restore, replicas, pachd)
     except Exception:
-        print_logs(replicas + proxies)
+        print_logs([*replicas, balancer])
         raise
 
 

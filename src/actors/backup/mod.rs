@@ -59,6 +59,8 @@ pub struct BackupActor {
     wanted_since: i64,
     /// `None` unless the last attempt has failed.
     retry: Option<Retry>,
+    /// The group had neither a license nor clusters when this replica last looked.
+    was_empty: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -124,6 +126,13 @@ impl ReplicaActor for BackupActor {
         set_due_gauge(options.schedule.up_to(self.backups.now()));
         server.backup.every(CHECK_INTERVAL, On::AllReplicas, BackUpIfDue, server, context);
         server.backup.every(presence::INTERVAL, On::AllReplicas, CheckPresence, server, context);
+        server.backup.every(
+            presence::INTERVAL,
+            On::AllReplicas,
+            share::CheckShare,
+            server,
+            context,
+        );
     }
 }
 
@@ -131,6 +140,7 @@ impl Handler<BackUpIfDue> for BackupActor {
     type Result = ResponseActFuture<Self, ()>;
 
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
+        self.watch_for_first_content();
         let backups = self.backups;
         let mut store_status = self.store_status;
         let wanted_since = self.wanted_since;
@@ -181,7 +191,21 @@ impl BackupActor {
             presence: Presence::new(),
             wanted_since: 0,
             retry: None,
+            was_empty: false,
         }
+    }
+
+    /// The first backup of a new group is empty, and must not stay the newest until the next hour or day.
+    fn watch_for_first_content(&mut self) {
+        let server = self.backups.server;
+        let is_empty = server
+            .reader
+            .with_local(|state| state.licensing().record().is_none() && state.fleet().is_empty());
+        if self.was_empty && !is_empty {
+            self.wanted_since = self.backups.now() + 1;
+        }
+        // A replica that is still reading its log only seems empty.
+        self.was_empty = is_empty && (self.was_empty || server.replica.unready_reason().is_none());
     }
 
     /// Whether this replica must attempt a backup. If not, the result of `Check::Backups` is also

@@ -14,7 +14,7 @@ use muster_log::{FleetEventKind, IncidentKind};
 use muster_replica::health::{Check, Problem, ProblemKind};
 use tokio::time::Instant;
 
-use super::{BackupActor, Backups, public_cause, share};
+use super::{BackupActor, Backups};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 
@@ -88,12 +88,6 @@ impl Presence {
         let stored = match listed {
             Ok(stored) => stored,
             Err(error) if error.is_missing_folder() => Vec::new(),
-            Err(error) if public_cause(&error) == share::NOT_MOUNTED => {
-                if !self.had_finding {
-                    tracing::error!(%error, "cannot list the backups");
-                }
-                return Some(format!("{}: mount it, or see the log", share::NOT_MOUNTED));
-            }
             // No backup is expected yet, so none can be missing.
             Err(_) if self.expected.is_none() => return None,
             Err(_) => {
@@ -151,7 +145,6 @@ impl Handler<CheckPresence> for BackupActor {
 
         let destination = &backups.options.destination;
         let listing = async move {
-            share::check_is_mounted(server, destination).await?;
             supervisor::blocking(|| BackupStore::open(destination)).await?.list().await
         };
         Box::pin(listing.into_actor(self).map(move |listed, this, _| {

@@ -6,9 +6,12 @@
 
 use std::path::{Path, PathBuf};
 
+use actix::fut::ActorFutureExt as _;
+use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_backup::{BackupError, Destination};
 use serde::{Deserialize, Serialize};
 
+use super::{BackupActor, Backups};
 use crate::context::ServerContext;
 use crate::context::notes::Note;
 
@@ -19,6 +22,30 @@ pub(super) const NOT_MOUNTED: &str = "the share of the backup directory is not m
 struct Mount {
     directory: PathBuf,
     mount_point: PathBuf,
+}
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct CheckShare;
+
+/// Every voter can tell without writing that its next backup would fail. It reports that as a failed
+/// attempt, so that the attempts which follow belong to the same incident, and end it.
+impl Handler<CheckShare> for BackupActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: CheckShare, _: &mut Self::Context) -> Self::Result {
+        let Backups { server, options } = self.backups;
+        if self.retry.is_some() || server.config.placement.is_observer_only {
+            return Box::pin(actix::fut::ready(()));
+        }
+
+        let checking = check_is_mounted(server, &options.destination).into_actor(self);
+        Box::pin(checking.map(|checked, this, _| {
+            if let Err(error) = checked {
+                this.fail(&error);
+            }
+        }))
+    }
 }
 
 pub(super) async fn check_is_mounted(
@@ -62,7 +89,8 @@ async fn mount_of(directory: &Path) -> Option<Mount> {
     }
 
     let directory = resolved?;
-    let mounts = tokio::fs::read_to_string("/proc/self/mountinfo").await.ok()?;
+    let mounts = tokio::fs::read("/proc/self/mountinfo").await.ok()?;
+    let mounts = String::from_utf8_lossy(&mounts);
     Some(Mount { mount_point: mount_point(&directory, &mounts)?, directory })
 }
 

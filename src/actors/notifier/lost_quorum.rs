@@ -24,6 +24,7 @@ use crate::context::notes::Note;
 const NOTE: &str = "quorum-alarm.json";
 /// An Alertmanager ends an alert that is not repeated.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -137,7 +138,9 @@ impl QuorumWatch {
 }
 
 async fn resolve(server: &ServerContext, sent: &mut SentAlarm) {
-    let state = server.reader.local();
+    let current = server.reader.read_linearizable(Instant::now() + READ_TIMEOUT).await;
+    let is_current = current.is_ok();
+    let state = current.unwrap_or_else(|_| server.reader.local());
     let now = LogTime(server.replica.real_time().0);
     let alarm = QuorumAlarm::resolved(server.replica.name(), LogTime(sent.since_us), now);
 
@@ -151,7 +154,11 @@ async fn resolve(server: &ServerContext, sent: &mut SentAlarm) {
     let failed = results.filter(|(_, result)| {
         matches!(result, Err(SendError::Unavailable(..) | SendError::Rejected(_)))
     });
-    sent.receivers = failed.map(|(receiver, _)| receiver.id).collect();
+    let failed: BTreeSet<u64> = failed.map(|(receiver, _)| receiver.id).collect();
+
+    // After a restart, the state lacks the newest receivers until the replica has caught up.
+    let may_be_unknown = |id: &u64| !is_current && state.receivers().iter().all(|it| it.id != *id);
+    sent.receivers.retain(|id| failed.contains(id) || may_be_unknown(id));
 }
 
 /// Succeeds if any URL of the receiver accepts the message.

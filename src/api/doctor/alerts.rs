@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use muster_log::{FleetEventKind, Incident, ReceiverKind};
 use muster_notifications::problem::Problem;
+use muster_notifications::summary::Summary;
 use muster_proto::v1::{DoctorFinding, HealthEffect, HealthFinding, HealthLevel};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::State;
@@ -102,22 +103,38 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
         let remedy = match (incident, ProblemKind::with_label(&finding.kind)) {
             (Some(incident), _) => Problem::of_incident(incident).advice,
             (None, Some(kind)) => kind.wording().remedy,
+            (None, None) if finding.kind == findings::NO_QUORUM => {
+                Problem::of(FleetEventKind::QuorumLost).advice
+            }
             (None, None) => "This command shows the details.",
         };
-        DoctorFinding {
-            severity: severity.to_owned(),
-            ..advice(&finding.text, remedy, &finding.command)
-        }
+
+        // Among several of one kind, a finding does not say which incident is its own.
+        let is_single = incidents.iter().filter(|it| is_about(it, finding)).count() == 1
+            && current.iter().filter(|other| other.kind == finding.kind).count() == 1;
+        let text = match incident {
+            Some(incident) if is_single => with_title(incident, &finding.text),
+            Some(_) | None => finding.text.clone(),
+        };
+        DoctorFinding { severity: severity.to_owned(), ..advice(&text, remedy, &finding.command) }
     });
 
     let others = incidents.iter().filter(|it| !current.iter().any(|finding| is_about(it, finding)));
     let of_incidents = others.take(FINDINGS_MAX).map(|incident| DoctorFinding {
         severity: severity_name(incident.severity()).to_owned(),
-        text: Problem::sentence(incident, incident.problem(), *now),
+        text: with_title(incident, &Problem::sentence(incident, incident.problem(), *now)),
         remedy: Problem::of_incident(incident).advice.to_owned(),
         command: format!("muster incident describe {}", incident.id),
     });
     of_group.chain(of_incidents).collect()
+}
+
+/// The sentence about a cluster says all that its title does.
+fn with_title(incident: &Incident, details: &str) -> String {
+    if incident.is_about_cluster() {
+        return details.to_owned();
+    }
+    format!("{}: {details}", Summary::of(incident).title)
 }
 
 /// The kind of the finding that describes the same problem as the incident.

@@ -41,6 +41,20 @@ pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> V
     )]
 }
 
+pub(super) fn bundles(Facts { members_by_bundle, .. }: &Facts) -> Vec<DoctorFinding> {
+    if members_by_bundle.len() < 2 {
+        return Vec::new();
+    }
+    let describe =
+        |(bundle, names): (&String, &Vec<String>)| format!("{bundle} on {}", names.join(", "));
+    let bundles: Vec<String> = members_by_bundle.iter().map(describe).collect();
+    vec![advice(
+        &format!("The hosts have different bundles: {}.", bundles.join("; ")),
+        "Pack the bundles from the current copy of the installation, and install them on all hosts.",
+        "muster bundle installation",
+    )]
+}
+
 pub(super) fn voters(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
     if group.replicas.iter().filter(|replica| replica.voter).count() >= 3 {
         return Vec::new();

@@ -5,6 +5,8 @@ mod access;
 mod alerts;
 mod availability;
 
+use std::collections::BTreeMap;
+
 use muster_config::Config;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
 use muster_replica::health::PublicAddress;
@@ -27,6 +29,7 @@ struct Facts {
     /// The addresses in use that lead to a single replica.
     single_addresses: Vec<String>,
     public_address: PublicAddress,
+    members_by_bundle: BTreeMap<String, Vec<String>>,
 }
 
 struct Check {
@@ -40,11 +43,12 @@ const CHECKS: &[Check] = &[
     Check { name: "license", goal: "There is a valid license", find: access::license },
     Check { name: "auth", goal: "Auth is active", find: access::auth },
     Check { name: "tls", goal: "Connections are encrypted", find: access::tls },
-    Check { name: "login", goal: "Users can log in", find: access::login },
+    Check { name: "login", goal: "A login for users is set up", find: access::login },
     Check { name: "administrators", goal: "Somebody besides root is an administrator", find: access::administrators },
     Check { name: "agents", goal: "Every enrolled cluster has an agent", find: access::agents },
-    Check { name: "voters", goal: "The group survives the loss of a replica", find: availability::voters },
+    Check { name: "voters", goal: "The group has at least three voters", find: availability::voters },
     Check { name: "zones", goal: "The voters are not known to share one zone", find: availability::zones },
+    Check { name: "bundles", goal: "No host has another bundle than the others", find: availability::bundles },
     Check { name: "addresses", goal: "No managed cluster depends on one replica", find: availability::addresses },
     Check { name: "public_address", goal: "No part of a public address is known to fail", find: availability::public_address },
     Check { name: "backups", goal: "All replicas see a recent backup", find: availability::backups },
@@ -66,9 +70,15 @@ pub(crate) async fn examine(
     state.check_access(Some(&call.caller), rpcs::FLEET_READ, now).map_err(CallError::Rejected)?;
 
     let single_addresses = availability::single_addresses(&state, &group).await;
-    let public_address = server.replica.public_address();
-    let facts =
-        Facts { config: &server.config, state, now, group, single_addresses, public_address };
+    let facts = Facts {
+        config: &server.config,
+        state,
+        now,
+        group,
+        single_addresses,
+        public_address: server.replica.public_address(),
+        members_by_bundle: server.replica.members_by_bundle(),
+    };
     let checks =
         admission.search(call, move |_| CHECKS.iter().map(|check| check.run(&facts)).collect());
     Ok(DoctorResponse { checks: checks.await? })

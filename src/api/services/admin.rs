@@ -26,7 +26,9 @@ impl AdminService {
     async fn discovery(&self) -> Discovery {
         let replica = &self.server.replica;
         let read = self.server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
+        let status = replica.group().status();
         Discovery {
+            has_no_vote: !status.members.iter().any(|it| it.is_voter && it.member.id == status.me),
             group: replica.group_id().to_string(),
             name: replica.name().to_owned(),
             has_quorum: read.is_ok(),

@@ -115,9 +115,10 @@ fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<
     };
     check_found(Some(filter), &found)?;
     if plan.clusters == 0 {
-        return Err(Failure::new(format!("no agent manages {}", skipped.text())).hint(
-            "muster fleet enrollment-token create --cluster ID prints how to enroll a cluster",
-        ));
+        let id = skipped.ids.first().map_or("ID".to_owned(), |id| muster_views::shell::quote(id));
+        return Err(Failure::new(format!("no agent manages {}", skipped.text()))
+            .cause("only an agent can give a cluster its new secrets, so enroll the cluster first")
+            .hint(format!("muster fleet enrollment-token create --cluster {id}")));
     }
     Ok(())
 }

@@ -111,6 +111,7 @@ fn property_lines(
         ("id", incident.id.to_string()),
         ("state", state_name(incident).to_owned()),
         ("severity", incident.severity.clone()),
+        ("title", if is_about_cluster(incident) { String::new() } else { incident.title.clone() }),
         ("problem", incident.message.clone()),
         ("alert", incident.alert.clone()),
         ("since", with_age(incident.opened_at.as_ref())),

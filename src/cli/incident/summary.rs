@@ -33,7 +33,11 @@ fn problem(count: &IncidentCount, response: &ListIncidentsResponse) -> Problem {
         let names: Vec<_> = shown.iter().map(|it| with_age(&it.subject, it)).chain(more).collect();
         format!("{severity}: {}: {}", clusters_text(*total, state), names.join(", "))
     } else {
-        let lines = shown.iter().map(|it| format!("{severity}: {}", with_age(&it.message, it)));
+        let lines = shown.iter().map(|it| {
+            // An earlier release sends no title.
+            let text = if it.title.is_empty() { &it.message } else { &it.title };
+            format!("{severity}: {}", with_age(text, it))
+        });
         lines.chain(more).collect::<Vec<_>>().join("\n")
     };
 

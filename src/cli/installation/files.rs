@@ -53,3 +53,18 @@ pub(super) fn write_for(owner: Option<Owner>, path: &Path, content: &[u8]) -> Re
     };
     replace().map_err(|error| failure("write", path, &error))
 }
+
+/// Without a `content`, the file is removed if it exists.
+pub(super) fn set(
+    owner: Option<Owner>,
+    path: &Path,
+    content: Option<&[u8]>,
+) -> Result<(), Failure> {
+    match content {
+        Some(content) => write_for(owner, path, content),
+        None if path.exists() => {
+            std::fs::remove_file(path).map_err(|error| failure("remove", path, &error))
+        }
+        None => Ok(()),
+    }
+}

@@ -9,15 +9,16 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use muster_backup::Destination;
 use muster_base::secrets::entropy;
-use muster_text::pem;
-use rustls::server::ParsedCertificate;
-use rustls::sign::CertifiedKey;
 
 use super::bundle::{ENVIRONMENT, SETTINGS};
 use super::license::License;
-use super::settings::{self, BACKUP_FOLDER, DATA_FOLDER, KEY_FILES, OWN_PORTS, SharedSettings};
+use super::settings::{
+    self, BACKUP_FOLDER, DATA_FOLDER, FirstLogin, KEY_FILES, OWN_PORTS, SharedSettings,
+};
 use super::site::{Host, PublicUrl, Site};
-use super::{Installation, KEYS, PUBLIC_FILES, SERVER, files, install};
+use super::{
+    Installation, KEYS, PUBLIC_FILES, SERVER, connector, files, install, public_certificate,
+};
 use crate::environment::Environment;
 use crate::login;
 use crate::output::{self, Exit, Failure};
@@ -61,6 +62,12 @@ pub(crate) struct Init {
     /// PEM file of the authority's public key, unless the license is from Pachyderm.
     #[arg(long, value_name = "FILE", requires = "license")]
     license_public_key: Option<PathBuf>,
+    /// File with the connector of your identity provider, as for `muster idp create-connector`.
+    #[arg(long, value_name = "FILE")]
+    connector: Option<PathBuf>,
+    /// Group of your identity provider whose members administer Muster; can be repeated.
+    #[arg(long = "admin-group", value_name = "NAME", value_parser = group_name)]
+    admin_groups: Vec<String>,
     /// PEM file of your certificate chain for `--url`. Default: one from the installation's own CA.
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
@@ -157,7 +164,18 @@ impl Init {
         for name in KEY_FILES {
             files::write(&keys.join(name), hex::encode(entropy::bytes::<32>()) + "\n")?;
         }
-        files::write(&keys.join("setup.toml"), settings::setup(site, &license, root_token))?;
+        let first = FirstLogin {
+            connector: self
+                .connector
+                .as_deref()
+                .map(|file| connector::read(file, site))
+                .transpose()?,
+            admin_groups: &self.admin_groups,
+        };
+        files::write(
+            &keys.join("setup.toml"),
+            settings::setup(site, &license, root_token, &first),
+        )?;
         files::write(&folder.join("root-token"), format!("{root_token}\n"))?;
         if let Some(file) = &self.environment_file {
             files::write(&folder.join(ENVIRONMENT), files::read(file)?)?;
@@ -171,6 +189,7 @@ impl Init {
         };
         files::write(&folder.join(SETTINGS), shared.text())?;
         files::write(&folder.join("README.txt"), include_str!("templates/README.txt"))?;
+        files::write(&folder.join(".gitignore"), include_str!("templates/gitignore"))?;
         installation.pack().map(drop)
     }
 
@@ -180,12 +199,15 @@ impl Init {
         let Some(chain) = &self.tls_cert else { return Ok(()) };
         let Some(key) = &self.tls_key else { return Ok(()) };
 
-        let checked = checked_certificate(chain, key, &self.url.host).map_err(|error| {
+        let checked = public_certificate::read(chain, key, &self.url.host).map_err(|error| {
             Failure::new(format!("--tls-cert and --tls-key cannot serve {}", self.url.host))
                 .caused_by(&*error)
         })?;
         for (name, text) in PUBLIC_FILES.into_iter().zip(checked) {
             files::write(&tls.join(name), text)?;
+        }
+        if let Some(ca) = &self.ca_cert {
+            files::write(&tls.join(public_certificate::CA_FILE), files::read(ca)?)?;
         }
         Ok(())
     }
@@ -260,30 +282,25 @@ impl Init {
         lines.extend(commands.iter().map(|command| format!("  {command}")));
 
         lines.push(format!(
-            "\nRegister the redirect URI {origin}/dex/callback at your identity provider, and run:\n  \
-             muster status --wait 2m\n  \
-             muster idp create-connector --config connector.yaml\n  \
-             muster auth set enterprise clusterAdmin group:ADMINISTRATORS\n  \
-             muster login\n  \
-             muster doctor"
+            "\nRegister the redirect URI {origin}/dex/callback at your identity provider, and run:"
         ));
+        lines.push("  muster status --wait 2m".to_owned());
+        if self.connector.is_none() {
+            lines.push("  muster idp create-connector --config connector.yaml".to_owned());
+        }
+        if self.admin_groups.is_empty() {
+            lines.push("  muster auth set enterprise clusterAdmin group:ADMINISTRATORS".to_owned());
+        }
+        lines.push("  muster login\n  muster doctor".to_owned());
         output::lines(lines)
     }
 }
 
-/// The chain and its key as PEM, if they belong together and are for this host.
-pub(super) fn checked_certificate(
-    chain: &Path,
-    key: &Path,
-    host: &str,
-) -> Result<[String; 2], Box<dyn std::error::Error>> {
-    let chain = pem::certificates_as_pem(&pem::read(chain)?)?;
-    let key = pem::private_key_as_pem(&pem::read(key)?)?;
-
-    let crypto = rustls::crypto::aws_lc_rs::default_provider();
-    let pair =
-        CertifiedKey::from_der(pem::certificates(&chain)?, pem::private_key(&key)?, &crypto)?;
-    let certificate = ParsedCertificate::try_from(pair.end_entity_cert()?)?;
-    rustls::client::verify_server_name(&certificate, &host.try_into()?)?;
-    Ok([chain, key])
+/// Accepts the prefix with which other commands name a group.
+fn group_name(text: &str) -> Result<String, &'static str> {
+    let name = text.trim().strip_prefix("group:").unwrap_or(text.trim());
+    if name.is_empty() || name.starts_with("user:") {
+        return Err("must be the name of a group, such as platform");
+    }
+    Ok(name.to_owned())
 }

@@ -1,33 +1,30 @@
-//! `muster install`: puts a bundle on this host.
-//!
-//! It never touches the data folder. A bundle may be years old, so a file that was changed on the host
-//! is kept, and so are the keys of a replica that has data.
+//! `muster install`: puts a bundle on this host, and takes it back if the replica does not start with it.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
-use muster_cluster::folder;
-use muster_state::secret::token_digest;
 use muster_views::shell::quote;
-use serde::{Deserialize, Serialize};
+use toml::Table;
 
 use super::bundle::{Bundle, ENVIRONMENT, SETTINGS};
 use super::files::{self, Owner};
-use super::settings::{self, BACKUP_FOLDER, CONFIG_FOLDER, DATA_FOLDER, KEY_FILES};
+use super::running::{self, LocalReplica};
 use super::site::{Host, Site};
 use super::systemd::{self, Activation};
+use super::target::{DataKeyUse, Plan, Target};
+use super::{environment, settings};
 use crate::output::{self, Exit, Failure};
 
-const RECEIPT: &str = ".installed.json";
+const CORRECT_FILES: &str = "correct the files of the installation, and run muster bundle";
 
 /// Put a bundle on this host and start its replica. It needs root and systemd.
 ///
 /// The same command replaces a lost host, and installs renewed certificates or changed settings. It
-/// keeps existing data, its keys, and files that you have changed on this host.
+/// keeps existing data, its keys, and files that you have changed on this host. If the replica does
+/// not start, or is no longer ready, the previous files are put back and started.
 #[derive(Debug, Args)]
 pub(crate) struct Install {
     /// The bundle of this host. Default: standard input.
@@ -40,34 +37,14 @@ pub(crate) struct Install {
     /// systemd.
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-}
-
-/// What the last installation has put on the host.
-#[derive(Default, Serialize, Deserialize)]
-struct Receipt {
-    /// A digest of the bootstrap token, which never changes.
-    installation: String,
-    replica: String,
-    digests: BTreeMap<String, String>,
-}
-
-struct Target {
-    config: PathBuf,
-    data: PathBuf,
-    /// The user of the service; none for a directory of the current user.
-    owner: Option<Owner>,
-}
-
-struct Plan {
-    /// All files of the host after the installation.
-    result: Bundle,
-    changed: Vec<String>,
-    warnings: Vec<String>,
-    receipt: Receipt,
+    /// Restart the replica even if the group loses its quorum meanwhile. Default: wait for the other
+    /// voters, and give up after a minute.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Install {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
+    pub(crate) async fn run(&self) -> Result<(), Failure> {
         let bundle = read_bundle(self.bundle.as_deref())?;
         let target = match &self.to {
             Some(folder) => Target::folder(folder)?,
@@ -88,76 +65,106 @@ impl Install {
             check_is_for_this_host(&bundle)?;
         }
 
-        let plan = target.plan(bundle)?;
-        self.check(&target, &plan.result)?;
+        let plan = target.plan(bundle, running::data_key_use(&target.present_settings()).await)?;
         for warning in &plan.warnings {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
         match target.owner {
-            Some(owner) => self.install_service(&target, owner, &plan),
+            Some(owner) => self.install_service(&target, owner, &plan).await,
             None => self.install_in_folder(&target, &plan),
         }
     }
 
-    /// Lets the server check a copy of the files, so that a mistake changes nothing.
-    fn check(&self, target: &Target, result: &Bundle) -> Result<(), Failure> {
-        let failed = |error: io::Error| Failure::new("cannot check the settings").caused_by(&error);
-        let copy = tempfile::tempdir().map_err(failed)?;
-        for (name, content) in &result.files {
-            files::write(&copy.path().join(name), content)?;
+    /// A mistake that the server's check finds costs no restart.
+    fn write_and_check(&self, target: &Target, plan: &Plan) -> Result<(), Failure> {
+        let checked = target.write(plan).and_then(|()| self.check(target, plan));
+        if checked.is_err() {
+            target.undo(plan)?;
         }
-        let mut text = result.text(SETTINGS);
-        for name in result.files.keys() {
-            text = settings::with_folder(&text, &target.config.join(name), &copy.path().join(name));
-        }
-        files::write(&copy.path().join(SETTINGS), text)?;
+        checked
+    }
 
+    fn check(&self, target: &Target, plan: &Plan) -> Result<(), Failure> {
+        let failed = |error: io::Error| Failure::new("cannot check the settings").caused_by(&error);
         let mut server = Command::new(std::env::current_exe().map_err(failed)?);
-        server.args(["serve", "--check-config", "--config"]).arg(copy.path().join(SETTINGS));
-        server.args(self.restore_flag()).envs(systemd::variables(&result.text(ENVIRONMENT))?);
+        server.args(["serve", "--check-config", "--config"]).arg(target.config.join(SETTINGS));
+        server.args(self.restore_flag());
+        server.envs(environment::variables(&plan.result.text(ENVIRONMENT))?);
         let checked = server.output().map_err(failed)?;
         if checked.status.success() {
             return Ok(());
         }
 
-        let report = String::from_utf8_lossy(&checked.stderr)
-            .replace(&format!("{}/", copy.path().display()), "");
+        let report = String::from_utf8_lossy(&checked.stderr);
         let causes = report.lines().filter_map(|line| line.strip_prefix("  cause: "));
         let failure = Failure::new("nothing was installed, because the replica could not start");
-        Err(causes
-            .fold(failure, Failure::cause)
-            .hint("correct the files of the installation, and run muster bundle")
-            .exit(Exit::InvalidConfig))
+        Err(causes.fold(failure, Failure::cause).hint(CORRECT_FILES).exit(Exit::InvalidConfig))
     }
 
     fn restore_flag(&self) -> Option<String> {
         self.restore.as_ref().map(|backup| format!("--restore={backup}"))
     }
 
-    fn install_service(&self, target: &Target, owner: Owner, plan: &Plan) -> Result<(), Failure> {
-        let table = settings::parse(&plan.result.text(SETTINGS))?;
-        let backup_to = Path::new(settings::text(&table, "backup-to"));
-        let backups = backup_to.is_absolute().then_some(backup_to);
+    async fn install_service(
+        &self,
+        target: &Target,
+        owner: Owner,
+        plan: &Plan,
+    ) -> Result<(), Failure> {
+        let previous = target.present_settings();
+        let running = LocalReplica::of(&previous);
+        let had_replica = target.has_data();
+        let wanted = settings::parse(&plan.result.text(SETTINGS))?;
         let activation = plan.activation(target);
-        if let Some(folder) = backups
-            && activation == Activation::Restart
-        {
-            systemd::prepare_backup_folder(folder, owner)?;
+        if activation == Activation::Restart {
+            if let Some(folder) = settings::backup_folder(&wanted) {
+                systemd::prepare_backup_folder(folder, owner)?;
+            }
+            if had_replica && !self.force {
+                running.wait_until_dispensable().await?;
+            }
         }
 
-        target.write(plan)?;
-        systemd::configure(backups, self.restore.as_deref())?;
+        let was_ready = had_replica && running.unready_reason().await.is_none();
+        self.write_and_check(target, plan)?;
+        if let Err(reasons) = self.start(&wanted, activation, was_ready).await {
+            target.undo(plan)?;
+            let outcome = if had_replica {
+                start_previous(&previous, activation)
+            } else {
+                systemd::retire();
+                "nothing was installed"
+            };
+            let failure =
+                Failure::new(format!("the replica does not work with this bundle: {outcome}"));
+            let failure = reasons.into_iter().fold(failure, Failure::cause);
+            return Err(failure.hint(CORRECT_FILES).exit(Exit::InvalidConfig));
+        }
+
+        let name = plan.replica();
+        output::data(&format!("replica {name} is installed and runs: {}\n", systemd::status()))
+    }
+
+    /// Fails with the replica's own words. A replica that was not ready before need not become so,
+    /// because it may be waiting for the hosts that are installed next.
+    async fn start(
+        &self,
+        settings: &Table,
+        activation: Activation,
+        must_be_ready: bool,
+    ) -> Result<(), Vec<String>> {
+        systemd::configure(settings, self.restore.as_deref())
+            .map_err(|failure| vec![failure.summary()])?;
         systemd::activate(activation)?;
-        output::data(&format!(
-            "replica {} is installed and runs: {}\n",
-            plan.receipt.replica,
-            systemd::status()
-        ))
+        if must_be_ready {
+            LocalReplica::of(settings).wait_until_ready().await.map_err(|reason| vec![reason])?;
+        }
+        Ok(())
     }
 
     fn install_in_folder(&self, target: &Target, plan: &Plan) -> Result<(), Failure> {
-        target.write(plan)?;
-        let name = &plan.receipt.replica;
+        self.write_and_check(target, plan)?;
+        let name = plan.replica();
         if plan.activation(target) == Activation::Reload {
             return output::data(&format!("replica {name} is installed, and needs no restart\n"));
         }
@@ -176,6 +183,15 @@ impl Install {
             ))?;
         }
         Ok(())
+    }
+}
+
+/// Says how that has ended.
+fn start_previous(settings: &Table, activation: Activation) -> &'static str {
+    if systemd::configure(settings, None).is_ok() && systemd::activate(activation).is_ok() {
+        "it runs with its previous files again"
+    } else {
+        "its previous files are back, but do not start either: see journalctl --unit muster"
     }
 }
 
@@ -201,7 +217,7 @@ fn check_is_for_this_host(bundle: &Bundle) -> Result<(), Failure> {
 /// Puts a new bundle into a new folder.
 pub(super) fn unpack(bundle: &Path, folder: &Path) -> Result<(), Failure> {
     let target = Target::folder(folder)?;
-    target.write(&target.plan(read_bundle(Some(bundle))?)?)
+    target.write(&target.plan(read_bundle(Some(bundle))?, DataKeyUse::Possible)?)
 }
 
 fn read_bundle(path: Option<&Path>) -> Result<Bundle, Failure> {
@@ -216,150 +232,4 @@ fn read_bundle(path: Option<&Path>) -> Result<Bundle, Failure> {
             .exit(Exit::Usage));
     }
     Bundle::read(io::stdin())
-}
-
-impl Plan {
-    fn activation(&self, target: &Target) -> Activation {
-        let is_reloaded = |name: &String| {
-            ["api", "api-ca", "peer", "peer-ca", "public"]
-                .contains(&name.split('.').next().unwrap_or_default())
-        };
-        if target.has_data() && self.changed.iter().all(is_reloaded) {
-            return Activation::Reload;
-        }
-        Activation::Restart
-    }
-}
-
-impl Target {
-    fn system() -> Result<Target, Failure> {
-        let owner = systemd::prepare_host()?;
-        Ok(Target { config: CONFIG_FOLDER.into(), data: DATA_FOLDER.into(), owner: Some(owner) })
-    }
-
-    fn folder(folder: &Path) -> Result<Target, Failure> {
-        let config = files::absolute(folder)?;
-        Ok(Target { data: config.join("data"), config, owner: None })
-    }
-
-    fn has_data(&self) -> bool {
-        folder::has_identity(&self.data)
-    }
-
-    fn plan(&self, mut bundle: Bundle) -> Result<Plan, Failure> {
-        self.adapt(&mut bundle)?;
-        let table = settings::parse(&bundle.text(SETTINGS))?;
-        let receipt = self.receipt_for(
-            digest(bundle.text("bootstrap-token").trim()),
-            settings::text(&table, "name"),
-        )?;
-        let mut plan =
-            Plan { result: Bundle::default(), changed: Vec::new(), warnings: Vec::new(), receipt };
-        plan.result.add_if_present(&self.config.join(ENVIRONMENT))?;
-
-        for (name, wanted) in bundle.files {
-            let path = self.config.join(&name);
-            let present = fs::read(&path).ok();
-            if present.as_ref() != Some(&wanted) {
-                if let Some(present) = present
-                    && let Some(reason) = self.reason_to_keep(&name, &present, &plan.receipt)
-                {
-                    plan.warnings.push(format!(
-                        "{} differs from the bundle and is kept, {reason}",
-                        path.display()
-                    ));
-                    plan.result.add(&name, present);
-                    continue;
-                }
-                plan.changed.push(name.clone());
-            }
-            plan.receipt.digests.insert(name.clone(), digest(&wanted));
-            plan.result.add(&name, wanted);
-        }
-        Ok(plan)
-    }
-
-    /// Gives the bundle the paths of this target, and variables in the form that systemd reads.
-    fn adapt(&self, bundle: &mut Bundle) -> Result<(), Failure> {
-        if bundle.files.contains_key(ENVIRONMENT) {
-            bundle.add(ENVIRONMENT, systemd::environment_file(&bundle.text(ENVIRONMENT))?);
-        }
-        if self.owner.is_none() {
-            let mut text = bundle.text(SETTINGS);
-            text =
-                settings::with_folder(&text, BACKUP_FOLDER.as_ref(), &self.config.join("backups"));
-            text = settings::with_folder(&text, DATA_FOLDER.as_ref(), &self.data);
-            text = settings::with_folder(&text, CONFIG_FOLDER.as_ref(), &self.config);
-            bundle.add(SETTINGS, text);
-        }
-        Ok(())
-    }
-
-    /// The receipt of this replica's last installation, or a new one.
-    fn receipt_for(&self, installation: String, replica: &str) -> Result<Receipt, Failure> {
-        let stored = fs::read(self.config.join(RECEIPT)).unwrap_or_default();
-        let stored: Receipt = serde_json::from_slice(&stored).unwrap_or_default();
-        if stored.installation == installation && stored.replica == replica {
-            return Ok(stored);
-        }
-
-        // A new system disk can come with the replica's data disk. The server refuses data of others.
-        let has_keys =
-            self.config.join("data-key").exists() || self.config.join("bootstrap-token").exists();
-        let is_own_disk =
-            !has_keys && folder::replica_name(&self.data).is_some_and(|name| name == replica);
-        if !self.has_data() || is_own_disk {
-            return Ok(Receipt { installation, replica: replica.to_owned(), ..Receipt::default() });
-        }
-
-        let owner = if stored.installation == installation {
-            format!("the replica {}, but this is the bundle of {replica}", stored.replica)
-        } else {
-            "another installation or replica".to_owned()
-        };
-        Err(Failure::new(format!(
-            "nothing was installed: {} has the data of {owner}",
-            self.data.display()
-        ))
-        .hint("use the bundle of this host, or stop its replica and move that data away")
-        .exit(Exit::InvalidConfig))
-    }
-
-    fn reason_to_keep(
-        &self,
-        name: &str,
-        present: &[u8],
-        receipt: &Receipt,
-    ) -> Option<&'static str> {
-        if self.has_data() && KEY_FILES.contains(&name) {
-            return Some(
-                "because the data may need it: make the installation's keys equal to those of the hosts",
-            );
-        }
-        if *receipt.digests.get(name)? != digest(present) {
-            return Some(
-                "because it was changed on this host: to use the bundle's file, delete it and install again",
-            );
-        }
-        None
-    }
-
-    fn write(&self, plan: &Plan) -> Result<(), Failure> {
-        for (name, content) in
-            plan.result.files.iter().filter(|(name, _)| plan.changed.contains(name))
-        {
-            let path = self.config.join(name);
-            // The keys of an earlier installation may be the only ones that read its backups.
-            if let Ok(replaced) = fs::read(&path) {
-                let short: String = digest(&replaced).chars().take(8).collect();
-                files::write(&self.config.join(format!("replaced/{name}.{short}")), replaced)?;
-            }
-            files::write_for(self.owner, &path, content)?;
-        }
-        files::write(&self.config.join(RECEIPT), format!("{:#}\n", serde_json::json!(plan.receipt)))
-    }
-}
-
-fn digest(content: impl AsRef<[u8]>) -> String {
-    hex::encode(token_digest(content))
 }

@@ -2,18 +2,24 @@
 //! packs one archive for each host from it, and `muster install` unpacks such a bundle on its host.
 
 mod bundle;
+mod connector;
+mod environment;
 mod files;
 mod init;
 mod install;
 mod license;
 mod proxy;
+mod public_certificate;
+mod running;
 mod settings;
 mod site;
 mod systemd;
+mod target;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster_config::revisions::{self, Revision, Revisions};
 use muster_views::shell::quote;
 
 use self::bundle::{Bundle, ENVIRONMENT, SETTINGS};
@@ -54,7 +60,7 @@ impl Installation {
     /// The installation that is this folder, or has its certificates there.
     pub(crate) fn around(folder: &Path) -> Option<Installation> {
         let root = if folder.ends_with("tls") { folder.parent()? } else { folder };
-        let is_installation = root.join(BUNDLES).is_dir() && root.join(SETTINGS).is_file();
+        let is_installation = root.join("hosts").is_dir() && root.join(SETTINGS).is_file();
         is_installation.then(|| Installation(root.to_owned()))
     }
 
@@ -73,30 +79,62 @@ impl Installation {
     fn pack(&self) -> Result<Site, Failure> {
         let shared = files::read(&self.0.join(SETTINGS))?;
         let site = Site::from_settings(&shared)?;
-        self.check_public_certificate(&site)?;
+        self.require_secrets()?;
+        public_certificate::verify(&self.tls_folder(), &site.url.host)?;
+        for warning in
+            environment::warnings(&files::read(&self.0.join(ENVIRONMENT)).unwrap_or_default())
+        {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
 
+        let mut bundles = Vec::new();
         for host in &site.hosts {
             self.complete(&site, host)?;
-            self.bundle_of(&site, host, &shared)?.write(&self.bundle_file(host))?;
+            bundles.push(self.bundle_of(&site, host, &shared)?);
         }
+        let revisions = self.note_revision(&bundles)?;
+        for (host, mut bundle) in site.hosts.iter().zip(bundles) {
+            bundle.add(revisions::FILE, revisions.text());
+            bundle.write(&self.bundle_file(host))?;
+        }
+
         if !site.proxies.is_empty() {
             proxy::pack(self, &site)?;
         }
         Ok(site)
     }
 
-    /// Users replace these files by hand, and a mistake would end TLS for all clients.
-    fn check_public_certificate(&self, site: &Site) -> Result<(), Failure> {
-        let [chain, key] = PUBLIC_FILES.map(|name| self.tls_folder().join(name));
-        if chain.exists()
-            && let Err(error) = init::checked_certificate(&chain, &key, &site.url.host)
-        {
-            let text = format!("{} and its key cannot serve {}", chain.display(), site.url.host);
-            return Err(Failure::new(text)
-                .caused_by(&*error)
-                .hint("correct them, and run muster bundle"));
+    pub(crate) fn require_secrets(&self) -> Result<(), Failure> {
+        match [self.0.join(KEYS), self.tls_folder()].iter().find(|folder| !folder.is_dir()) {
+            Some(missing) => Err(Failure::new(format!("{} is missing", missing.display()))
+                .cause("Git ignores the secrets of an installation")
+                .hint("copy them here from their safe place")),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Adds a revision if anything has changed since the last one.
+    fn note_revision(&self, bundles: &[Bundle]) -> Result<Revisions, Failure> {
+        let (mut settings, mut secrets) = (Vec::new(), Vec::new());
+        for (name, content) in bundles.iter().flat_map(|bundle| &bundle.files) {
+            let part = if name == SETTINGS { &mut settings } else { &mut secrets };
+            // Git may change the ends of lines.
+            part.extend(name.bytes().chain(content.iter().copied().filter(|byte| *byte != b'\r')));
+        }
+        let current = Revision::of(&settings, &secrets);
+
+        let file = self.0.join(revisions::FILE);
+        let mut revisions = Revisions::parse(&files::read(&file).unwrap_or_default());
+        if let Some(number) = revisions.number_with_outdated_secrets(&current) {
+            output::write_stderr_line(&format!(
+                "warning: the keys, certificates and variables here are those of revision {number}, but \
+                 {revisions} has others: unless you want them back, copy the current ones here"
+            ));
+        }
+        if revisions.add(current) {
+            files::write(&file, revisions.text())?;
+        }
+        Ok(revisions)
     }
 
     /// Creates what a new host lacks.
@@ -128,9 +166,7 @@ impl Installation {
         }
 
         let own = files::read(&self.host_file(host))?;
-        let settings = format!("{own}\n{shared}");
-        settings::parse(&settings)?;
-        bundle.add(SETTINGS, settings);
+        bundle.add(SETTINGS, settings::complete(site, host, &own, shared)?);
         Ok(bundle)
     }
 
@@ -159,6 +195,10 @@ impl Installation {
             } else {
                 format!("ssh {} sudo muster install < {bundle}", host.address)
             });
+        }
+        // Pasted together, they must stop at the first failure.
+        for command in commands.iter_mut().rev().skip(1) {
+            command.push_str(" &&");
         }
         commands.extend(proxy::install_commands(self, site));
         commands

@@ -22,8 +22,8 @@ pub(super) const BACKUP_FOLDER: &str = "/var/backups/muster";
 pub(super) const KEY_FILES: [&str; 4] =
     ["data-key", "backup-key", "bootstrap-token", "auto-join-token"];
 
-const API_PORT: u16 = 31650;
-const OPS_PORT: u16 = 31656;
+pub(super) const API_PORT: u16 = 31650;
+pub(super) const OPS_PORT: u16 = 31656;
 const PEER_PORT: u16 = 31659;
 /// These three, and the ports of the login pages.
 pub(super) const OWN_PORTS: [u16; 5] = [API_PORT, OPS_PORT, 31657, 31658, PEER_PORT];
@@ -115,17 +115,44 @@ pub(super) fn of_host(site: &Site, host: &Host) -> String {
     out.set("ops-listen", host.listen_address(OPS_PORT));
     out.set("peer-listen", host.listen_address(PEER_PORT));
     out.set("peer-address", host.with_port(PEER_PORT));
-
-    // If that peer does not serve, the replica joins through any other one.
-    if let Some(peer) = site.hosts.iter().find(|other| *other != host) {
-        let scheme = if site.url.api.is_secured() { "grpcs" } else { "grpc" };
-        out.set("auto-join", format!("{scheme}://{}", peer.with_port(API_PORT)));
-    }
     out.0
 }
 
+/// All settings of a host. `auto-join` follows from the other hosts, which a single server gets later.
+pub(super) fn complete(
+    site: &Site,
+    host: &Host,
+    own: &str,
+    shared: &str,
+) -> Result<String, Failure> {
+    let mut out = Writer(format!("{own}\n{shared}"));
+    let given = parse(&out.0)?;
+
+    if let Some(peer) = site.hosts.iter().find(|other| *other != host)
+        && !given.contains_key("auto-join")
+        && !given.contains_key("join")
+    {
+        let scheme = if site.url.api.is_secured() { "grpcs" } else { "grpc" };
+        out.paragraph("If that peer does not serve, the replica joins through any other one.");
+        out.set("auto-join", format!("{scheme}://{}", peer.with_port(API_PORT)));
+    }
+    Ok(out.0)
+}
+
+/// Who can sign in to a new group, and who administers it.
+pub(super) struct FirstLogin<'a> {
+    /// As an item of `IDP_CONNECTORS`.
+    pub(super) connector: Option<serde_json::Value>,
+    pub(super) admin_groups: &'a [String],
+}
+
 /// The content of `setup-file`.
-pub(super) fn setup(site: &Site, license: &License, root_token: &str) -> String {
+pub(super) fn setup(
+    site: &Site,
+    license: &License,
+    root_token: &str,
+    first: &FirstLogin<'_>,
+) -> String {
     let issuer = format!("{}/dex", site.url.origin);
     let redirect = format!("{}/authorization-code/callback", site.url.origin);
     let client = json!({
@@ -160,6 +187,14 @@ pub(super) fn setup(site: &Site, license: &License, root_token: &str) -> String 
     out.set("AUTH_CLIENT_SECRET", entropy::client_secret());
     out.set("IDP_CONFIG", json!({"issuer": issuer}).to_string());
     out.set("IDP_CLIENTS", json!([client, device_client]).to_string());
+    if let Some(connector) = &first.connector {
+        out.set("IDP_CONNECTORS", json!([connector]).to_string());
+    }
+    if !first.admin_groups.is_empty() {
+        let binding = |group: &String| (format!("group:{group}"), json!(["clusterAdmin"]));
+        let bindings: serde_json::Map<_, _> = first.admin_groups.iter().map(binding).collect();
+        out.set("AUTH_CLUSTER_RBAC", json!(bindings).to_string());
+    }
     out.0
 }
 
@@ -185,6 +220,16 @@ pub(super) fn parse(settings: &str) -> Result<Table, Failure> {
         let name = line.split(['=', ' ']).next().unwrap_or_default();
         Failure::new(format!("the settings are invalid at {name:?}")).cause(error.message())
     })
+}
+
+/// `None` for a bucket.
+pub(super) fn backup_folder(settings: &Table) -> Option<&Path> {
+    Some(Path::new(text(settings, "backup-to"))).filter(|folder| folder.is_absolute())
+}
+
+/// The folder, and not the file, because the replica rotates it.
+pub(super) fn audit_folder(settings: &Table) -> Option<&Path> {
+    Path::new(text(settings, "audit-file")).parent().filter(|folder| folder.is_absolute())
 }
 
 /// Empty if it is not set.

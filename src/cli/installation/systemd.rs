@@ -1,15 +1,17 @@
 //! The user and the unit of an installed replica.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use muster_views::shell::quote;
+use toml::Table;
+
 use super::files::{self, Owner};
-use super::settings::{BACKUP_FOLDER, CONFIG_FOLDER, DATA_FOLDER};
-use crate::output::{self, Exit, Failure};
+use super::settings::{self, BACKUP_FOLDER, CONFIG_FOLDER, DATA_FOLDER};
+use crate::output::{Exit, Failure};
 
 const USER: &str = "muster";
 const UNIT: &str = "muster.service";
@@ -67,17 +69,26 @@ pub(super) fn prepare_backup_folder(folder: &Path, owner: Owner) -> Result<(), F
     let tested =
         Command::new("test").arg("-w").arg(folder).uid(owner.user).gid(owner.group).status();
     if !tested.is_ok_and(|status| status.success()) {
-        return Err(refusal.hint(
-            "mount that folder, and give it to the user muster, who needs the same ID on all hosts",
-        ));
+        return Err(refusal.hint(remedy_for_backup_folder(folder, owner)));
     }
     Ok(())
 }
 
-pub(super) fn configure(
-    backup_folder: Option<&Path>,
-    restore: Option<&str>,
-) -> Result<(), Failure> {
+fn remedy_for_backup_folder(folder: &Path, owner: Owner) -> String {
+    match fs::metadata(folder).map(|folder| folder.uid()) {
+        Err(_) => "mount that folder".to_owned(),
+        Ok(0) => {
+            format!("mount it, and run: sudo chown {USER} {}", quote(&folder.to_string_lossy()))
+        }
+        Ok(user) if user == owner.user => "mount it for writing".to_owned(),
+        // Giving the folder to this host's user would lock out the other hosts.
+        Ok(user) => format!(
+            "the user {USER} needs the same ID on all hosts: sudo usermod --non-unique --uid {user} {USER}"
+        ),
+    }
+}
+
+pub(super) fn configure(settings: &Table, restore: Option<&str>) -> Result<(), Failure> {
     if run("systemctl", &["cat", UNIT]).is_err() {
         let program = std::env::current_exe();
         let program =
@@ -88,9 +99,12 @@ pub(super) fn configure(
     }
 
     // The minus lets the replica start while the server of that folder is down.
-    let writable = backup_folder
-        .map(|folder| format!("ReadWritePaths={}", word(&format!("-{}", folder.display()))));
-    set_drop_in(&format!("/etc/systemd/system/{UNIT}.d/backups.conf"), writable)?;
+    let writable =
+        |folder: &Path| format!("ReadWritePaths={}", word(&format!("-{}", folder.display())));
+    let backups = settings::backup_folder(settings).map(writable);
+    set_drop_in(&format!("/etc/systemd/system/{UNIT}.d/backups.conf"), backups)?;
+    let audit = settings::audit_folder(settings).map(writable);
+    set_drop_in(&format!("/etc/systemd/system/{UNIT}.d/audit.conf"), audit)?;
     // This one ends with the next boot, so that it does not decide about a later loss.
     let restore =
         restore.map(|backup| format!("Environment={}", word(&format!("MUSTER_RESTORE={backup}"))));
@@ -100,41 +114,57 @@ pub(super) fn configure(
     run("systemctl", &["enable", UNIT]).map(drop)
 }
 
-pub(super) fn activate(activation: Activation) -> Result<(), Failure> {
+/// Fails with the replica's own error.
+pub(super) fn activate(activation: Activation) -> Result<(), Vec<String>> {
     let verb = match activation {
         Activation::Reload => "reload-or-restart",
         Activation::Restart => "restart",
     };
-    let started = run("systemctl", &[verb, UNIT]);
-    started.map(drop).map_err(|failure| failure.hint("journalctl --unit muster --lines 20"))
+    let cursor = journal_cursor();
+    // Earlier failures must not make systemd refuse this start. An unused unit has none to reset.
+    drop(run("systemctl", &["reset-failed", UNIT]));
+
+    let Err(failure) = run("systemctl", &[verb, UNIT]) else { return Ok(()) };
+    let error = last_error(&journal_after(cursor.as_deref()));
+    Err(if error.is_empty() { vec![failure.summary()] } else { error })
+}
+
+/// Stops a replica whose first start has failed, which systemd would otherwise repeat.
+pub(super) fn retire() {
+    // The failure of the start is the one to report.
+    drop(run("systemctl", &["disable", "--now", UNIT]));
+}
+
+/// The present end of the journal.
+fn journal_cursor() -> Option<String> {
+    let shown = run("journalctl", &["--quiet", "--lines=1", "--show-cursor"]).ok()?;
+    Some(shown.rsplit_once("-- cursor: ")?.1.to_owned())
+}
+
+/// By identifier, because the last lines of a process that has ended may belong to no unit.
+fn journal_after(cursor: Option<&str>) -> String {
+    drop(run("journalctl", &["--sync"]));
+    let start = cursor.map_or_else(|| "--lines=20".to_owned(), |it| format!("--after-cursor={it}"));
+    run("journalctl", &["--quiet", "--identifier=muster", "--output=cat", &start])
+        .unwrap_or_default()
+}
+
+/// The last message with which the program has ended, and its causes.
+fn last_error(journal: &str) -> Vec<String> {
+    let mut error = Vec::new();
+    for line in journal.lines().map(str::trim) {
+        if let Some(message) = line.strip_prefix("error: ") {
+            error = vec![message.to_owned()];
+        } else if let Some(cause) = line.strip_prefix("cause: ") {
+            error.push(cause.to_owned());
+        }
+    }
+    error
 }
 
 /// What the replica has last told systemd.
 pub(super) fn status() -> String {
     run("systemctl", &["show", "--property=StatusText", "--value", UNIT]).unwrap_or_default()
-}
-
-/// Reads lines `NAME=value`, also in the form of a shell script.
-pub(super) fn variables(text: &str) -> Result<BTreeMap<&str, &str>, Failure> {
-    let mut variables = BTreeMap::new();
-    for (line, number) in text.lines().map(str::trim).zip(1..) {
-        if line.is_empty() || line.starts_with(['#', ';']) {
-            continue;
-        }
-        let Some((name, value)) = line.trim_start_matches("export ").split_once('=') else {
-            return Err(Failure::new(format!(
-                "line {number} of the file environment is not NAME=value"
-            )));
-        };
-        variables.insert(name.trim(), value.trim().trim_matches(['"', '\'']));
-    }
-    Ok(variables)
-}
-
-/// systemd ignores lines that start with `export`.
-pub(super) fn environment_file(text: &str) -> Result<String, Failure> {
-    variables(text)?;
-    Ok(output::lines(text.lines().map(|line| line.trim().trim_start_matches("export "))))
 }
 
 /// One word in a unit file.
@@ -149,10 +179,7 @@ fn set_drop_in(path: &str, setting: Option<String>) -> Result<(), Failure> {
             path,
             &format!("# muster install writes this file.\n[Service]\n{setting}\n"),
         ),
-        None if path.exists() => {
-            fs::remove_file(path).map_err(|error| files::failure("remove", path, &error))
-        }
-        None => Ok(()),
+        None => files::set(None, path, None),
     }
 }
 

@@ -32,6 +32,9 @@ impl Renew {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let installation = Installation::around(&self.folder);
         let folder = installation.as_ref().map_or(self.folder.clone(), Installation::tls_folder);
+        if let Some(installation) = &installation {
+            installation.require_secrets()?;
+        }
         let authorities = Authorities::load(&folder)?;
 
         for holder in holders(&folder) {
@@ -49,7 +52,7 @@ impl Renew {
             }
         }
         output::data(&format!(
-            "the certificates are valid until {}\n",
+            "the renewed certificates are valid until {}\n",
             authorities.expiration_date()
         ))?;
 

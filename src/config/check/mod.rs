@@ -169,6 +169,7 @@ impl Check<'_> {
             warnings: Vec::new(),
             // Already reported if it is missing. The remaining checks still run.
             data: data.unwrap_or_default().into(),
+            revisions_file: self.revisions_file(),
             name: self.text("name").unwrap_or_else(|| "muster".to_owned()),
             grpc_listen: grpc_listen?,
             login_listen: login_listen?,

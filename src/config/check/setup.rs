@@ -1,15 +1,23 @@
 //! Reads the file with Pachyderm's variables that set up a new group.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use super::Check;
 use crate::resolved::PachydermEnvironment;
+use crate::revisions;
 use crate::secret::Secret;
-use crate::settings::{PACHYDERM, Settings, toml_error};
+use crate::settings::{PACHYDERM, SettingSource, Settings, toml_error};
 
 const SETTING: &str = "setup-file";
 
 impl Check<'_> {
+    /// The settings of a bundle are those that name a file for the set-up.
+    pub(super) fn revisions_file(&self) -> Option<PathBuf> {
+        let SettingSource::File(settings) = self.settings.origin(SETTING) else { return None };
+        Some(Path::new(&settings).with_file_name(revisions::FILE))
+    }
+
     pub(super) fn setup(&mut self) -> Option<PachydermEnvironment> {
         let path = self.text(SETTING)?;
         self.at_first_start(|check| {

@@ -55,6 +55,9 @@ pub(super) struct Observations {
     /// The IDs of the receivers that it has told of a lost quorum.
     #[prost(uint64, repeated, tag = "4")]
     pub(super) alerted_receivers: Vec<u64>,
+    /// Names the revision of its installation; empty if it was installed in another way.
+    #[prost(string, tag = "5")]
+    pub(super) bundle: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -53,6 +53,9 @@ pub use self::watch::HealthWatch;
 pub use self::wording::{Concern, Wording};
 use crate::Replica;
 
+/// The line of `/healthz` after which `muster install` may replace the data key.
+pub const UNUSED_KEY_LINE: &str = "data key: opens no secret";
+
 /// The status of a replica must fit into 12 KiB, also if all connectors and receivers fail.
 const PROBLEMS_PER_CHECK_MAX: usize = 12;
 
@@ -85,6 +88,7 @@ pub(crate) struct Findings {
     is_outdone: AtomicBool,
     is_clock_outlier: AtomicBool,
     public_address: Mutex<PublicAddress>,
+    bundle: Mutex<String>,
     surroundings: Mutex<Option<Surroundings>>,
     alerted_receivers: Mutex<Vec<u64>>,
     expected_auth: OnceLock<ExpectedAuth>,
@@ -166,6 +170,29 @@ impl Replica {
 
     pub fn set_public_address(&self, checked: PublicAddress) {
         *self.flags.health.public_address.lock() = checked;
+    }
+
+    /// Tells the peers which revision of the installation this host has.
+    pub fn set_bundle(&self, revision: String) {
+        *self.flags.health.bundle.lock() = revision;
+    }
+
+    /// The names of the members by their bundles, as far as they have told one.
+    pub fn members_by_bundle(&self) -> BTreeMap<String, Vec<String>> {
+        let own = (self.flags.health.bundle.lock().clone(), self.name().to_owned());
+        let peers =
+            self.peers().into_iter().filter_map(|it| Some((it.observations?.bundle, it.name)));
+
+        let mut members = BTreeMap::<_, Vec<_>>::new();
+        for (bundle, name) in peers.chain([own]).filter(|(bundle, _)| !bundle.is_empty()) {
+            members.entry(bundle).or_default().push(name);
+        }
+        members
+    }
+
+    /// Whether the group has secrets, and none of them is encrypted with a key of this replica.
+    pub fn has_unused_data_key(&self) -> bool {
+        self.group.with_local(|state| self.code_cipher.is_unused(state))
     }
 
     /// Tells the peers which receivers know of the lost quorum.

@@ -114,6 +114,7 @@ impl HealthWatch {
             expiring: expiries.iter().filter_map(ExpiringCertificate::of).collect(),
             reaches_public_address: replica.public_address().is_reached,
             alerted_receivers: replica.flags.health.alerted_receivers.lock().clone(),
+            bundle: replica.flags.health.bundle.lock().clone(),
         }
     }
 

@@ -164,6 +164,9 @@ async fn leaderz(ops: web::Data<Ops>) -> HttpResponse {
 async fn healthz(ops: web::Data<Ops>) -> HttpResponse {
     let text = match ops.replica() {
         None => ops.not_started() + "\n",
+        Some(replica) if replica.has_unused_data_key() => {
+            format!("{}{}\n", status_text(replica), muster_replica::health::UNUSED_KEY_LINE)
+        }
         Some(replica) => status_text(replica),
     };
     HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(text)

@@ -86,6 +86,24 @@ fn a_single_server_creates_no_group_while_it_cannot_list_its_backups() {
 }
 
 #[test]
+fn an_older_bundle_says_what_it_undoes_and_a_clone_names_what_it_lacks() {
+    let cli = Cli::new();
+    cli.ok(&["init", "--url", &format!("https://localhost:{}", ports::free())]);
+    fs::copy(cli.home().join(BUNDLE), cli.home().join("old.tar")).unwrap();
+    append(&cli, "installation/muster.toml", "audit-records = 5000\n");
+    fs::remove_dir_all(cli.home().join("installation/bundles")).unwrap();
+    cli.ok(&["tls", "renew", "installation"]);
+    assert_eq!(cli.run(&INSTALL).err, "");
+
+    let older = cli.run(&["install", "old.tar", "--to", "installation/server"]);
+    assert_eq!(older.code, 0, "{older:?}");
+    assert!(older.err.contains("undoes audit-records = 5000, the file api.crt"), "{older:?}");
+
+    fs::remove_dir_all(cli.home().join("installation/tls")).unwrap();
+    assert!(cli.fails(&["bundle", "installation"]).contains("Git ignores"));
+}
+
+#[test]
 fn a_mistake_in_the_arguments_leaves_nothing() {
     let cli = Cli::new();
     cli.ok(&["tls", "init", "--out=tls", "--replica=other"]);
@@ -93,6 +111,8 @@ fn a_mistake_in_the_arguments_leaves_nothing() {
         ("--replica a.example,b.example,c.example", "--backup-to"),
         ("--replica a.example,b.example --backup-to /b", "an even number"),
         ("--replica m.a.example,m.b.example,m.c.example --backup-to /b", "its own name"),
+        ("--connector tls/api-ca.crt", "no valid connector"),
+        ("--admin-group user:ann", "name of a group"),
         ("--license tls/api-ca.crt", "would reject this license"),
         ("--tls-cert tls/other/api.crt --tls-key tls/other/api.key", "cannot serve m.example"),
     ] {

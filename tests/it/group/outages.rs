@@ -8,7 +8,22 @@ use crate::support::tmpfs::Tmpfs;
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
-const SHORT_DELAYS: &str = "--heartbeat-grace=1s";
+fn start(size: usize, flags: &[&str]) -> Replicas {
+    let flags = [&["--heartbeat-grace=1s", "--data-key-file=key"], flags].concat();
+    let mut replicas = Replicas::prepare(size, Setup::with_flags(&flags));
+    std::fs::write(replicas.folder().join("key"), "k".repeat(32)).unwrap();
+    launch_all(&mut replicas);
+    replicas.wait_ready();
+    replicas
+}
+
+fn launch_all(replicas: &mut Replicas) {
+    for at in 0..replicas.len() {
+        let mut command = replicas.command(at);
+        command.current_dir(replicas.folder());
+        replicas.launch_command(at, &mut command);
+    }
+}
 
 async fn add_receiver(replicas: &Replicas) -> WebhookServer {
     let receiver = WebhookServer::start(|_| Some(200));
@@ -31,7 +46,7 @@ fn events_with(receiver: &WebhookServer, text: &str) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_restart() {
-    let mut replicas = Replicas::start_with(4, Setup::with_flags(&[SHORT_DELAYS]));
+    let mut replicas = start(4, &[]);
     let receiver = add_receiver(&replicas).await;
 
     replicas.kill(2);
@@ -46,10 +61,7 @@ async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_re
     for at in 0..2 {
         replicas.terminate(at);
     }
-    for at in 0..4 {
-        replicas.launch(at);
-    }
-    replicas.wait_ready();
+    launch_all(&mut replicas);
 
     wait::until("the resolution", || events_with(&receiver, "QuorumRestored").pop());
     assert_eq!(events_with(&receiver, "QuorumLost").len(), 1);
@@ -60,15 +72,14 @@ async fn a_backup_share_that_is_missing_after_a_restart_is_reported_and_not_repl
     let backups = tempfile::tempdir().unwrap();
     let Some(share) = Tmpfs::mount(backups.path(), 16) else { return };
     let destination = format!("--backup-to={}", backups.path().display());
-    let flags = [SHORT_DELAYS, &destination, "--backup-schedule=@every 2s"];
-    let mut replicas = Replicas::start_with(1, Setup::with_flags(&flags));
+    let mut replicas = start(1, &[&destination, "--backup-schedule=@every 2s"]);
     let receiver = add_receiver(&replicas).await;
     let files = || std::fs::read_dir(backups.path()).unwrap().count();
     wait::until("a backup", || (files() > 0).then_some(()));
 
     replicas.terminate(0);
     drop(share);
-    replicas.launch(0);
+    launch_all(&mut replicas);
 
     wait::until("the incident", || events_with(&receiver, "is not mounted").pop());
     assert_eq!(files(), 0, "a backup on the local disk would be lost with the host");

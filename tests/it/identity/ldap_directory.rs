@@ -123,7 +123,9 @@ async fn a_mass_removal_is_previewed_held_and_approved() {
         company.ldap.connector_config(&json!({"followDirectory": true, "maxRemovalPercent": 50}));
     let update = json!({"id": "co", "version": 1, "config": config});
     admin.ok_with(&["idp", "update-connector"], &update.to_string());
-    wait::until("the incident", || admin.ok(&["incident", "list"]).find("removals_held co"));
+    wait::until("the incident", || {
+        admin.ok(&["incident", "list"]).find("directory co waits for approval")
+    });
     assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
 
     assert!(admin.fails(&["directory", "approve", "co", "--held=0", "--yes"]).contains("changed"));
@@ -144,7 +146,9 @@ async fn an_empty_search_is_an_incident_and_removes_nobody() {
         admin.ok_with(&["idp", "update-connector"], &update.to_string());
         wait::until(error, || admin.ok(&["directory", "describe", "co"]).find(error));
     }
-    wait::until("the incident", || admin.ok(&["incident", "list"]).find("directory_failing co"));
+    wait::until("the incident", || {
+        admin.ok(&["incident", "list"]).find("directory co keep their access")
+    });
     assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
 }
 

@@ -109,7 +109,7 @@ async fn the_commands_lead_from_a_bare_server_to_access_and_alerts() {
     admin.fails("fleet set a --tier test", 0, "pager gets no new critical incidents");
     admin.wait_finding("receivers", "No receiver");
     admin.apply_remedy("losses", &[("NAME", "all"), ("URL", &receiver.url)], "");
-    admin.wait_json("doctor --ignore tls,voters,backups", "/ready", true);
+    admin.wait_json("doctor --ignore tls,voters,backups,watchdog", "/ready", true);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,7 +147,7 @@ async fn the_settings_lead_to_a_group_that_survives_failures() {
 
     fs::remove_dir_all(admin.cli.home().join("backups")).unwrap();
     admin.wait_finding("problems", "muster backup run");
-    wait::until("the incident", || admin.ok("incident list").find("backups_missing"));
+    wait::until("the incident", || admin.ok("incident list").find("No recent backup"));
     admin.ok("backup run --to backups");
     admin.wait_passed("backups");
 }

@@ -93,7 +93,7 @@ async fn a_denial_comes_before_the_first_change() {
         }
     });
     assert!(admin.listed("--region eu").is_empty() && admin.listed("-l team").is_empty());
-    let effect = "* Policy hr grants repoReader to group:hr in 1 cluster: c (1 not managed)\n";
+    let effect = "* Policy hr grants repoReader to group:hr in 1 cluster: c (1 not managed, where it has no effect)\n";
     assert!(admin.ok("fleet label c team=hr --dry-run").ends_with(effect));
     admin.fails("fleet label c team=hr", 0, effect);
 }

@@ -63,7 +63,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         on:          cluster
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
-        * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed)
+        * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
         2| server: SERVER (context test)
         $ fleet policy list
         no policies
@@ -75,8 +75,9 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         on:          cluster
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
-        * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed)
-        policy readers is set
+        * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
+        policy readers is set, but has no effect in 1 of its 2 clusters, until an agent manages them
+          try: muster fleet list --managed=false
         2| server: SERVER (context test)
         $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger
         policy readers is unchanged
@@ -114,7 +115,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         grants in:   1 cluster: b
         ends in:     2 clusters: a, plain (1 not managed)
         * Policy readers grants projectViewer on project lab to group:data in 1 cluster: b
-        * Policy readers withdraws debugger, repoReader from group:data in 1 cluster: plain (1 not managed)
+        * Policy readers withdraws debugger, repoReader from group:data in 1 cluster: plain (1 not managed, where it has no effect)
         * Policy readers withdraws repoReader from group:data in 1 cluster: a
         * group:data keeps debugger, which was given by hand (to end it, first set policy readers with --take-over), in 1 cluster: a
         policy readers is set

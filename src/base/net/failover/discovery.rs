@@ -30,6 +30,8 @@ pub struct Discovery {
     /// A majority has just confirmed this replica's state.
     pub has_quorum: bool,
     pub is_ready: bool,
+    /// It is a learner or an observer.
+    pub has_no_vote: bool,
     /// `HOST:PORT` of the API of each member, by its ID.
     pub replicas: BTreeMap<String, String>,
 }

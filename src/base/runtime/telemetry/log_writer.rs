@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use muster_text::escape::escape_log_line;
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::recent_lines::RecentLines;
@@ -34,6 +35,7 @@ struct LogQueueInner {
 struct LogQueueState {
     waiting: VecDeque<Vec<u8>>,
     is_writing: bool,
+    has_priorities: bool,
     dropped: u64,
     /// Includes dropped lines.
     recent: RecentLines,
@@ -63,11 +65,17 @@ impl LogQueue {
         self.0.state.lock()
     }
 
-    fn push(&self, line: &[u8]) {
+    /// Starts each line with its priority, in the form that systemd's journal reads and removes.
+    pub(super) fn add_priorities(&self) {
+        self.lock().has_priorities = true;
+    }
+
+    fn push(&self, level: Level, line: &[u8]) {
         let mut state = self.lock();
         state.recent.push(line);
         if state.waiting.len() < LINES_MAX {
-            state.waiting.push_back(line.to_owned());
+            let prefix = if state.has_priorities { journal_priority(level) } else { "" };
+            state.waiting.push_back([prefix.as_bytes(), line].concat());
             drop(state);
             self.0.changed.notify_all();
         } else {
@@ -105,13 +113,28 @@ impl LogQueue {
     }
 }
 
-impl Write for LogQueue {
+/// See sd-daemon(3).
+fn journal_priority(level: Level) -> &'static str {
+    match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    }
+}
+
+pub(super) struct EventWriter<'a> {
+    queue: &'a LogQueue,
+    level: Level,
+}
+
+impl Write for EventWriter<'_> {
     /// The formatter writes each event with one call. It becomes exactly one line, whatever text of
     /// other servers or clients its message and fields have.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
         let line = escape_log_line(text.strip_suffix('\n').unwrap_or(&text));
-        self.push(format!("{line}\n").as_bytes());
+        self.queue.push(self.level, format!("{line}\n").as_bytes());
         Ok(event.len())
     }
 
@@ -120,11 +143,15 @@ impl Write for LogQueue {
     }
 }
 
-impl MakeWriter<'_> for LogQueue {
-    type Writer = LogQueue;
+impl<'a> MakeWriter<'a> for LogQueue {
+    type Writer = EventWriter<'a>;
 
-    fn make_writer(&self) -> LogQueue {
-        self.clone()
+    fn make_writer(&'a self) -> EventWriter<'a> {
+        EventWriter { queue: self, level: Level::INFO }
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> EventWriter<'a> {
+        EventWriter { queue: self, level: *event.level() }
     }
 }
 
@@ -175,7 +202,7 @@ mod tests {
     fn a_stalled_reader_does_not_block_and_dropped_lines_are_counted() {
         let (lines, reader) = pipe();
         for _ in 0..3 * LINES_MAX {
-            lines.push(b"line");
+            lines.push(Level::INFO, b"line");
         }
         // One batch is being written, another one waits.
         let dropped = lines.dropped();
@@ -186,7 +213,7 @@ mod tests {
         for _ in 0..written_lines {
             assert_eq!(reader.recv().unwrap(), b"line");
         }
-        lines.push(b"later");
+        lines.push(Level::INFO, b"later");
         assert_eq!(reader.recv().unwrap(), b"later");
     }
 
@@ -217,7 +244,7 @@ mod tests {
         let (lines, reader) = pipe();
         let read = thread::spawn(move || reader.iter().take(100).count());
         for _ in 0..100 {
-            lines.push(b"line");
+            lines.push(Level::INFO, b"line");
         }
         lines.flush_within(Duration::from_mins(1));
         assert_eq!(read.join().unwrap(), 100);

@@ -100,6 +100,9 @@ pub fn start_log(
 ) -> Result<(LogGuard, LogControl), TelemetryError> {
     let (filter, handle) = reload::Layer::new(filter(&options.level)?);
     let lines = LogQueue::start(std::io::stderr(), guard).map_err(log_error)?;
+    if is_stderr_the_journal() {
+        lines.add_priorities();
+    }
     let log = tracing_subscriber::registry().with(filter);
     let layer = fmt::layer().with_writer(lines.clone());
     let started = match options.format {
@@ -109,6 +112,18 @@ pub fn start_log(
     started.map_err(log_error)?;
     std::panic::set_hook(Box::new(log_panic));
     Ok((LogGuard(lines.clone()), LogControl { filter: handle, lines }))
+}
+
+/// A child of a service inherits the variable, also if its output goes elsewhere.
+#[expect(clippy::disallowed_methods, reason = "systemd sets it, and it is no setting")]
+fn is_stderr_the_journal() -> bool {
+    use std::os::fd::AsFd as _;
+    use std::os::unix::fs::MetadataExt as _;
+
+    let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
+    let stderr = std::io::stderr().as_fd().try_clone_to_owned().map(std::fs::File::from);
+    let stderr = stderr.and_then(|file| file.metadata());
+    stderr.is_ok_and(|stderr| journal == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
 fn filter(level: &str) -> Result<EnvFilter, TelemetryError> {

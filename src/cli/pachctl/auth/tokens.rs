@@ -157,7 +157,13 @@ impl RotateRootToken {
         let request = RotateRootTokenRequest { root_token };
         let response = server.call(server.auth().rotate_root_token(request)).await;
         let token = response.map_err(|status| raw(&status))?.root_token;
-        output::secret(&format!("{WARNING}\nPachyderm auth token:\n{token}\n"))
+        output::secret(&format!("{WARNING}\nPachyderm auth token:\n{token}\n"))?;
+        if server.is_muster() {
+            output::write_stderr_line(
+                "Also store it where you keep the old one, such as installation/root-token: a restore needs it.",
+            );
+        }
+        Ok(())
     }
 }
 

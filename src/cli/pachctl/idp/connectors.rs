@@ -148,7 +148,7 @@ pub(crate) fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
 }
 
 /// Reads a connector as pachctl does: five keys, case-insensitive, all others are ignored.
-pub(super) fn read(given: Value) -> Result<IdpConnector, String> {
+pub(crate) fn read(given: Value) -> Result<IdpConnector, String> {
     let Value::Object(mut given) = given else {
         return Err("a connector must be an object with id, name, type and config".to_owned());
     };

@@ -137,7 +137,7 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
             .then_some(())
     });
     wait::until("the incident", || {
-        group.ok("incident list").contains("receiver failing").then_some(())
+        group.ok("incident list").contains("misses notifications").then_some(())
     });
     group.ok("fleet set payroll --mute");
     let end = wait::until("the end", || hook.requests(Some(200)).into_iter().nth(1)).json();

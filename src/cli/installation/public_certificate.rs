@@ -1,0 +1,68 @@
+//! The user's own certificate for the URL. Users replace it by hand, and a mistake would end TLS for all
+//! clients.
+
+use std::error::Error;
+use std::path::Path;
+
+use muster_base::net::client_tls::TrustedRoots;
+use muster_text::pem;
+use rustls::CertificateError;
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+
+use super::PUBLIC_FILES;
+use crate::output::{self, Failure};
+
+/// The CA that clients trust for it, unless that is a public one.
+pub(super) const CA_FILE: &str = "public-ca.crt";
+
+/// The chain and its key as PEM, if they belong together and are for this host.
+pub(super) fn read(chain: &Path, key: &Path, host: &str) -> Result<[String; 2], Box<dyn Error>> {
+    let chain = pem::certificates_as_pem(&pem::read(chain)?)?;
+    let key = pem::private_key_as_pem(&pem::read(key)?)?;
+
+    let crypto = rustls::crypto::aws_lc_rs::default_provider();
+    let pair =
+        CertifiedKey::from_der(pem::certificates(&chain)?, pem::private_key(&key)?, &crypto)?;
+    let certificate = ParsedCertificate::try_from(pair.end_entity_cert()?)?;
+    rustls::client::verify_server_name(&certificate, &host.try_into()?)?;
+    Ok([chain, key])
+}
+
+/// Verifies the certificate in this folder as a client would, if there is one.
+pub(super) fn verify(tls: &Path, host: &str) -> Result<(), Failure> {
+    let [chain, key] = PUBLIC_FILES.map(|name| tls.join(name));
+    if !chain.exists() {
+        return Ok(());
+    }
+
+    let doubt = doubt(&chain, &key, &tls.join(CA_FILE), host).map_err(|error| {
+        Failure::new(format!("the certificate public.crt and its key cannot serve {host}"))
+            .caused_by(&*error)
+            .hint("use a valid certificate; an installation has it in its folder tls")
+    })?;
+    if let Some(doubt) = doubt {
+        output::write_stderr_line(&format!(
+            "warning: a client on this machine would refuse public.crt ({doubt}): add the intermediate \
+             certificates to it, or put the CA that your clients trust into tls/{CA_FILE}"
+        ));
+    }
+    Ok(())
+}
+
+/// Fails for what no client accepts. Returns what may only concern the CAs that this machine knows.
+fn doubt(
+    chain: &Path,
+    key: &Path,
+    ca: &Path,
+    host: &str,
+) -> Result<Option<rustls::Error>, Box<dyn Error>> {
+    let [chain, _] = read(chain, key, host)?;
+    let roots = TrustedRoots::load(&std::fs::read(ca).unwrap_or_default())?;
+    match roots.verify(&pem::certificates(&chain)?, host) {
+        Err(rustls::Error::InvalidCertificate(
+            CertificateError::Expired | CertificateError::ExpiredContext { .. },
+        )) => Err("it has expired".into()),
+        verified => Ok(verified.err()),
+    }
+}

@@ -1,0 +1,169 @@
+//! What the replica on this host says about itself and its group. None of the requests needs a token.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use muster_base::net::address::Address;
+use muster_base::net::failover::Discovery;
+use muster_base::net::failover::visit::{self, Outcome};
+use muster_replica::health::UNUSED_KEY_LINE;
+use tokio::time::{Instant, sleep};
+use toml::Table;
+
+use super::settings::{self, API_PORT, OPS_PORT};
+use super::target::DataKeyUse;
+use crate::health::{self, ProbeResult};
+use crate::output::{self, Failure};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_secs(1);
+/// For the other voters before a restart, and for this replica afterwards.
+const WAIT_MAX: Duration = Duration::from_mins(1);
+
+pub(super) struct LocalReplica {
+    ops: SocketAddr,
+    api: SocketAddr,
+    scheme: &'static str,
+}
+
+/// The other voters of a replica that has a vote in a working quorum.
+#[derive(Debug, Default)]
+struct OtherVoters {
+    working: usize,
+    /// Their API addresses.
+    missing: Vec<String>,
+}
+
+impl OtherVoters {
+    /// A single server has no quorum to protect.
+    fn suffice(&self) -> bool {
+        let all = self.working + self.missing.len() + 1;
+        all == 1 || self.working > all / 2
+    }
+}
+
+impl LocalReplica {
+    pub(super) fn of(settings: &Table) -> LocalReplica {
+        let listener = |name, port| {
+            let address = settings::text(settings, name).parse();
+            health::reachable(address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], port))))
+        };
+        LocalReplica {
+            ops: listener("ops-listen", OPS_PORT),
+            api: listener("grpc-listen", API_PORT),
+            scheme: if settings.contains_key("tls-cert") { "grpcs" } else { "grpc" },
+        }
+    }
+
+    pub(super) async fn unready_reason(&self) -> Option<String> {
+        match health::probe(self.ops, "/readyz", PROBE_TIMEOUT).await {
+            Ok(ProbeResult::Passed(_)) => None,
+            Ok(ProbeResult::Failed(reason)) => Some(format!("it is not ready: {}", reason.trim())),
+            Ok(ProbeResult::NoReplica) => Some(format!("another program answers at {}", self.ops)),
+            Err(error) => Some(format!("it does not answer at {}: {error}", self.ops)),
+        }
+    }
+
+    pub(super) async fn wait_until_ready(&self) -> Result<(), String> {
+        let deadline = Instant::now() + WAIT_MAX;
+        while let Some(reason) = self.unready_reason().await {
+            if Instant::now() >= deadline {
+                return Err(reason);
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the group would keep its quorum without this replica.
+    pub(super) async fn wait_until_dispensable(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut has_explained = false;
+        loop {
+            let others = self.other_voters().await;
+            if others.suffice() {
+                return Ok(());
+            }
+
+            let reason = if others.missing.is_empty() {
+                "a group of two voters needs both".to_owned()
+            } else {
+                format!("no working voter answers at {}", others.missing.join(", "))
+            };
+            if Instant::now() >= deadline {
+                return Err(Failure::new(
+                    "nothing was installed, because a restart would stop the group",
+                )
+                .cause(reason)
+                .hint("repair the other hosts first, or accept the outage with --force"));
+            }
+            if !std::mem::replace(&mut has_explained, true) {
+                output::write_stderr_line(&format!("waiting, because {reason}"));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Empty if this replica is no part of a working quorum, so that its restart costs nothing.
+    async fn other_voters(&self) -> OtherVoters {
+        let mut others = OtherVoters::default();
+        let own = self.discover(&self.api.to_string()).await;
+        let Some(own) = own.filter(|own| own.has_quorum && !own.has_no_vote) else { return others };
+
+        let mut is_own_counted = false;
+        let answers = join_all(own.replicas.values().map(|address| self.discover(address))).await;
+        for (address, answer) in own.replicas.values().zip(answers) {
+            match answer.filter(|answer| answer.group == own.group) {
+                // A replica before 0.6.0 tells no name, and any working one can stand for this one.
+                Some(answer) if answer.name == own.name && answer.has_quorum && !is_own_counted => {
+                    is_own_counted = true;
+                }
+                Some(answer) if answer.has_no_vote => (),
+                Some(answer) if answer.has_quorum => others.working += 1,
+                Some(_) | None => others.missing.push(address.clone()),
+            }
+        }
+        // A host behind NAT may not reach its own address.
+        if !is_own_counted {
+            others.missing.pop();
+        }
+        others
+    }
+
+    async fn discover(&self, host_and_port: &str) -> Option<Discovery> {
+        let address: Address = format!("{}://{host_and_port}", self.scheme).parse().ok()?;
+        visit::all(&address).await.into_iter().find_map(|visit| match visit.outcome {
+            Outcome::Replica { discovery, .. } => Some(discovery),
+            Outcome::NoReplica(_) | Outcome::Silence(_) => None,
+        })
+    }
+}
+
+/// Asks only a replica that the settings name, and not whatever has the default port.
+pub(super) async fn data_key_use(settings: &Table) -> DataKeyUse {
+    if !settings.contains_key("ops-listen") {
+        return DataKeyUse::Possible;
+    }
+    match health::probe(LocalReplica::of(settings).ops, "/healthz", PROBE_TIMEOUT).await {
+        Ok(ProbeResult::Passed(text)) if text.lines().any(|line| line == UNUSED_KEY_LINE) => {
+            DataKeyUse::None
+        }
+        Ok(_) | Err(_) => DataKeyUse::Possible,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_needs_a_majority_without_this_replica() {
+        for (working, missing, suffice) in
+            [(0, 0, true), (1, 0, false), (2, 0, true), (1, 1, false), (3, 1, true), (2, 2, false)]
+        {
+            let others = OtherVoters { working, missing: vec![String::new(); missing] };
+            assert_eq!(others.suffice(), suffice, "{others:?}");
+        }
+    }
+}
