@@ -65,6 +65,11 @@ impl Revisions {
         is_new
     }
 
+    /// Forgets the revisions after the one with this number.
+    pub fn truncate(&mut self, number: usize) {
+        self.0.truncate(number);
+    }
+
     /// Whether these have all of `earlier` in their order. A merge may have put others between them.
     pub fn builds_on(&self, earlier: &Revisions) -> bool {
         let mut own = self.0.iter();

@@ -109,6 +109,7 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
             (None, None) => "This command shows the details.",
         };
 
+        let command = if finding.command == "muster doctor" { "" } else { &finding.command };
         // Among several of one kind, a finding does not say which incident is its own.
         let is_single = incidents.iter().filter(|it| is_about(it, finding)).count() == 1
             && current.iter().filter(|other| other.kind == finding.kind).count() == 1;
@@ -116,7 +117,7 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
             Some(incident) if is_single => with_title(incident, &finding.text),
             Some(_) | None => finding.text.clone(),
         };
-        DoctorFinding { severity: severity.to_owned(), ..advice(&text, remedy, &finding.command) }
+        DoctorFinding { severity: severity.to_owned(), ..advice(&text, remedy, command) }
     });
 
     let others = incidents.iter().filter(|it| !current.iter().any(|finding| is_about(it, finding)));

@@ -17,7 +17,7 @@ use crate::output::{self, Failure};
 use crate::pachctl::idp::connectors;
 
 /// Checks it as the server will, because a mistake would keep the new group from starting.
-pub(super) fn read(file: &Path, site: &Site) -> Result<Value, Failure> {
+pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value, Failure> {
     let name = muster_text::file_name(file);
     let invalid =
         |reason: String| Failure::new(format!("{name} is no valid connector")).cause(reason);
@@ -33,10 +33,18 @@ pub(super) fn read(file: &Path, site: &Site) -> Result<Value, Failure> {
         output::write_stderr_line(&format!("warning: {name}: {warning}"));
     }
 
+    let config = validation::config_text(&connector).unwrap_or_default();
+    let has_groups = config.to_lowercase().contains(r#""insecureenablegroups":true"#);
+    if needs_groups && connector.r#type == "oidc" && !has_groups {
+        output::write_stderr_line(&format!(
+            "warning: {name} lacks insecureEnableGroups: true, so nobody will be in an --admin-group"
+        ));
+    }
+
     Ok(json!({
         "id": connector.id,
         "name": connector.name,
         "type": connector.r#type,
-        "jsonConfig": validation::config_text(&connector),
+        "jsonConfig": config,
     }))
 }

@@ -168,7 +168,7 @@ impl Init {
             connector: self
                 .connector
                 .as_deref()
-                .map(|file| connector::read(file, site))
+                .map(|file| connector::read(file, site, !self.admin_groups.is_empty()))
                 .transpose()?,
             admin_groups: &self.admin_groups,
         };
@@ -301,6 +301,10 @@ fn group_name(text: &str) -> Result<String, &'static str> {
     let name = text.trim().strip_prefix("group:").unwrap_or(text.trim());
     if name.is_empty() || name.starts_with("user:") {
         return Err("must be the name of a group, such as platform");
+    }
+    // A distinguished name of LDAP has commas.
+    if name.contains(',') && !name.contains('=') {
+        return Err("must name one group: repeat the flag for another one");
     }
     Ok(name.to_owned())
 }

@@ -81,9 +81,9 @@ impl Installation {
         let site = Site::from_settings(&shared)?;
         self.require_secrets()?;
         public_certificate::verify(&self.tls_folder(), &site.url.host)?;
-        for warning in
-            environment::warnings(&files::read(&self.0.join(ENVIRONMENT)).unwrap_or_default())
-        {
+        let variables = files::read(&self.0.join(ENVIRONMENT)).unwrap_or_default();
+        environment::variables(&variables)?;
+        for warning in environment::warnings(&variables) {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
 
@@ -128,8 +128,14 @@ impl Installation {
         if let Some(number) = revisions.number_with_outdated_secrets(&current) {
             output::write_stderr_line(&format!(
                 "warning: the keys, certificates and variables here are those of revision {number}, but \
-                 {revisions} has others: unless you want them back, copy the current ones here"
+                 {revisions} has others: copy the current ones here; to go back to these, delete the later \
+                 lines of {}",
+                file.display()
             ));
+            // The file stays, so that these bundles do not pass for the newest ones.
+            revisions.truncate(number);
+            revisions.add(current);
+            return Ok(revisions);
         }
         if revisions.add(current) {
             files::write(&file, revisions.text())?;

@@ -95,8 +95,8 @@ impl Plan {
         let undone =
             if undone.is_empty() { "nothing on this host".to_owned() } else { undone.join(", ") };
         self.warnings.push(format!(
-            "this bundle has {given}, which is older than this host's {present}, or from another copy of \
-             the installation; it undoes {undone}"
+            "this bundle is older than the installed one, or from another copy of the installation: it \
+             undoes {undone} (it has {given}, and this host had {present})"
         ));
     }
 

@@ -90,6 +90,11 @@ fn an_older_bundle_says_what_it_undoes_and_a_clone_names_what_it_lacks() {
     let cli = Cli::new();
     cli.ok(&["init", "--url", &format!("https://localhost:{}", ports::free())]);
     fs::copy(cli.home().join(BUNDLE), cli.home().join("old.tar")).unwrap();
+    let old_certificates: Vec<_> = fs::read_dir(cli.home().join("installation/tls/muster"))
+        .unwrap()
+        .map(|file| file.unwrap().path())
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect();
     append(&cli, "installation/muster.toml", "audit-records = 5000\n");
     fs::remove_dir_all(cli.home().join("installation/bundles")).unwrap();
     cli.ok(&["tls", "renew", "installation"]);
@@ -98,6 +103,16 @@ fn an_older_bundle_says_what_it_undoes_and_a_clone_names_what_it_lacks() {
     let older = cli.run(&["install", "old.tar", "--to", "installation/server"]);
     assert_eq!(older.code, 0, "{older:?}");
     assert!(older.err.contains("undoes audit-records = 5000, the file api.crt"), "{older:?}");
+
+    // A clone has the current settings, but the certificates from before the renewal.
+    cli.ok(&INSTALL);
+    for (name, content) in old_certificates {
+        fs::write(name, content).unwrap();
+    }
+    for _ in 0..2 {
+        assert!(cli.run(&["bundle", "installation"]).err.contains("those of revision 1"));
+    }
+    assert!(cli.run(&INSTALL).err.contains("undoes the file api.crt"));
 
     fs::remove_dir_all(cli.home().join("installation/tls")).unwrap();
     assert!(cli.fails(&["bundle", "installation"]).contains("Git ignores"));
@@ -112,6 +127,7 @@ fn a_mistake_in_the_arguments_leaves_nothing() {
         ("--replica a.example,b.example --backup-to /b", "an even number"),
         ("--replica m.a.example,m.b.example,m.c.example --backup-to /b", "its own name"),
         ("--connector tls/api-ca.crt", "no valid connector"),
+        ("--environment-file tls/api-ca.crt", "line 1 "),
         ("--admin-group user:ann", "name of a group"),
         ("--license tls/api-ca.crt", "would reject this license"),
         ("--tls-cert tls/other/api.crt --tls-key tls/other/api.key", "cannot serve m.example"),
