@@ -19,6 +19,7 @@ mod registration;
 mod report;
 mod server_dialer;
 mod service;
+mod settings_problem;
 
 use std::fs::File;
 use std::future::Future;
@@ -50,6 +51,7 @@ pub use registration::{AgentRegistration, LicenseServerToken};
 use report::ReportSettings;
 use server_dialer::ServerDialer;
 use service::AgentService;
+pub use settings_problem::SettingsProblem;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -90,6 +92,7 @@ pub struct AgentOptions {
     /// With these credentials of an enrollment, the agent manages `pachd` and needs no
     /// registration.
     pub credentials: Option<AgentCredentials>,
+    pub settings_problem: SettingsProblem,
 }
 
 impl AgentOptions {
@@ -159,7 +162,11 @@ impl Agent {
             let path = &options.record;
             let clock = Arc::clone(&clock);
             let lock = file.lock()?;
-            manager = Some((Manager::open(credentials, path, dialer.clone(), pachd, clock)?, lock));
+            let problem = options.settings_problem.clone();
+            manager = Some((
+                Manager::open(credentials, path, dialer.clone(), pachd, problem, clock)?,
+                lock,
+            ));
         }
 
         let deployment_id =

@@ -172,6 +172,7 @@ impl TestEnvironment {
 
     fn options(&self) -> AgentOptions {
         AgentOptions {
+            settings_problem: SettingsProblem::default(),
             listen: "127.0.0.1:0".parse().unwrap(),
             tls: None,
             record: self.folder.path().join("agent.json"),

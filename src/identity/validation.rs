@@ -66,6 +66,8 @@ fn is_issuer(text: &str) -> bool {
 pub struct CheckedConnector {
     pub record: log::Connector,
     pub connector: Connector,
+    /// The keys whose values look like `$NAME`.
+    keys_with_variables: Vec<String>,
 }
 
 impl CheckedConnector {
@@ -79,6 +81,12 @@ impl CheckedConnector {
         {
             warnings
                 .push(format!("redirectURI is wrong: every sign-in fails until it is {callback}"));
+        }
+        for key in &self.keys_with_variables {
+            warnings.push(format!(
+                "{key} looks like a variable, which Dex would expand, but Muster does not: write the \
+                 value itself"
+            ));
         }
         let missing = self.connector.missing_restrictions();
         if has_others && !missing.is_empty() {
@@ -117,7 +125,19 @@ pub fn check_connector(
         r#type: given.r#type,
         version: given.config_version,
     };
-    Ok(CheckedConnector { record, connector })
+    Ok(CheckedConnector { record, connector, keys_with_variables: keys_with_variables(&config) })
+}
+
+/// Only names in capitals count, because a password may well start with a dollar sign.
+fn keys_with_variables(config: &str) -> Vec<String> {
+    let is_variable = |value: &str| {
+        let name = value.strip_prefix('$').unwrap_or_default().trim_matches(['{', '}']);
+        name.starts_with(|first: char| first.is_ascii_uppercase())
+            && name.chars().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit() || it == '_')
+    };
+    let settings: serde_json::Map<_, _> = serde_json::from_str(config).unwrap_or_default();
+    let found = settings.into_iter().filter(|(_, value)| value.as_str().is_some_and(is_variable));
+    found.map(|(key, _)| key).collect()
 }
 
 fn require_field(value: &str, message: &'static str) -> Result<(), ValidationError> {
@@ -205,6 +225,13 @@ mod tests {
         let options = ConnectorOptions { allow_mocks: true, roots, clock: Arc::new(SystemClock) };
         let key = DataKey::from_text(&"k".repeat(32));
         check_connector(given, &options, key.as_ref()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_values_that_dex_would_take_for_variables_are_named() {
+        let config =
+            json!({"a": "$LDAP_PW", "b": "${PW2}", "c": "$ecret", "d": "$", "e": "PW", "f": 1});
+        assert_eq!(keys_with_variables(&config.to_string()), ["a", "b"]);
     }
 
     #[test]

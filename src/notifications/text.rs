@@ -402,7 +402,7 @@ mod tests {
         use FleetEventKind as Event;
         let license = general(IncidentKind::License, Event::LicenseExpiring, Severity::Warning, "");
         assert_eq!(overview(std::slice::from_ref(&license)), "[warning] The license expires soon");
-        assert_eq!(lists(std::slice::from_ref(&license)), ["[warning] license expiring"]);
+        assert_eq!(lists(std::slice::from_ref(&license)), ["[warning] The license expires soon"]);
         let notices = [
             ended("a", Event::ClusterRecovered, "RECOVERING"),
             ended("b", Event::IncidentResolved, ""),
@@ -417,8 +417,8 @@ mod tests {
         ];
         assert_eq!(
             overview(&notices),
-            "[critical] region disrupted: eu; [critical] lost: db; [warning] license expiring; \
-             [resolved] lost (2): a, b"
+            "[critical] region disrupted: eu; [critical] lost: db; \
+             [warning] The license expires soon; [resolved] lost (2): a, b"
         );
     }
 

@@ -89,6 +89,8 @@ pub enum Feature {
     Rollbacks,
     /// The incident of an unreachable replica or region stays open while its link is unsteady.
     UnsteadyLinks,
+    /// An agent changes the addresses of its cluster with its own secret, unless a second agent runs.
+    AgentSettings,
 }
 
 impl Feature {
@@ -126,7 +128,10 @@ impl Feature {
             | Self::PolicyTakeover
             | Self::ComposedEmoji
             | Self::Directories => 5,
-            Self::RetiredRootToken | Self::Rollbacks | Self::UnsteadyLinks => 6,
+            Self::RetiredRootToken
+            | Self::Rollbacks
+            | Self::UnsteadyLinks
+            | Self::AgentSettings => 6,
         }
     }
 }

@@ -39,7 +39,14 @@ def install_package(host):
 def start_bucket():
     """Also writes the file with its variables."""
     endpoint = f"http://{OWN_ADDRESS}:9000"
-    server = [ROOT / "target/python/moto/bin/python", ROOT / "tests/s3/serve.py", "--host", OWN_ADDRESS, "--port", "9000"]
+    server = [
+        ROOT / "target/python/moto/bin/python",
+        ROOT / "tests/s3/serve.py",
+        "--host",
+        OWN_ADDRESS,
+        "--port",
+        "9000",
+    ]
     with Path("s3.log").open("w") as log:
         subprocess.Popen(server, stdout=log, stderr=log)
     until("the bucket", lambda: attempt(f"curl --fail --request PUT {endpoint}/backups").returncode == 0)

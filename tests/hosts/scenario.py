@@ -77,7 +77,10 @@ def change_settings(replicas):
     until("the advice of doctor", lambda: re.search(r"different bundles.* on a\b", attempt("muster doctor").stdout))
     page.run(install_all, "muster status --wait 2m")
     for host in replicas:
-        until("the audit file", lambda host=host: attempt(f"ssh {host.name} test -s /var/log/muster/audit.jsonl").returncode == 0)
+        until(
+            "the audit file",
+            lambda host=host: attempt(f"ssh {host.name} test -s /var/log/muster/audit.jsonl").returncode == 0,
+        )
 
 
 def upgrade_and_reboot(host):

@@ -316,6 +316,7 @@ upgrade:
   timeout: 1m
   # Only pods with this ordinal or a higher one are updated.
   partition: 0
+  # The pause between two pods. Kubernetes 1.33 and earlier ignore it, but still wait until a pod is ready.
   minReadySeconds: 10
 
 podDisruptionBudget:

@@ -43,7 +43,7 @@ use self::apply::GroupCheck;
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
 use super::server_dialer::ServerDialer;
-use super::{AgentCredentials, Pachd, RecordError};
+use super::{AgentCredentials, Pachd, RecordError, SettingsProblem};
 
 /// How long a sync asks the server to wait for a change. The server allows no more.
 const SYNC_WAIT: Duration = Duration::from_secs(12);
@@ -133,6 +133,7 @@ pub struct Manager {
     instance: String,
     /// When a test login at pachd last showed no problem with the issuer.
     last_good_login_check: parking_lot::Mutex<Option<tokio::time::Instant>>,
+    settings_problem: SettingsProblem,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -159,6 +160,7 @@ impl Manager {
         Manager {
             instance: String::new(),
             last_good_login_check: parking_lot::Mutex::default(),
+            settings_problem: SettingsProblem::default(),
             credentials,
             server,
             cluster,
@@ -177,6 +179,7 @@ impl Manager {
         license_record: &Path,
         dialer: ServerDialer,
         pachd: &Pachd,
+        settings_problem: SettingsProblem,
         clock: Arc<dyn Clock>,
     ) -> Result<Manager, RecordError> {
         let file = RecordFile::new(license_record.with_extension("management.json"));
@@ -191,7 +194,7 @@ impl Manager {
             Box::new(file),
             clock,
         );
-        Ok(Manager { instance: entropy::uuid(), ..manager })
+        Ok(Manager { instance: entropy::uuid(), settings_problem, ..manager })
     }
 
     /// Sends the report, and stores what is new. If the server has that report already, waits for a

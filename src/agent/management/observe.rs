@@ -31,6 +31,8 @@ impl Manager {
             }
         });
         observation.agent_instance.clone_from(&self.instance);
+        observation.settings_problem =
+            limit_text(&self.settings_problem.get().unwrap_or_default(), PROBLEM_BYTES_MAX);
 
         self.shared.send_if_modified(|shared| {
             let previous = shared.observation.replace(observation);

@@ -82,7 +82,9 @@ impl HttpConnector for Connector {
         let builder = if is_metadata {
             builder.no_proxy().connect_timeout(METADATA_CONNECT_TIMEOUT)
         } else {
-            builder.connect_timeout(CONNECT_TIMEOUT)
+            builder
+                .proxy(muster_base::net::proxy::for_http_client())
+                .connect_timeout(CONNECT_TIMEOUT)
         };
         let http = builder.build().map_err(|error| object_store::Error::Generic {
             store: "HTTP",

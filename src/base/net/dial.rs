@@ -9,6 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, Either, select};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use muster_system::tcp;
 use muster_text::pem::{self, PemError};
@@ -21,6 +24,7 @@ use tower::service_fn;
 use super::address::{Address, DEFAULT_PORT};
 use super::failover::ProxyAnswer;
 use super::outbound;
+use super::proxy::{self, Traffic};
 use super::server_certificate::ServerVerifier;
 
 /// The maximum size of a message, in both directions.
@@ -30,6 +34,10 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for one address of a host name. The next address is tried earlier, in parallel.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a connection through a proxy may take before the direct way is tried as well.
+const PROXY_HEAD_START: Duration = Duration::from_secs(1);
+const HTTP_PORT: u16 = 80;
 
 /// A frozen server is noticed after twice this time. pachd allows a ping every 5 seconds.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -187,29 +195,99 @@ async fn connect_if(
     }
 }
 
+/// Uses the proxy of the environment. Many hosts have one that is only meant for the internet, so the
+/// direct way is tried as well if the proxy fails or is slow.
 pub(super) async fn connect_once(
     address: &Address,
     roots: &TrustedCertificates,
     route: Route,
 ) -> Result<Channel, DialError> {
     let endpoint = endpoint(address, roots)?;
+    let proxy = proxy_for(address, &route);
     let connector = service_fn(move |uri| open_tcp(uri, route.clone()));
-    let attempt = match address {
-        Address::Tcp { .. } => endpoint.connect_with_connector(connector).await,
-        Address::Unix { .. } => endpoint.connect().await,
-    };
+    let direct = Box::pin(async {
+        let attempt = match address {
+            Address::Tcp { .. } => endpoint.connect_with_connector(connector).await,
+            Address::Unix { .. } => endpoint.connect().await,
+        };
+        attempt.map_err(|error| dial_error(address, &error))
+    });
+    let Some(proxy) = proxy else { return direct.await };
 
-    attempt.map_err(|error| {
-        let address = address.clone();
-        let reason = root_cause(&error);
-        if is_certificate_error(&error) {
-            DialError::Untrusted { address, reason }
-        } else if reason == outbound::BLOCKED {
-            DialError::InvalidOptions { address, reason }
-        } else {
-            DialError::TimedOut { address, reason }
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), service_fn(open_tcp_to_proxy));
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    let proxied = Box::pin(async {
+        endpoint.connect_with_connector(tunnel).await.map_err(|error| dial_error(address, &error))
+    });
+
+    let errors = match first_success(proxied, direct).await {
+        Ok(channel) => return Ok(channel),
+        Err(errors) => errors,
+    };
+    match errors {
+        // A certificate shows that this way has led to a server.
+        (error @ DialError::Untrusted { .. }, _) | (_, error @ DialError::Untrusted { .. }) => {
+            Err(error)
         }
+        (proxied, direct) => Err(DialError::TimedOut {
+            address: address.clone(),
+            reason: format!(
+                "through the proxy: {}; directly: {}",
+                proxied.reason(),
+                direct.reason()
+            ),
+        }),
+    }
+}
+
+/// Starts `second` once `first` has failed, or has had its head start. Returns both errors in this order.
+async fn first_success<T, E>(
+    mut first: impl Future<Output = Result<T, E>> + Unpin,
+    second: impl Future<Output = Result<T, E>> + Unpin,
+) -> Result<T, (E, E)> {
+    if let Ok(result) = tokio::time::timeout(PROXY_HEAD_START, &mut first).await {
+        return match result {
+            Ok(value) => Ok(value),
+            Err(first) => second.await.map_err(|second| (first, second)),
+        };
+    }
+    match select(first, second).await {
+        Either::Left((Ok(value), _)) | Either::Right((Ok(value), _)) => Ok(value),
+        Either::Left((Err(first), second)) => second.await.map_err(|second| (first, second)),
+        Either::Right((Err(second), first)) => first.await.map_err(|first| (first, second)),
+    }
+}
+
+/// As in Go, only a proxy without TLS serves gRPC.
+fn proxy_for(address: &Address, route: &Route) -> Option<Intercept> {
+    let Address::Tcp { host, port, .. } = address else { return None };
+    if host.parse().is_ok_and(|ip| !(route.is_allowed)(ip)) {
+        return None;
+    }
+    let url = proxy::for_host(Traffic::Https, host, *port)?;
+    let proxy = Matcher::builder().all(url).build().intercept(&address.uri().parse().ok()?)?;
+    (proxy.uri().scheme_str() == Some("http")).then_some(proxy)
+}
+
+fn open_tcp_to_proxy(uri: Uri) -> BoxFuture<'static, io::Result<TokioIo<TcpStream>>> {
+    Box::pin(async move {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        tcp(host, uri.port_u16().unwrap_or(HTTP_PORT)).await.map(TokioIo::new)
     })
+}
+
+fn dial_error(address: &Address, error: &tonic::transport::Error) -> DialError {
+    let address = address.clone();
+    let reason = root_cause(error);
+    if is_certificate_error(error) {
+        DialError::Untrusted { address, reason }
+    } else if reason == outbound::BLOCKED {
+        DialError::InvalidOptions { address, reason }
+    } else {
+        DialError::TimedOut { address, reason }
+    }
 }
 
 /// Opens a TCP connection to a host. Tries all addresses of its name, so that an unreachable one

@@ -11,6 +11,7 @@ use reqwest::{Method, Response, Url};
 
 use super::client_tls::ClientTlsOptions;
 use super::outbound::{HttpResolver, certificate_error, is_allowed_address};
+use super::proxy;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the whole request with its response.
@@ -46,7 +47,7 @@ pub struct HttpClient {
 impl HttpClient {
     /// A client that uses the proxies of the environment.
     pub fn new(tls: &ClientTlsOptions) -> Result<HttpClient, String> {
-        HttpClient::build(tls, reqwest::Client::builder())
+        HttpClient::build(tls, reqwest::Client::builder().proxy(proxy::for_http_client()))
     }
 
     pub fn without_proxy(tls: &ClientTlsOptions) -> Result<HttpClient, String> {

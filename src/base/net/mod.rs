@@ -11,5 +11,6 @@ pub mod http_client;
 pub mod metadata;
 pub mod outbound;
 pub mod place;
+pub mod proxy;
 pub mod rate_limits;
 pub mod server_certificate;

@@ -81,6 +81,7 @@ impl<'a> Checks<'a> {
             Kind::Client => self.client(),
             Kind::LicenseServer => self.license_server(),
             Kind::Roles => self.roles(),
+            Kind::Settings => self.settings(),
         };
         check.err().unwrap_or(Verdict::Ok)
     }
@@ -353,6 +354,11 @@ impl<'a> Checks<'a> {
             !self.is_license_source_in_doubt(observation, PACHD_MISSING_PERIODS),
             || "pachd does not get its license from this Muster",
         )
+    }
+
+    /// The agent knows this without pachd.
+    fn settings(&self) -> Check {
+        require_no_problem(&self.report.observation.as_ref().ok_or(NOT_OBSERVED)?.settings_problem)
     }
 
     /// Fails if pachd has `Refused` a change of a role, or if the agent of an earlier release has

@@ -14,7 +14,7 @@ pub(crate) const AGENT_SILENT: &str = "its agent does not report";
 
 /// The name of each condition, and what an operator should do when it fails.
 #[rustfmt::skip]
-const CONDITIONS: [(Kind, &str, &str); 13] = [
+const CONDITIONS: [(Kind, &str, &str); 14] = [
     (Kind::Agent, "agent", "Start the agent with the credentials of the last enrollment, and read its log."),
     (Kind::Pachd, "pachd", "Check that pachd and its database run, and that the agent reaches pachd."),
     (Kind::Auth, "auth", "Give the agent a new enrollment token. If you have enrolled the cluster by hand, repeat that (with --force after a reinstallation), and give the agent the new credentials."),
@@ -25,9 +25,10 @@ const CONDITIONS: [(Kind, &str, &str); 13] = [
     (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
     (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
     (Kind::Login, "login", "Give the agent --replace-login (in Helm, enrollment.replaceLogin) and a new enrollment token. If you have enrolled the cluster by hand, repeat that with --replace-login."),
-    (Kind::Client, "client", "Check that pachd reaches Muster's issuer and trusts its CA. Then give the agent a new enrollment token, which repairs the login and its OIDC client. If you have enrolled the cluster by hand, repeat that."),
+    (Kind::Client, "client", "Check that pachd reaches Muster's issuer and trusts its CA; it reads a new CA only at a restart. Then give the agent a new enrollment token, which repairs the login and its OIDC client. If you have enrolled the cluster by hand, repeat that."),
     (Kind::LicenseServer, "license-server", "Give the agent an address of Muster that pachd reaches. If you have enrolled the cluster by hand, repeat that with --enterprise-server-address."),
     (Kind::Roles, "roles", "Correct the policy or the role that muster fleet describe lists as drift."),
+    (Kind::Settings, "settings", "Correct the addresses or the token that the agent was given, and check that the agent and pachd reach them."),
 ];
 
 /// If one of these conditions fails, neither locks nor policies count as enforced.

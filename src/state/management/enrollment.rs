@@ -17,6 +17,7 @@ use muster_log::{
 use muster_pachyderm::auth_v2::Permission;
 
 use super::enrollment_tokens::{id_of, token_name};
+use super::rotation::agent_name;
 use super::{require_management, sorted_distinct};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -48,11 +49,12 @@ pub(super) fn attribute_change(attributes: Option<&EnrolledAttributes>) -> SetCl
 }
 
 impl ReplicatedCommand for EnrollCluster {
-    /// The holder of an enrollment token needs no role, and `execute` checks the token.
+    /// The holder of an enrollment token needs no role, nor does an agent. `execute` checks their secrets.
     const ACCESS: AccessRule = AccessRule::Open;
 
     fn access(&self) -> AccessRule {
-        if self.enrollment_token_digest.is_empty() { AddCluster::ACCESS } else { Self::ACCESS }
+        let has_secret = self.by_agent || !self.enrollment_token_digest.is_empty();
+        if has_secret { Self::ACCESS } else { AddCluster::ACCESS }
     }
 
     fn audited_resource(&self, _: &State) -> Option<String> {
@@ -67,6 +69,9 @@ impl ReplicatedCommand for EnrollCluster {
     }
 
     fn audited_user(&self, state: &State) -> Option<String> {
+        if self.by_agent {
+            return Some(agent_name(&self.id));
+        }
         let token =
             state.management.enrollment_tokens.find(&self.enrollment_token_digest, state.time);
         token.ok().map(|token| token_name(&id_of(&token.digest)))
@@ -91,6 +96,7 @@ impl ReplicatedCommand for EnrollCluster {
         };
         let author = match &token {
             Some(token) => Principal::TokenOwner(Arc::from(token_name(&id_of(&token.digest)))),
+            None if self.by_agent => Principal::TokenOwner(Arc::from(agent_name(&self.id))),
             None => caller.clone(),
         };
         let enrollment = Enrollment {
@@ -104,9 +110,10 @@ impl ReplicatedCommand for EnrollCluster {
         // a copy of the state.
         let mut next = state.clone();
         enrollment.authorize(&mut next)?;
+        enrollment.check_is_only_agent(state)?;
         enrollment.register(&mut next)?;
         // A repetition must not undo what administrators have changed since the first enrollment.
-        if !enrollment.repeats_token(state) {
+        if !enrollment.repeats_token(state) && !self.by_agent {
             enrollment.set_attributes(&mut next)?;
         }
         enrollment.link_clients(state, &mut next)?;
@@ -171,6 +178,9 @@ impl Enrollment<'_> {
         if let Some(token) = &self.token {
             return self.use_token(state, token);
         }
+        if self.command.by_agent {
+            return self.authorize_agent(state);
+        }
 
         let mut permissions = Vec::new();
         if has_clients {
@@ -181,6 +191,41 @@ impl Enrollment<'_> {
         }
         permissions.push(Permission::ClusterLicenseUpdateCluster);
         state.require_permissions(&self.caller, &permissions)
+    }
+
+    fn has_agent_secret(&self, state: &State) -> bool {
+        let cluster = state.fleet.get(&self.command.id);
+        cluster.is_some_and(|cluster| cluster.is_agent_secret(&self.agent_secret))
+    }
+
+    /// An agent may change what its cluster has, but gets nothing further without a token.
+    fn authorize_agent(&self, state: &State) -> Result<(), Rejection> {
+        state.require(Feature::AgentSettings)?;
+        let id = self.command.id.as_str();
+        let is_linked = |client: &OidcClient| {
+            state.identity.clients.get(&client.id).is_some()
+                && state.management.clusters.of_client(&client.id) == Some(id)
+        };
+        if !self.has_agent_secret(state) || !self.command.clients.iter().all(is_linked) {
+            return Err(rejection::new(RejectionKind::EnrollmentTokenInvalid));
+        }
+        Ok(())
+    }
+
+    /// A copy of a cluster has the secret of the original's agent, and would give the original its own
+    /// addresses. An administrator can tell the two apart, but this server cannot.
+    fn check_is_only_agent(&self, state: &State) -> Result<(), Rejection> {
+        let is_unattended = self.command.by_agent || self.token.is_some();
+        let row = state.management.clusters.get(&self.command.id);
+        if state.has(Feature::AgentSettings)
+            && is_unattended
+            && self.has_agent_secret(state)
+            && row.is_some_and(|row| state.has_second_agent(row, state.time))
+        {
+            let reason = "two agents report with the same credentials";
+            return Err(rejection::with_subject(RejectionKind::EnrollmentOfOtherCluster, reason));
+        }
+        Ok(())
     }
 
     fn use_token(&self, state: &mut State, token: &EnrollmentToken) -> Result<(), Rejection> {
@@ -283,7 +328,9 @@ impl Enrollment<'_> {
 
         let now = state.time;
         state.modify_managed(id, |cluster| {
-            cluster.enrollment_token_id = self.token_id();
+            if !self.command.by_agent {
+                cluster.enrollment_token_id = self.token_id();
+            }
             if cluster.enrolled_us == 0 {
                 cluster.enrolled_us = now.0;
             }

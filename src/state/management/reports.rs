@@ -206,6 +206,10 @@ impl State {
             record.license_server = stored_form(&observation.license_server);
             record.login_problem = stored_form(&observation.login_problem);
         }
+        if self.has(Feature::AgentSettings) {
+            record.settings_problem =
+                sanitized(&observation.settings_problem, limits::AGENT_PROBLEM_BYTES_MAX);
+        }
         record
     }
 

@@ -122,7 +122,10 @@ fn an_earlier_agent_is_believed_only_while_it_revokes() {
     let unknown =
         conditions.iter().filter(|condition| matches!(condition.verdict, Verdict::Unknown(_)));
     let unknown: Vec<_> = unknown.map(|condition| name(condition.kind)).collect();
-    assert_eq!(unknown.join(" "), "auth token deployment license login client license-server");
+    assert_eq!(
+        unknown.join(" "),
+        "auth token deployment license login client license-server settings"
+    );
     world.replica.now += 24 * 3600;
     assert_eq!(world.pass(240, RUNNING), "login open");
     assert!(!world.enforces_locks());
@@ -222,4 +225,30 @@ fn a_pachd_that_cannot_reach_its_issuer_fails_a_condition() {
     let mut world = World::managed(level::NEWEST);
     world.seen().login_problem = "x509: certificate signed by unknown authority".to_owned();
     assert_eq!(world.pass(600, RUNNING), "client open");
+}
+
+#[test]
+fn an_agent_changes_its_own_cluster_unless_a_copy_runs() {
+    let mut earlier = World::managed(5);
+    assert!(earlier.run_line("enroll c1 agent=a secret=q by-agent=1") != "done");
+
+    let mut world = World::managed(level::NEWEST);
+    world.check("enroll c1 agent=a secret=q by-agent=1 => done");
+    for refused in ["c1 agent=other", "c2 agent=a"] {
+        world.check(&format!(
+            "enroll {refused} secret=r by-agent=1 => rejected: ENROLLMENT_TOKEN_INVALID"
+        ));
+    }
+
+    for instance in ["original", "copy", "original"] {
+        world.seen().agent_instance = instance.to_owned();
+        world.pass(5, RUNNING);
+    }
+    let refusal = world.run_line("enroll c1 agent=a secret=r by-agent=1");
+    assert!(refusal.contains("ENROLLMENT_OF_OTHER_CLUSTER"), "{refusal}");
+    world.pass(130, RUNNING);
+    world.check("enroll c1 agent=a secret=r by-agent=1 => done");
+
+    world.seen().settings_problem = "cannot register".to_owned();
+    assert!(world.pass(300, RUNNING).contains("settings open"));
 }

@@ -86,7 +86,8 @@ pub(crate) struct AgentArgs {
     )]
     credentials: Option<PathBuf>,
     /// File with an enrollment token, with which the agent enrolls `--cluster` and then manages it. It
-    /// stores its credentials beside `--record`, and enrolls again if it gets another token.
+    /// stores its credentials beside `--record`, with which it applies later changes of its addresses. With
+    /// another token it enrolls again.
     #[arg(
         long,
         env = "MUSTER_AGENT_ENROLLMENT_TOKEN_FILE",
@@ -112,6 +113,8 @@ pub(crate) struct AgentArgs {
     /// port 30657 of pachd.
     #[arg(long, env = "MUSTER_AGENT_REDIRECT", value_name = "URI", value_parser = redirect_uri, requires = "enrollment_token_file")]
     redirect: Option<String>,
+    #[arg(skip)]
+    pub(super) settings_problem: muster_agent::SettingsProblem,
     /// Let the enrollment replace a login that uses another identity provider.
     #[arg(long, env = "MUSTER_AGENT_REPLACE_LOGIN")]
     replace_login: bool,
@@ -238,6 +241,7 @@ impl AgentArgs {
             roots,
             registration,
             credentials,
+            settings_problem: self.settings_problem.clone(),
         })
     }
 

@@ -1,7 +1,8 @@
-//! Repeats the enrollment of the agent's cluster until it succeeds.
+//! Brings the agent's cluster to the token and the addresses that the agent was given.
 
 use std::time::Duration;
 
+use muster_agent::SettingsProblem;
 use muster_base::runtime::backoff::Backoff;
 use muster_cli::client::connect::Invocation;
 use muster_cli::fleet::enroll::unattended::UnattendedEnrollment;
@@ -15,14 +16,36 @@ const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::fro
 /// pachd itself tries for 30 seconds to reach Muster, and then names the reason of a failure.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(2);
 
-pub(super) async fn keep_enrolled(enrollment: &UnattendedEnrollment, invocation: &Invocation) -> ! {
+/// Longer than an agent waits between two reports. After this time, Muster knows whether another agent
+/// has the same credentials, as the original of a copied cluster does.
+const SECOND_AGENT_TIME: Duration = Duration::from_secs(15);
+
+pub(super) async fn keep_enrolled(
+    enrollment: &UnattendedEnrollment,
+    problem: &SettingsProblem,
+    invocation: &Invocation,
+) -> ! {
+    if !enrollment.is_due() {
+        if let Err(failure) = enrollment.note_user_address() {
+            warn!(cause = failure.summary(), "cannot store the address of the cluster");
+        }
+    } else if enrollment.credentials_file().exists() {
+        info!("the settings have changed, and apply once Muster has seen that no other agent runs");
+        sleep(SECOND_AGENT_TIME).await;
+    }
+
     loop {
-        enroll_while_due(enrollment, invocation).await;
+        enroll_while_due(enrollment, problem, invocation).await;
+        problem.set(None);
         sleep(FILE_CHECK_INTERVAL).await;
     }
 }
 
-async fn enroll_while_due(enrollment: &UnattendedEnrollment, invocation: &Invocation) {
+async fn enroll_while_due(
+    enrollment: &UnattendedEnrollment,
+    problem: &SettingsProblem,
+    invocation: &Invocation,
+) {
     let mut delays = RETRY_DELAYS;
     while enrollment.is_due() {
         info!(id = enrollment.id, muster = enrollment.server, pachd = %enrollment.cluster, "enrolling the cluster");
@@ -36,7 +59,11 @@ async fn enroll_while_due(enrollment: &UnattendedEnrollment, invocation: &Invoca
                 }
                 return;
             }
-            Err(failure) => warn!(cause = failure.summary(), "cannot enroll the cluster, retrying"),
+            Err(failure) => {
+                let cause = failure.summary();
+                warn!(cause, "cannot enroll the cluster, retrying");
+                problem.set(Some(format!("the agent cannot apply its settings: {cause}")));
+            }
         }
         sleep(delays.next_delay()).await;
     }

@@ -197,13 +197,16 @@ fn only_the_credentials_of_instances_and_pods_bypass_the_proxy() {
         let listing = (200, "<EnumerationResults><Blobs/></EnumerationResults>".to_owned());
         Some(if request.method == "GET" { listing } else { issue_token(request) })
     });
-    let (url, slash) = (direct.url(), format!("{}/", direct.url()));
+    // No proxy applies to a loopback address, so the requests use another one of this machine.
+    let leave_loopback = |text: &str| text.replace("127.0.0.1", "0.0.0.0");
+    let (loopback_url, url) = (direct.url(), leave_loopback(&direct.url()));
+    let slash = format!("{url}/");
     let aws = |more: &[(&str, &str)]| {
         let usual = [("AWS_ENDPOINT_URL", url.as_str()), ("AWS_METADATA_ENDPOINT", &url)];
         environment(&[&usual, more, &[("AWS_ALLOW_HTTP", "true")]].concat())
     };
     let pod_identity = [
-        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", url.as_str()),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", loopback_url.as_str()),
         ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file),
     ];
     let web_identity = [
@@ -216,12 +219,20 @@ fn only_the_credentials_of_instances_and_pods_bypass_the_proxy() {
         ("AZURE_CLIENT_ID", "client"),
         ("AZURE_TENANT_ID", "tenant"),
         ("AZURE_AUTHORITY_HOST", &slash),
+        ("AZURE_ALLOW_HTTP", "true"),
     ];
     for (from, variables, exchange) in [
         ("s3://b", aws(&[]), None),
         ("s3://b", aws(&pod_identity), None),
         ("s3://b", aws(&web_identity), Some("?Action=AssumeRole")),
-        ("gs://b", google(&direct, &[]), None),
+        (
+            "gs://b",
+            google(&direct, &[])
+                .into_iter()
+                .map(|(name, it)| (name, leave_loopback(&it)))
+                .collect(),
+            None,
+        ),
         ("az://b", azure(&url, &[]), None),
         ("az://b", azure(&url, &federated), Some("tenant/oauth2/v2.0/token")),
     ] {

@@ -339,7 +339,9 @@ async fn enrollments_are_repeated_after_a_failure_at_each_step() {
             let lost = usize::from(method == *step && fault == Fault::Before);
             assert!(count > lost, "{method} is left out after {step} {fault:?}");
         }
-        assert!(!calls.iter().any(|it| it.contains("Deactivate") || it.contains("Revoke")));
+        assert!(!calls.iter().any(|it| it.contains("Deactivate")));
+        let robots = state.tokens.values().filter(|it| *it == ROBOT);
+        assert_eq!(robots.count(), 1, "{step} {fault:?}");
     }
 
     // A flag can be corrected, and a folder can be lost once the root token is safe.

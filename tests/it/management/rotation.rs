@@ -76,7 +76,8 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         $ fleet rotate-secrets plain
         2| server: SERVER (context test)
         2| error: no agent manages 1 cluster: plain
-        2|   try:   muster fleet enrollment-token create --cluster ID prints how to enroll a cluster
+        2|   cause: only an agent can give a cluster its new secrets, so enroll the cluster first
+        2|   try:   muster fleet enrollment-token create --cluster plain
         exit 1
         $ fleet rotate-secrets --all --dry-run
         plan: rotate the secrets of 2 clusters: a, b

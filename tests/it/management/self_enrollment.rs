@@ -118,6 +118,8 @@ async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
 
     let pod = Pod::start(&admin, &pachd, &token);
     pod.wait_ready().await;
+    let robots = pachd.state().tokens.values().filter(|it| *it == muster_agent::ROBOT).count();
+    assert_eq!(robots, 1, "the token on the lost volume still administers the cluster");
     assert_eq!(admin.json("fleet enrollment-token list")["tokens"][0]["uses"], 2);
     let audit = admin.ok("audit list");
     let uses = audit
@@ -143,4 +145,30 @@ async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
     pod.write("token", &admin.ok(CREATE_TOKEN));
     admin.wait_json("fleet describe a", "/management/locks_applied", true);
     assert_enforces_a_lock(&admin, &pachd, "bob@x.example");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_follows_new_addresses_without_a_token_and_reports_a_failure() {
+    let admin = Administrator::start().await;
+    let pachd = TestPachd::start(11).await;
+    let mut pod = Pod::start(&admin, &pachd, &admin.ok(CREATE_TOKEN));
+    pod.wait_ready().await;
+
+    fs::remove_file(pod.folder.path().join("token")).unwrap();
+    let server = admin.replicas.pachd_address(0);
+    pod.flags = pod.flags.replace(&server, &server.replace("127.0.0.1", "localhost"));
+    pod.flags = pod.flags.replace("https://a.example", "grpc://new.example:30650");
+    pachd.fail_next("auth_v2.API/SetConfiguration", Fault::Always);
+    pod.restart();
+    wait::until("the condition", || admin.ok("fleet describe a").find("cannot apply its settings"));
+
+    pachd.repair();
+    wait::until("the end of the failure", || {
+        (!admin.ok("fleet describe a").contains("cannot apply its settings")).then_some(())
+    });
+    assert!(pachd.state().config.redirect_uri.starts_with("http://new.example:30657/"));
+    assert!(format!("{:?}", pachd.state().registration).contains("localhost"));
+    assert!(admin.ok("fleet describe a").contains("new.example"));
+    assert!(admin.ok("audit list").contains("agent:a"));
+    assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
 }

@@ -50,6 +50,11 @@ pub(crate) struct MockProviderState {
 
 impl MockOidcProvider {
     pub(crate) fn start() -> MockOidcProvider {
+        MockOidcProvider::start_as("127.0.0.1")
+    }
+
+    /// `host` is that of its issuer, and must lead to this machine.
+    pub(crate) fn start_as(host: &str) -> MockOidcProvider {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let state = MockProviderState {
             claims: json!({"name": "Ann", "email": "ann@example.com", "email_verified": true}),
@@ -62,7 +67,7 @@ impl MockOidcProvider {
             codes: BTreeMap::new(),
         };
         let provider = MockOidcProvider {
-            issuer: format!("http://{}", listener.local_addr().unwrap()),
+            issuer: format!("http://{host}:{}", listener.local_addr().unwrap().port()),
             key: Arc::new(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap()),
             state: Arc::new(Mutex::new(state)),
         };

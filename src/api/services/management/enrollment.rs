@@ -68,10 +68,20 @@ fn enroll_command(
     state: &State,
     request: EnrollRequest,
 ) -> Result<EnrollCluster, Status> {
-    let token = (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
-    let has_reusable_token = if let Some(digest) = &token {
-        let stored = state.management().enrollment_tokens().find(digest, server.now());
-        stored.map_err(CallError::Rejected)?.is_reusable
+    let mut token =
+        (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
+    let find_token =
+        |digest: &Bytes| state.management().enrollment_tokens().find(digest, server.now());
+    // An agent's token has usually ended by the time that one of its addresses changes.
+    let by_agent = request.by_agent
+        && state.has(Feature::AgentSettings)
+        && token.as_ref().is_none_or(|digest| find_token(digest).is_err());
+
+    let has_reusable_token = if by_agent {
+        token = None;
+        false
+    } else if let Some(digest) = &token {
+        find_token(digest).map_err(CallError::Rejected)?.is_reusable
     } else {
         let rule = access_rule(&Kind::AddCluster(AddCluster::default()));
         state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
@@ -95,12 +105,14 @@ fn enroll_command(
         id: request.id,
         address: request.address,
         user_address: request.user_address,
-        cluster_deployment_id: request.cluster_deployment_id,
+        // The reports of an agent decide about a new deployment ID.
+        cluster_deployment_id: if by_agent { String::new() } else { request.cluster_deployment_id },
         attributes: Some(attributes(request.region, request.tier, request.labels)),
         clients: clients.collect::<Result<_, _>>()?,
         enrollment_token_digest: token.unwrap_or_default(),
         knows_client_secret,
         waiting_seconds: if has_reusable_token { request.waiting_seconds } else { 0 },
+        by_agent,
     })
 }
 

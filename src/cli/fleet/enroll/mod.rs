@@ -336,7 +336,7 @@ impl Enrollment<'_> {
             self.pachd.make_robot_admin().await?;
         }
         if !plan.facts.is_robot_token_valid {
-            progress.robot_token = self.pachd.create_robot_token().await?;
+            progress.robot_token = self.pachd.replace_robot_token().await?;
         }
         self.folder.save(progress)
     }

@@ -4,7 +4,7 @@ use muster_agent::ROBOT;
 use muster_pachyderm::auth_v2::{
     ActivateRequest, AuthorizeRequest, GetRobotTokenRequest, GetRoleBindingRequest,
     ModifyRoleBindingRequest, OidcConfig, Permission, Resource, ResourceType,
-    SetConfigurationRequest, WhoAmIRequest,
+    RevokeAuthTokensForUserRequest, SetConfigurationRequest, WhoAmIRequest,
 };
 use muster_pachyderm::enterprise_v2 as enterprise;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, HeartbeatRequest, State};
@@ -176,7 +176,12 @@ impl Pachd {
         response.map(drop).map_err(|it| self.failure("give the agent its role", &it))
     }
 
-    pub(super) async fn create_robot_token(&self) -> Result<String, Failure> {
+    /// Earlier tokens end, because they never expire, and may be on a volume that is lost.
+    pub(super) async fn replace_robot_token(&self) -> Result<String, Failure> {
+        let request = RevokeAuthTokensForUserRequest { username: ROBOT.to_owned() };
+        let response = self.0.call(self.0.auth().revoke_auth_tokens_for_user(request)).await;
+        response.map_err(|it| self.failure("end the agent's earlier tokens", &it))?;
+
         let robot = ROBOT.trim_start_matches("robot:").to_owned();
         let request = GetRobotTokenRequest { robot, ttl: 0 };
         let response = self.0.call(self.0.auth().get_robot_token(request)).await;

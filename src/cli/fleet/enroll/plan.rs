@@ -88,6 +88,9 @@ impl Enrollment<'_> {
         self.inspect_pachd(&mut plan).await?;
 
         plan.request = self.request(&plan.progress);
+        // A pachd that refuses the agent was reinstalled, which only a new token may accept.
+        plan.request.by_agent =
+            self.supplied_root_token.is_some() && plan.facts.is_robot_token_valid;
         self.add_current_secrets(&mut plan, registered.as_ref())?;
         let found = self.send(&plan.request, Mode::DryRun).await?;
 
@@ -439,7 +442,7 @@ fn has_attributes(result: &EnrollResponse, request: &EnrollRequest) -> bool {
         && request.labels.iter().all(|(key, value)| result.labels.get(key) == Some(value))
 }
 
-fn default_redirect(users: &Address) -> String {
+pub(super) fn default_redirect(users: &Address) -> String {
     let (host, secured) = match users {
         Address::Tcp { host, secured, .. } => (host.clone(), *secured),
         Address::Unix { .. } => ("localhost".to_owned(), false),

@@ -1,4 +1,5 @@
-//! The enrollment as an agent runs it: with an enrollment token, and without questions.
+//! The enrollment as an agent runs it, without questions. The first one needs an enrollment token. Later
+//! changes of its addresses need only the credentials that the agent has got from it.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -9,6 +10,7 @@ use muster_state::secret::token_digest;
 use muster_views::enrollment::ID_PLACEHOLDER;
 
 use super::folder::{CREDENTIALS, Folder};
+use super::plan::default_redirect;
 use super::{EnrollArgs, LoginArgs};
 use crate::client::connect::Invocation;
 use crate::client::remote::{Connection, read_token};
@@ -19,6 +21,9 @@ const COMPLETED: &str = "completed";
 
 /// The file with the same digest for an unfinished enrollment, and the time of its first attempt.
 const FIRST_ATTEMPT: &str = "first-attempt";
+
+/// The file with the address for users at the last complete enrollment.
+const USER_ADDRESS: &str = "user-address";
 
 /// Where users reach a cluster.
 #[derive(Clone, Debug)]
@@ -60,7 +65,7 @@ pub struct UnattendedEnrollment {
     pub replace_login: bool,
     pub enrollment_token_file: PathBuf,
     pub root_token_file: PathBuf,
-    /// Gets the agent's secrets, but never the root token.
+    /// Gets the agent's secrets, but never the root token. Those for a further ID get a folder in it.
     pub folder: PathBuf,
 }
 
@@ -70,31 +75,60 @@ pub struct Enrolled {
 }
 
 impl UnattendedEnrollment {
-    pub fn credentials_file(&self) -> PathBuf {
-        self.folder.join(CREDENTIALS)
+    /// A copy of a cluster brings the secrets of the original, which it must not use under its own ID.
+    /// They are kept, because the other ID may also be a typing error.
+    fn own_folder(&self) -> Folder {
+        let first = Folder(self.folder.clone());
+        match first.progress() {
+            Ok(Some(earlier)) if earlier.id != self.id => {
+                let name: String = hex::encode(token_digest(&self.id)).chars().take(16).collect();
+                Folder(self.folder.join(format!("id-{name}")))
+            }
+            Ok(_) | Err(_) => first,
+        }
     }
 
-    /// An enrolled cluster is only enrolled again with another token or other settings. Doing so after
-    /// any failure would hide a reinstallation, and undo what administrators have done.
+    pub fn credentials_file(&self) -> PathBuf {
+        self.own_folder().0.join(CREDENTIALS)
+    }
+
+    /// An enrolled cluster is only changed for another token or other settings. Doing so after any
+    /// failure would hide a reinstallation, and undo what administrators have done.
     pub fn is_due(&self) -> bool {
         if !self.credentials_file().exists() {
             return true;
         }
-        let Ok(token) = read_token(&self.enrollment_token_file) else { return false };
-        let completed = Folder(self.folder.clone()).read(COMPLETED);
-        completed.is_ok_and(|completed| completed != Some(self.digest(&token)))
+        let completed = self.own_folder().read(COMPLETED);
+        completed.is_ok_and(|completed| completed != Some(self.digest(&self.token())))
+    }
+
+    /// Empty if the file was removed, which an enrolled agent does not mind.
+    fn token(&self) -> String {
+        read_token(&self.enrollment_token_file).unwrap_or_default()
+    }
+
+    /// A release before 0.6.0 has not stored this.
+    pub fn note_user_address(&self) -> Result<(), Failure> {
+        let folder = self.own_folder();
+        let address = self.url.address.to_string();
+        if folder.read(USER_ADDRESS)?.as_ref() == Some(&address) {
+            return Ok(());
+        }
+        folder.write(USER_ADDRESS, &address)
     }
 
     /// Makes one attempt, which continues after the steps of earlier ones.
     pub async fn run(&self, invocation: &Invocation) -> Result<Enrolled, Failure> {
-        self.check_id()?;
+        if self.id == ID_PLACEHOLDER {
+            return Err(Failure::new(format!("replace {ID_PLACEHOLDER} by the ID of the cluster")));
+        }
         let root_token = read_token(&self.root_token_file)?;
         let connection = Connection::to(&self.server, self.ca_cert.clone(), None);
         let mut server = connection.connect(invocation).await?;
         // A context on this host must not lend its roles to the agent.
         server.set_token("")?;
 
-        let args = self.args(server.address.clone());
+        let args = self.args(server.address.clone())?;
         let mut enrollment = args.open(server, invocation).await?;
         enrollment.supplied_root_token = Some(root_token);
         enrollment.waiting_seconds = self.waiting_seconds(&enrollment.token)?;
@@ -103,27 +137,14 @@ impl UnattendedEnrollment {
 
         enrollment.folder.save(&plan.progress)?;
         Box::pin(enrollment.apply(&mut plan)).await?;
+        self.note_user_address()?;
         enrollment.folder.write(COMPLETED, &self.digest(&enrollment.token))?;
         Ok(Enrolled { changes, warnings: plan.warnings })
     }
 
-    fn check_id(&self) -> Result<(), Failure> {
-        if self.id == ID_PLACEHOLDER {
-            return Err(Failure::new(format!("replace {ID_PLACEHOLDER} by the ID of the cluster")));
-        }
-        match Folder(self.folder.clone()).progress()? {
-            Some(earlier) if earlier.id != self.id => Err(Failure::new(format!(
-                "this agent has enrolled the cluster as {}: for another ID, run muster fleet delete \
-                 for that one, delete the agent's volume, and use a new token with --replace-login",
-                earlier.id
-            ))),
-            _ => Ok(()),
-        }
-    }
-
     /// The time is stored, so that a restart does not hide that this agent has run beside another one.
     fn waiting_seconds(&self, token: &str) -> Result<u64, Failure> {
-        let folder = Folder(self.folder.clone());
+        let folder = self.own_folder();
         let prefix = format!("{} ", self.digest(token));
         let now = SystemClock.now().0 / 1_000_000;
 
@@ -135,25 +156,40 @@ impl UnattendedEnrollment {
         Ok(0)
     }
 
-    fn args(&self, server: Address) -> EnrollArgs {
-        EnrollArgs {
+    fn args(&self, server: Address) -> Result<EnrollArgs, Failure> {
+        let needs_no_token = self.credentials_file().exists() && self.token().is_empty();
+        Ok(EnrollArgs {
             id: self.id.clone(),
             cluster: Some(self.cluster.clone()),
             cluster_ca_cert: self.cluster_ca_cert.clone(),
-            enrollment_token_file: Some(self.enrollment_token_file.clone()),
+            enrollment_token_file: (!needs_no_token).then(|| self.enrollment_token_file.clone()),
             pachd_address: Some(self.url.address.clone()),
             pachd_user_address: Some(self.url.address.clone()),
             enterprise_server_address: Some(server),
             login: LoginArgs {
-                redirect: self.redirect().cloned(),
+                redirect: self.redirect().cloned().or(self.moved_redirect()?),
                 replace_login: self.replace_login,
                 ..LoginArgs::default()
             },
             // Muster decides by the token whether this deployment may have the ID.
             force: true,
-            out: Some(self.folder.clone()),
+            out: Some(self.own_folder().0),
             ..EnrollArgs::default()
-        }
+        })
+    }
+
+    /// The default redirect, if the cluster has moved since it got its login. Otherwise pachd keeps the
+    /// redirect that it has, which may be older than the enrollment.
+    fn moved_redirect(&self) -> Result<Option<String>, Failure> {
+        let earlier = Folder(self.folder.clone());
+        let own = self.own_folder();
+        // A copy has the login of its original until its own enrollment is complete.
+        let earlier = if own.read(USER_ADDRESS)?.is_some() { own } else { earlier };
+
+        let has_login = earlier.progress()?.is_some_and(|progress| progress.redirect.is_some());
+        let has_moved =
+            earlier.read(USER_ADDRESS)?.is_some_and(|it| it != self.url.address.to_string());
+        Ok((has_login && has_moved).then(|| default_redirect(&self.url.address)))
     }
 
     fn redirect(&self) -> Option<&String> {

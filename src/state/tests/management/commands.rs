@@ -19,6 +19,7 @@ impl ScriptLine<'_> {
                 address: format!("grpc://{id}:1650"),
                 cluster_deployment_id: self.text("deployment"),
                 knows_client_secret: self.values.contains_key("login"),
+                by_agent: self.values.contains_key("by-agent"),
                 waiting_seconds: self.text("waiting").parse().unwrap_or(0),
                 agent_secret_digest: digest(&id, &self.text("agent")),
                 secret_digest: self.secret().unwrap_or_default(),

@@ -61,12 +61,8 @@ impl Fault {
             Fault::WrongKey => {
                 command.env("MUSTER_DATA_KEY_FILE", write("key", &"other".repeat(8)))
             }
-            // The receiver's host is `localhost`, and the provider's is `127.0.0.1`.
-            Fault::NoRouteToReceiver => {
-                command.env("HTTP_PROXY", dead_proxy).env("NO_PROXY", "127.0.0.1")
-            }
-            Fault::NoRouteToProvider => {
-                command.env("HTTP_PROXY", dead_proxy).env("NO_PROXY", "localhost")
+            Fault::NoRouteToReceiver | Fault::NoRouteToProvider => {
+                command.env("HTTP_PROXY", dead_proxy).env("NO_PROXY", "")
             }
             Fault::NoBackupMount => {
                 write("backups", "not a folder");

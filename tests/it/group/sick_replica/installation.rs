@@ -49,6 +49,11 @@ pub(super) struct Installation {
     alarms: usize,
 }
 
+/// Both lead to this machine, but only requests for the first go through a proxy.
+fn host_of(fault: Fault, its_fault: Fault) -> &'static str {
+    if fault == its_fault { "0.0.0.0" } else { "127.0.0.1" }
+}
+
 impl Installation {
     /// `None` if this machine cannot cause the fault.
     pub(super) async fn start(fault: Fault) -> Option<Installation> {
@@ -71,7 +76,7 @@ impl Installation {
             replicas,
             fault,
             receiver: WebhookServer::start(|_| Some(200)),
-            provider: MockOidcProvider::start(),
+            provider: MockOidcProvider::start_as(host_of(fault, Fault::NoRouteToProvider)),
             alarms: 0,
         };
         for at in 0..3 {
@@ -116,7 +121,8 @@ impl Installation {
         create_connector(&client, "mock", "mockCallback", r#"{"unused": 1}"#).await;
         wait_for_keys(&self.replicas).await;
 
-        let url = self.receiver.url.replace("127.0.0.1", "localhost");
+        let url =
+            self.receiver.url.replace("127.0.0.1", host_of(self.fault, Fault::NoRouteToReceiver));
         self.admin.ok(&["notification", "add", "webhook", "ops", &url]);
         for number in 0..CLUSTERS {
             let id = format!("--id=c{number}");
