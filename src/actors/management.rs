@@ -1,7 +1,7 @@
 //! The management actor owns enrollments, access policies, rotations and the reports of agents.
 //!
 //! Messages: the `SyncRecord` of an agent, and the commands that enroll a cluster, change enrollment
-//! tokens and policies, request and submit new secrets, and record a rollback.
+//! tokens and policies, request and submit new secrets, announce a CA, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents.
 //!
 //! A *report* is a `SyncRecord`. After a user is locked, all agents report at once. So reports are
@@ -36,7 +36,7 @@ pub struct ManagementActor {
 
 accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken,
     SetAccessPolicy, RemoveAccessPolicy, ConfirmPolicies, RequestRotation, SubmitSecrets,
-    RecordRollback);
+    RecordRollback, AnnounceCa);
 
 /// Publishes the current revision of the management, which wakes the waiting calls of agents.
 #[derive(Clone, Copy, Message)]

@@ -20,6 +20,7 @@ mod report;
 mod server_dialer;
 mod service;
 mod settings_problem;
+mod trust;
 
 use std::fs::File;
 use std::future::Future;
@@ -33,7 +34,7 @@ pub use credentials::{AgentCredentials, ROBOT};
 use enterprise_state::EnterpriseState;
 pub use heartbeat::INTERVAL_MIN;
 use management::Manager;
-use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::dial::MESSAGE_BYTES_MAX;
 use muster_base::runtime::clock::Clock;
 use muster_base::secrets::entropy;
 use muster_pachyderm::admin_v2::api_server::ApiServer as AdminServer;
@@ -57,6 +58,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tracing::info;
+pub use trust::ServerTrust;
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -86,12 +88,14 @@ pub struct AgentOptions {
     /// If `None`, the agent registers pachd's deployment ID, or a generated one if it has no pachd.
     pub deployment_id: Option<String>,
     /// For connections to the license server.
-    pub roots: TrustedCertificates,
+    pub trust: ServerTrust,
     /// Registers the agent at the start; otherwise it waits for an activation request.
     pub registration: Option<AgentRegistration>,
     /// With these credentials of an enrollment, the agent manages `pachd` and needs no
     /// registration.
     pub credentials: Option<AgentCredentials>,
+    /// The agent has got `credentials` from its own enrollment.
+    pub enrolls_itself: bool,
     pub settings_problem: SettingsProblem,
 }
 
@@ -159,14 +163,9 @@ impl Agent {
             record.credentials =
                 Some(LicenseServerCredentials { license_server: server, id, secret });
 
-            let path = &options.record;
-            let clock = Arc::clone(&clock);
             let lock = file.lock()?;
-            let problem = options.settings_problem.clone();
-            manager = Some((
-                Manager::open(credentials, path, dialer.clone(), pachd, problem, clock)?,
-                lock,
-            ));
+            manager =
+                Some((Manager::open(credentials, pachd, &options, Arc::clone(&clock))?, lock));
         }
 
         let deployment_id =

@@ -28,11 +28,15 @@ impl ServerDialer {
     pub(super) fn new(options: &AgentOptions) -> ServerDialer {
         let credentials = options.credentials.clone().unwrap_or_default();
         ServerDialer {
-            roots: options.roots.clone(),
+            roots: options.trust.roots(),
             cache_folder: options.record.with_extension("replicas"),
             other_servers: credentials.other_servers,
             enrolled_replicas: credentials.replicas,
         }
+    }
+
+    pub(super) fn with_roots(&self, roots: TrustedCertificates) -> ServerDialer {
+        ServerDialer { roots, ..self.clone() }
     }
 
     /// `addresses` are separated by commas.

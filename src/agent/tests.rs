@@ -1,6 +1,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use muster_base::net::dial::TrustedCertificates;
 use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetActivationCodeRequest, GetStateRequest,
@@ -171,17 +172,19 @@ impl TestEnvironment {
     }
 
     fn options(&self) -> AgentOptions {
+        let record = self.folder.path().join("agent.json");
         AgentOptions {
             settings_problem: SettingsProblem::default(),
             listen: "127.0.0.1:0".parse().unwrap(),
             tls: None,
-            record: self.folder.path().join("agent.json"),
             interval: None,
             version: Version { major: 2, minor: 11, micro: 6, ..Version::default() },
             attributes: AgentReport::default(),
             pachd: None,
             deployment_id: Some("dep-1".to_owned()),
-            roots: TrustedCertificates::System,
+            trust: ServerTrust::read(&TrustedCertificates::System, &record).unwrap(),
+            record,
+            enrolls_itself: false,
             registration: None,
             credentials: None,
         }

@@ -85,11 +85,7 @@ impl DeviceClient {
         let scope = parameter("scope");
         let base = login_url.split('?').next().and_then(|it| it.strip_suffix("/auth"));
 
-        let pem = match trusted {
-            TrustedCertificates::System => "",
-            TrustedCertificates::Pem(pem) | TrustedCertificates::Pinned(pem) => pem,
-        };
-        let roots = TrustedRoots::load(pem.as_bytes()).map_err(DeviceError::Tls)?;
+        let roots = TrustedRoots::load(trusted.pem().as_bytes()).map_err(DeviceError::Tls)?;
 
         Ok(DeviceClient {
             http: HttpClient::new(&ClientTlsOptions::with_roots(&roots))

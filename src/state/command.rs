@@ -251,6 +251,7 @@ commands![
     RemoveAccessPolicy,
     ConfirmPolicies,
     RecordRollback,
+    AnnounceCa,
     LockUser,
     UnlockUser,
     ReleaseFromLock,

@@ -91,6 +91,10 @@ pub enum Feature {
     UnsteadyLinks,
     /// An agent changes the addresses of its cluster with its own secret, unless a second agent runs.
     AgentSettings,
+    /// Agents learn the next CA of this server's certificates.
+    AnnouncedCa,
+    /// A directory's lock only suspends reusable enrollment tokens, and the record of a lock names them.
+    SuspendedTokens,
 }
 
 impl Feature {
@@ -131,7 +135,9 @@ impl Feature {
             Self::RetiredRootToken
             | Self::Rollbacks
             | Self::UnsteadyLinks
-            | Self::AgentSettings => 6,
+            | Self::AgentSettings
+            | Self::AnnouncedCa
+            | Self::SuspendedTokens => 6,
         }
     }
 }

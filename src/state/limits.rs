@@ -360,6 +360,9 @@ pub const ENROLLMENT_TOKEN_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 /// Each cluster can have a reusable enrollment token, so they are many and must be small.
 pub const REUSABLE_TOKENS_MAX: usize = 5000;
 pub const REUSABLE_TOKEN_BYTES_MAX: usize = 2 << 10;
+
+/// The announced CA certificates. Each has one or two KiB.
+pub const CA_BYTES_MAX: usize = 32 << 10;
 pub const REUSABLE_TOKEN_SECONDS_MAX: u64 = 3650 * 24 * 60 * 60;
 
 /// OIDC clients of one cluster, such as one for pachd and one for Console.

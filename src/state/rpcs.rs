@@ -6,7 +6,7 @@
 
 use muster_log::{
     AcknowledgeIncidents, ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster,
-    ConfigureAuth, ConfigureIdentity, ConfirmPolicies, ConfirmRestore, CreateClient,
+    AnnounceCa, ConfigureAuth, ConfigureIdentity, ConfirmPolicies, ConfirmRestore, CreateClient,
     CreateConnector, CreateEnrollmentToken, DeactivateAuth, DeactivateEnterprise, DeclareOutage,
     DeleteClient, DeleteCluster, DeleteConnector, DeleteExpiredTokens, DeleteIdentity,
     EndMaintenance, EndSessions, EnrollCluster, HeartbeatEnterprise, IssueRobotToken, LockUser,
@@ -169,9 +169,11 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Incident/Acknowledge", AcknowledgeIncidents::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Incident/Describe", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Incident/List", FLEET_READ, Denials, USUAL, General),
+    rpc("/muster.v1.Management/AnnounceCa", AnnounceCa::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/ConfirmPolicies", ConfirmPolicies::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/CreateEnrollmentToken", CreateEnrollmentToken::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/DecideRemovals", LockUser::ACCESS, Always, USUAL, General),
+    rpc("/muster.v1.Management/DescribeCa", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/DescribeLock", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/DescribeUser", LockUser::ACCESS, Denials, USUAL, General),
     rpc("/muster.v1.Management/Enroll", EnrollCluster::ACCESS, Always, SMALL, General),

@@ -1,16 +1,29 @@
 //! What the holder of an enrollment token pastes, so that a cluster enrolls itself.
 
+use std::collections::BTreeSet;
+
 use muster_proto::v1::EnrollmentToken;
 
+use crate::effects::clusters_text;
 use crate::shell::quote;
 
 pub const ID_PLACEHOLDER: &str = "CLUSTER_ID";
+
+/// The path to which a login returns in Pachyderm's Console.
+pub const CONSOLE_CALLBACK: &str = "/oauth/callback/?inline=true";
+
+/// The ID of the OIDC client of a cluster's Console.
+pub fn console_client(cluster: &str) -> String {
+    format!("{cluster}-console")
+}
 
 pub struct AgentSetup<'a> {
     /// Empty if the token is for any new cluster.
     pub cluster: &'a str,
     /// The address at which the cluster reaches Muster.
     pub server: &'a str,
+    /// Empty if Muster has no identity provider.
+    pub issuer: &'a str,
     pub has_private_ca: bool,
 }
 
@@ -26,10 +39,11 @@ impl AgentSetup<'_> {
             explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
                           cluster's root token, or generate one \
                           for a new cluster. Keep this file, because the values below delete the \
-                          Secret pachyderm-auth:",
+                          Secret pachyderm-auth. Also generate a secret for Pachyderm's Console:",
             to_paste: "test -s root-token || kubectl get secret pachyderm-auth --ignore-not-found \
                        -o 'jsonpath={.data.root-token}' | base64 -d > root-token\n\
-                       test -s root-token || openssl rand -hex 32 > root-token"
+                       test -s root-token || openssl rand -hex 32 > root-token\n\
+                       test -s console-secret || openssl rand -hex 32 | tr -d '\\n' > console-secret"
                 .to_owned(),
         }];
 
@@ -39,15 +53,17 @@ impl AgentSetup<'_> {
                 to_paste: "kubectl create secret generic muster-ca --from-file=ca.crt".to_owned(),
             });
         }
+        let [secret, install] = self.kubernetes_commands();
+        steps.push(Step { explanation: "Store the secrets:", to_paste: secret });
         steps.push(Step {
-            explanation: "Give Pachyderm's chart these values:",
+            explanation: "Give Pachyderm's chart these values. CLUSTER_URL is where users reach the \
+                          cluster, such as https://pachyderm.example:",
             to_paste: self.pachyderm_values(),
         });
 
         steps.push(Step {
-            explanation: "Install the agent. IMAGE is your image of Muster, and CLUSTER_URL is where \
-                          users reach the cluster, such as https://pachyderm.example:",
-            to_paste: self.kubernetes_commands().join("\n"),
+            explanation: "Install the agent. IMAGE is your image of Muster:",
+            to_paste: install,
         });
         steps.push(Step {
             explanation: "Or run the agent without Kubernetes:",
@@ -58,29 +74,44 @@ impl AgentSetup<'_> {
 
     pub fn pachyderm_values(&self) -> String {
         let mut lines = vec![
-            "pachd:",
-            "  activateAuth: false",
-            "  activateEnterpriseMember: false",
-            "  enterpriseLicenseKey: \"\"",
-            "  enterpriseLicenseKeySecretName: \"\"",
+            "pachd:".to_owned(),
+            "  activateAuth: false".to_owned(),
+            "  activateEnterpriseMember: false".to_owned(),
+            "  enterpriseLicenseKey: \"\"".to_owned(),
+            "  enterpriseLicenseKeySecretName: \"\"".to_owned(),
+            format!("  oauthClientID: {}", yaml_text(self.id())),
         ];
         if self.has_private_ca {
-            lines.extend([
-                "  tls: {enabled: true, secretName: muster-ca}",
-                "global:",
-                "  customCaCerts: true",
-            ]);
+            lines.push("  tls: {enabled: true, secretName: muster-ca}".to_owned());
+            lines.push("global:\n  customCaCerts: true".to_owned());
         }
+        lines.extend(self.console_values());
         lines.join("\n")
+    }
+
+    fn console_values(&self) -> [String; 8] {
+        let issuer = if self.issuer.is_empty() { "ISSUER" } else { self.issuer };
+        // The scheme, the empty part between its slashes, and the host.
+        let origin: Vec<&str> = issuer.split('/').take(3).collect();
+        [
+            "oidc:".to_owned(),
+            format!("  issuerURI: {}", yaml_text(issuer)),
+            "console:".to_owned(),
+            "  config:".to_owned(),
+            format!("    oauthClientID: {}", yaml_text(&console_client(self.id()))),
+            "    oauthClientSecretSecretName: muster-agent".to_owned(),
+            format!("    oauthRedirectURI: CLUSTER_URL{CONSOLE_CALLBACK}"),
+            format!("    reactAppRuntimeIssuerURI: {}", yaml_text(&origin.join("/"))),
+        ]
     }
 
     pub fn kubernetes_commands(&self) -> [String; 2] {
         let mut secret = "kubectl create secret generic muster-agent --from-file=enrollment-token \
-                          --from-file=root-token"
+                          --from-file=root-token --from-file=OAUTH_CLIENT_SECRET=console-secret"
             .to_owned();
         let mut install = format!(
             "helm install muster-agent deploy/helm/muster-agent --set image.repository=IMAGE {} {} \
-             --set enrollment.url=CLUSTER_URL --wait",
+             --set enrollment.url=CLUSTER_URL --set enrollment.console=true --wait",
             helm_value("server.address", self.server),
             helm_value("enrollment.id", self.id()),
         );
@@ -111,7 +142,28 @@ fn helm_value(key: &str, value: &str) -> String {
     format!("--set-literal {}", quote(&format!("{key}={value}")))
 }
 
+fn yaml_text(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// What a lock has done to the user's reusable tokens; none if there were none.
+pub fn ended_tokens_text(tokens: &[EnrollmentToken]) -> Option<String> {
+    let clusters: BTreeSet<&String> = tokens.iter().map(|token| &token.cluster).collect();
+    let clusters: Vec<String> = clusters.into_iter().cloned().collect();
+    if clusters.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the user's reusable enrollment tokens have ended for {}; their agents keep working, but need \
+         a new token to recover from a lost volume",
+        clusters_text(clusters.len().try_into().unwrap_or(u64::MAX), &clusters, 0)
+    ))
+}
+
 pub fn uses_text(token: &EnrollmentToken) -> String {
+    if token.suspended {
+        return format!("{}, suspended", token.uses);
+    }
     if token.reusable {
         return format!("{}, reusable", token.uses);
     }
@@ -124,12 +176,19 @@ mod tests {
 
     #[test]
     fn an_id_stays_text_and_a_private_ca_reaches_both_charts() {
-        let setup =
-            AgentSetup { cluster: "a,b $x", server: "grpcs://m.example:443", has_private_ca: true };
+        let setup = AgentSetup {
+            cluster: "a,b $x",
+            server: "grpcs://m.example:443",
+            issuer: "https://m.example/dex",
+            has_private_ca: true,
+        };
         let [secret, install] = setup.kubernetes_commands();
         assert!(secret.ends_with("--from-file=ca.crt"), "{secret}");
         assert!(install.contains("--set-literal 'enrollment.id=a,b $x'"), "{install}");
         assert!(setup.agent_command().contains("--ca-cert ca.crt --id='a,b $x'"));
-        assert!(setup.pachyderm_values().contains("customCaCerts: true"));
+        let values = setup.pachyderm_values();
+        assert!(values.contains("customCaCerts: true"), "{values}");
+        assert!(values.contains("    oauthClientID: 'a,b $x-console'\n"), "{values}");
+        assert!(values.ends_with("reactAppRuntimeIssuerURI: 'https://m.example'"), "{values}");
     }
 }

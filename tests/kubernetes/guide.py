@@ -34,10 +34,9 @@ def run(release, command):
 
 
 def write_files(release, provider):
-    """Writes the files of "Install". Only the license authority and the address of the provider are the test's."""
+    """Writes the files of "Install". Only the address of the provider is the test's."""
     values, connectors = blocks("## Install", "yaml")
     release.values = load(values)
-    release.values["license"]["publicKeys"] = release.issue_license()["publicKeys"]
     release.write("muster.yaml", yaml.dump(release.values))
     release.write("connectors.yaml", connectors.replace(load(connectors)[0]["config"]["issuer"], provider.issuer))
     (release.folder / "deploy").symlink_to(ROOT / "deploy")

@@ -25,6 +25,27 @@ def refusal(release, *arguments):
     return done.stderr
 
 
+def test_create_secrets_issues_a_license_and_replaces_the_ca(release):
+    """The certificate changes only at the switch, and the peers keep their CA."""
+    release.create_secrets("--issue-license", "--host", "muster.example")
+    license_ = secret(release, "muster-license")
+    assert sorted(license_) == ["authority.pub", "enterprise-license-key"]
+    before, peers, hosts = secret(release, "muster-tls"), secret(release, "muster-peer-tls"), names(release)
+    assert "no next CA" in refusal(release, "--switch-ca")
+
+    release.create_secrets("--next-ca")
+    announced = release.run("cat", "muster-secrets/next-api-ca.crt")
+    release.create_secrets("--next-ca")
+    release.create_secrets("--issue-license")
+    assert (secret(release, "muster-tls"), secret(release, "muster-license")) == (before, license_)
+
+    release.create_secrets("--switch-ca")
+    after = secret(release, "muster-tls")
+    assert after["ca.crt"].strip() == announced.strip() != before["ca.crt"].strip()
+    release.run("openssl", "verify", "-CAfile", "muster-secrets/tls/api-ca.crt", text=after["tls.crt"])
+    assert (names(release), secret(release, "muster-peer-tls")["ca.crt"]) == (hosts, peers["ca.crt"])
+
+
 def test_create_secrets_keeps_installations_apart(release):
     """A folder is used for one installation, unless the user asks for the same keys."""
     release.reserve("second")

@@ -25,6 +25,10 @@ enrollment:
   redirect: ""
   # Replace a login that uses another identity provider, such as the one of Pachyderm's chart.
   replaceLogin: false
+  # Give Pachyderm's Console the OIDC client ID-console. Its secret is the key OAUTH_CLIENT_SECRET in the Secret below.
+  console: false
+  # The redirect URI of Console. Default: /oauth/callback/?inline=true at the proxy, or at http://localhost:4000.
+  consoleRedirect: ""
 
 credentials:
   # The Secret with the keys enrollment-token and root-token. Without enrollment.id, it has the key credentials.json,
@@ -38,8 +42,8 @@ server:
   caCertKey: ""
 
 pachd:
-  # grpc://HOST:PORT or grpcs://HOST:PORT, as the pod reaches it.
-  address: grpc://pachd:30650
+  # grpc://HOST:PORT or grpcs://HOST:PORT, as the pod reaches it. This port of Pachyderm's chart never has TLS.
+  address: grpc://pachd-peer:30653
   # The key in that Secret with the CA certificates of pachd, such as cluster-ca.crt.
   caCertKey: ""
 

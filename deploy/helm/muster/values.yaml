@@ -202,6 +202,8 @@ license:
   enterpriseSecret: {value: "", existingSecret: ""}
   # Public keys (PEM) of your own license authorities.
   publicKeys: []
+  # A Secret with one further public key as authority.pub, such as that of create-secrets --issue-license.
+  publicKeySecret: ""
 
 auth:
   enabled: true

@@ -9,6 +9,7 @@
 //! A *lock* keeps a user out of the cluster. The *observation* is what the agent has last read from
 //! pachd, and is a part of each report.
 
+mod announced_ca;
 mod apply;
 mod grpc;
 mod interfaces;
@@ -22,7 +23,6 @@ mod roles;
 mod schedule;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +31,9 @@ pub use interfaces::{Cluster, RecordStore, Server};
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
 use muster_base::secrets::entropy;
-use muster_types::v1::{ClusterObservation, IssuerChange, SyncReport, SyncRequest, SyncResponse};
+use muster_types::v1::{
+    AnnouncedCa, ClusterObservation, IssuerChange, SyncReport, SyncRequest, SyncResponse,
+};
 pub use policies::Binding;
 pub use record::ManagementRecord;
 use sha2::{Digest, Sha256};
@@ -39,11 +41,12 @@ use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
+use self::announced_ca::CaFollower;
 use self::apply::GroupCheck;
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
 use super::server_dialer::ServerDialer;
-use super::{AgentCredentials, Pachd, RecordError, SettingsProblem};
+use super::{AgentCredentials, AgentOptions, Pachd, RecordError, SettingsProblem};
 
 /// How long a sync asks the server to wait for a change. The server allows no more.
 const SYNC_WAIT: Duration = Duration::from_secs(12);
@@ -111,6 +114,10 @@ struct Shared {
     sync_problem: Option<String>,
     /// `state_time` of the last response. It changes with each, so it is not worth a write to disk.
     server_state_time: u64,
+    /// Present until the server knows that the agent has followed it.
+    announced_ca: Option<AnnouncedCa>,
+    /// Why the agent cannot follow it.
+    ca_problem: Option<String>,
 }
 
 impl Shared {
@@ -121,6 +128,7 @@ impl Shared {
         let observation = self.observation.clone().map(|observation| ClusterObservation {
             locks_problem: first_problem(&[Task::Store, Task::Locks, Task::Sweep]),
             policies_problem: first_problem(&[Task::Store, Task::Policies, Task::Groups]),
+            ca_problem: self.ca_problem.clone().unwrap_or_default(),
             ..observation
         });
         let problem = self.problems.values().next().cloned().unwrap_or_default();
@@ -134,6 +142,9 @@ pub struct Manager {
     /// When a test login at pachd last showed no problem with the issuer.
     last_good_login_check: parking_lot::Mutex<Option<tokio::time::Instant>>,
     settings_problem: SettingsProblem,
+    enrolls_itself: bool,
+    /// None in simulations, which have no TLS.
+    ca_follower: Option<CaFollower>,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -161,6 +172,8 @@ impl Manager {
             instance: String::new(),
             last_good_login_check: parking_lot::Mutex::default(),
             settings_problem: SettingsProblem::default(),
+            enrolls_itself: false,
+            ca_follower: None,
             credentials,
             server,
             cluster,
@@ -172,19 +185,18 @@ impl Manager {
         }
     }
 
-    /// Reads the record from a file beside `license_record`. The files are separate, so that earlier
-    /// releases can still read the license record.
+    /// Reads the record from a file beside that of the license. The files are separate, so that
+    /// earlier releases can still read the latter.
     pub(super) fn open(
         credentials: AgentCredentials,
-        license_record: &Path,
-        dialer: ServerDialer,
         pachd: &Pachd,
-        settings_problem: SettingsProblem,
+        options: &AgentOptions,
         clock: Arc<dyn Clock>,
     ) -> Result<Manager, RecordError> {
-        let file = RecordFile::new(license_record.with_extension("management.json"));
+        let file = RecordFile::new(options.record.with_extension("management.json"));
         let record = file.read()?.unwrap_or_default();
-        let server = grpc::Connection::to_muster(credentials.server.clone(), dialer);
+        let dialer = ServerDialer::new(options);
+        let server = grpc::Connection::to_muster(credentials.server.clone(), dialer.clone());
         let cluster = grpc::Connection::to_pachd(pachd.clone());
         let manager = Manager::new(
             credentials,
@@ -194,7 +206,13 @@ impl Manager {
             Box::new(file),
             clock,
         );
-        Ok(Manager { instance: entropy::uuid(), settings_problem, ..manager })
+        Ok(Manager {
+            instance: entropy::uuid(),
+            settings_problem: options.settings_problem.clone(),
+            enrolls_itself: options.enrolls_itself,
+            ca_follower: Some(CaFollower { trust: options.trust.clone(), dialer }),
+            ..manager
+        })
     }
 
     /// Sends the report, and stores what is new. If the server has that report already, waits for a
@@ -247,6 +265,7 @@ impl Manager {
     async fn store_response(&self, response: SyncResponse) -> Result<(), Status> {
         self.shared.send_modify(|shared| {
             shared.issuer_change.clone_from(&response.issuer_change);
+            shared.announced_ca.clone_from(&response.announced_ca);
             shared.server_state_time = response.state_time;
             shared.wants_heartbeat = response.wants_heartbeat;
             if !response.wants_heartbeat {

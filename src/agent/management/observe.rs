@@ -31,6 +31,8 @@ impl Manager {
             }
         });
         observation.agent_instance.clone_from(&self.instance);
+        observation.enrolls_itself = self.enrolls_itself;
+        observation.ca_revision = self.ca_follower.as_ref().map(|it| it.trust.revision());
         observation.settings_problem =
             limit_text(&self.settings_problem.get().unwrap_or_default(), PROBLEM_BYTES_MAX);
 

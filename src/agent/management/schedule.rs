@@ -43,11 +43,12 @@ struct Paces<'a> {
 }
 
 impl Manager {
-    /// Runs the three loops until the future is dropped. `interval` is the configured time between
+    /// Runs all loops until the future is dropped. `interval` is the configured time between
     /// heartbeats, which also limits the time between rounds.
     pub(crate) async fn run(&self, interval: Option<Duration>) {
         let at_most = |limit: Duration| interval.map_or(limit, |interval| interval.min(limit));
         let locks_input = |shared: &Shared| shared.record.received.locks;
+        let ca_input = |shared: &Shared| shared.announced_ca.as_ref().map(|it| it.revision);
         // The observation changes when pachd is back after an outage, possibly with other roles.
         let settings_input = |shared: &Shared| {
             let requests = (shared.wants_heartbeat, shared.issuer_change.clone());
@@ -65,6 +66,7 @@ impl Manager {
             self.keep_syncing(),
             self.repeat(lock_interval, locks_input, || self.round_of_locks(paces)),
             self.repeat(settings_interval, settings_input, || self.round_of_settings(paces)),
+            self.repeat(settings_interval, ca_input, || self.follow_announced_ca()),
         );
     }
 

@@ -126,3 +126,17 @@ pub(super) fn agents(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
         &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
     )]
 }
+
+pub(super) fn enrollments(Facts { state, now, .. }: &Facts) -> Vec<DoctorFinding> {
+    let ids: Vec<String> =
+        state.management().clusters_without_token(*now).map(str::to_owned).collect();
+    let Some(first) = ids.first() else { return Vec::new() };
+    vec![advice(
+        &format!(
+            "The agent has no valid reusable enrollment token in {}. It cannot recover if it loses its volume.",
+            clusters(&ids)
+        ),
+        "Give it a new one. A token ends when its creator is locked, so create it as a robot or as root.",
+        &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
+    )]
+}

@@ -46,6 +46,7 @@ const CHECKS: &[Check] = &[
     Check { name: "login", goal: "A login for users is set up", find: access::login },
     Check { name: "administrators", goal: "Somebody besides root is an administrator", find: access::administrators },
     Check { name: "agents", goal: "Every enrolled cluster has an agent", find: access::agents },
+    Check { name: "enrollments", goal: "No agent is known to lack a token for enrolling again", find: access::enrollments },
     Check { name: "voters", goal: "The group has at least three voters", find: availability::voters },
     Check { name: "zones", goal: "The voters are not known to share one zone", find: availability::zones },
     Check { name: "bundles", goal: "No host has another bundle than the others", find: availability::bundles },

@@ -24,7 +24,6 @@ use super::address::Address;
 use super::coalescing;
 use super::dial::{self, TrustedCertificates};
 use super::metadata::TOKEN;
-use super::server_certificate::ServerVerifier;
 
 /// The flow-control window in bytes, larger than all responses here.
 const WINDOW: u32 = 4 << 20;
@@ -176,12 +175,7 @@ fn connector(trusted: &TrustedCertificates) -> io::Result<TlsConnector> {
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;
-    let verifier = match trusted {
-        TrustedCertificates::System => ServerVerifier::from_system(),
-        TrustedCertificates::Pem(pem) => ServerVerifier::from_pem(pem),
-        TrustedCertificates::Pinned(pem) => ServerVerifier::pinned(pem),
-    };
-    let verifier = Arc::new(verifier.map_err(io::Error::other)?);
+    let verifier = Arc::new(trusted.verifier().map_err(io::Error::other)?);
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_no_client_auth();
     config.alpn_protocols.push(b"h2".to_vec());

@@ -45,14 +45,17 @@ impl TrustedRoots {
             .with_pem(pem)
     }
 
+    pub(super) fn verifier(&self) -> Result<ServerVerifier, String> {
+        ServerVerifier::new(Arc::clone(&self.all), Vec::clone(&self.certificates))
+    }
+
     /// Verifies the chain of a server as a client with these roots would.
     pub fn verify(&self, chain: &[CertificateDer<'_>], host: &str) -> Result<(), rustls::Error> {
         let (own, intermediates) =
             chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
         let name = ServerName::try_from(host).map_err(|_| CertificateError::NotValidForName)?;
         // The verifier cannot be built without any root.
-        let verifier = ServerVerifier::new(Arc::clone(&self.all), Vec::clone(&self.certificates))
-            .map_err(|_| CertificateError::UnknownIssuer)?;
+        let verifier = self.verifier().map_err(|_| CertificateError::UnknownIssuer)?;
         verifier.verify_server_cert(own, intermediates, &name, &[], UnixTime::now()).map(drop)
     }
 
@@ -103,8 +106,7 @@ impl ClientTlsOptions {
         } else if self.roots.all.is_empty() {
             builder.with_root_certificates(Arc::clone(&self.roots.all))
         } else {
-            let given = Vec::clone(&self.roots.certificates);
-            let verifier = ServerVerifier::new(Arc::clone(&self.roots.all), given)?;
+            let verifier = self.roots.verifier()?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         };
 

@@ -22,6 +22,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tower::service_fn;
 
 use super::address::{Address, DEFAULT_PORT};
+use super::client_tls::TrustedRoots;
 use super::failover::ProxyAnswer;
 use super::outbound;
 use super::proxy::{self, Traffic};
@@ -53,6 +54,8 @@ pub enum TrustedCertificates {
     System,
     /// Only these certificates, in PEM.
     Pem(String),
+    /// The machine's trust store, and these certificates in PEM.
+    SystemAnd(String),
     /// Only a server with the first of these certificates, in PEM, at any address.
     Pinned(String),
 }
@@ -71,6 +74,25 @@ impl TrustedCertificates {
     /// Trusts only a server that presents the first certificate of a PEM file.
     pub fn read_pinned(path: &Path) -> Result<TrustedCertificates, PemError> {
         pem::certificates_as_pem(&pem::read(path)?).map(TrustedCertificates::Pinned)
+    }
+
+    pub fn verifier(&self) -> Result<ServerVerifier, String> {
+        match self {
+            TrustedCertificates::System => ServerVerifier::from_system(),
+            TrustedCertificates::Pem(pem) => ServerVerifier::from_pem(pem),
+            TrustedCertificates::SystemAnd(pem) => TrustedRoots::load(pem.as_bytes())?.verifier(),
+            TrustedCertificates::Pinned(pem) => ServerVerifier::pinned(pem),
+        }
+    }
+
+    /// The certificates besides those of the machine; empty if there are none.
+    pub fn pem(&self) -> &str {
+        match self {
+            TrustedCertificates::System => "",
+            TrustedCertificates::Pem(pem)
+            | TrustedCertificates::SystemAnd(pem)
+            | TrustedCertificates::Pinned(pem) => pem,
+        }
     }
 }
 
@@ -330,12 +352,8 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
 
     if let Address::Tcp { host, secured: true, .. } = address {
         let tls = ClientTlsConfig::new().domain_name(host);
-        let verifier = match roots {
-            TrustedCertificates::System => ServerVerifier::from_system(),
-            TrustedCertificates::Pem(pem) => ServerVerifier::from_pem(pem),
-            TrustedCertificates::Pinned(pem) => ServerVerifier::pinned(pem),
-        };
-        let verifier = verifier
+        let verifier = roots
+            .verifier()
             .map_err(|reason| DialError::InvalidOptions { address: address.clone(), reason })?;
         endpoint = endpoint.tls_config_with_verifier(tls, Arc::new(verifier)).map_err(unusable)?;
     }

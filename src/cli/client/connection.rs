@@ -69,6 +69,8 @@ pub struct Connection {
     ca_cert: Option<Setting<PathBuf>>,
     server_cert: Option<Setting<PathBuf>>,
     pub(super) token_file: Option<Setting<PathBuf>>,
+    /// Instead of a file.
+    trusted: Option<TrustedCertificates>,
 }
 
 impl Args for Connection {
@@ -97,6 +99,7 @@ impl FromArgMatches for Connection {
             ca_cert: file("ca_cert", args.ca_cert),
             server_cert: file("server_cert", args.server_cert),
             token_file: file("token_file", args.token_file),
+            trusted: None,
         };
 
         if connection.context.is_some() {
@@ -120,6 +123,10 @@ impl Connection {
             token_file: token_file.map(Setting::flag),
             ..Connection::default()
         }
+    }
+
+    pub(crate) fn trusting(self, roots: TrustedCertificates) -> Connection {
+        Connection { trusted: Some(roots), ..self }
     }
 
     /// Connects for one of Muster's own commands.
@@ -203,6 +210,9 @@ impl Connection {
 
     /// `None` if no certificates are given.
     pub(super) fn roots(&self) -> Result<Option<TrustedCertificates>, Failure> {
+        if self.trusted.is_some() {
+            return Ok(self.trusted.clone());
+        }
         if let Some(Setting { value: path, .. }) = &self.server_cert {
             let pinned = TrustedCertificates::read_pinned(path);
             return pinned.map(Some).map_err(|error| unreadable_roots(path, &error));

@@ -117,6 +117,7 @@ impl Create {
         let setup = AgentSetup {
             cluster: &token.cluster,
             server: &address,
+            issuer: &created.issuer,
             has_private_ca: server.roots != TrustedCertificates::System,
         };
         if self.remote.output == Format::Json {
@@ -203,6 +204,7 @@ fn token_json(token: &EnrollmentToken) -> Value {
         "labels": token.labels,
         "max_uses": token.max_uses,
         "reusable": token.reusable,
+        "suspended": token.suspended,
         "uses": token.uses,
         "created_by": token.created_by,
         "created_at": time_json(token.created_at.as_ref()),

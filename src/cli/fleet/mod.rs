@@ -1,6 +1,7 @@
 //! `muster fleet …`: the registered clusters, their health, attributes and events.
 
 pub(crate) mod access;
+mod ca;
 mod change;
 pub(crate) mod cluster;
 mod csv;
@@ -85,6 +86,9 @@ pub(crate) enum Fleet {
     ///
     /// The exit code is 7 if the rotation is requested, but some agents have not finished it.
     RotateSecrets(Box<rotate::RotateSecrets>),
+    /// Move the agents to another CA of Muster's certificates.
+    #[command(subcommand)]
+    Ca(ca::Ca),
 }
 
 pub(crate) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), Failure> {
@@ -102,6 +106,7 @@ pub(crate) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), F
         Fleet::EnrollmentToken(command) => Box::pin(command.run(invocation)).await,
         Fleet::Policy(command) => Box::pin(command.run(invocation)).await,
         Fleet::Access(command) => command.run(invocation).await,
+        Fleet::Ca(command) => Box::pin(command.run(invocation)).await,
         Fleet::RotateSecrets(command) => Box::pin(command.run(invocation)).await,
     }
 }

@@ -8,7 +8,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use muster_base::net::address::Address;
-use muster_base::net::dial::TrustedCertificates;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use serde_json::json;
 
@@ -267,12 +266,7 @@ fn print_contexts_as_json(environment: &Environment) -> Result<(), Failure> {
 
 /// The certificates of a PEM file, as a context stores them.
 pub(crate) fn read_server_cas(path: &Path) -> Result<String, Failure> {
-    match read_roots(Some(path))? {
-        TrustedCertificates::Pem(pem) | TrustedCertificates::Pinned(pem) => {
-            Ok(STANDARD.encode(pem))
-        }
-        TrustedCertificates::System => Ok(String::new()),
-    }
+    Ok(STANDARD.encode(read_roots(Some(path))?.pem()))
 }
 
 fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {

@@ -24,6 +24,8 @@ use time::format_description::well_known::Iso8601;
 
 use super::output::{self, Exit, Failure};
 
+pub(crate) const PEER_CA_NAME: &str = "Muster peer CA";
+
 /// Every API certificate has these names.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -96,7 +98,7 @@ impl Authorities {
             Ok(authority)
         };
         Ok(Authorities {
-            peers: create("peer-ca", "Muster peer CA")?,
+            peers: create("peer-ca", PEER_CA_NAME)?,
             api: create("api-ca", "Muster API CA")?,
         })
     }

@@ -12,6 +12,7 @@ use super::accounts::AccountRef;
 use super::grants::{principal_of, user_of};
 use super::user::User;
 use crate::State;
+use crate::level::Feature;
 
 /// How many tokens of one name the log entry deletes. Further tokens become invalid at once, and
 /// are deleted later.
@@ -26,6 +27,8 @@ pub(crate) enum Scope<'a> {
     AllSessions(&'a User),
     /// As `AllSessions`, and also the user's ID tokens for clusters and enrollment tokens.
     Lock(&'a User),
+    /// As `Lock`, but reusable enrollment tokens work again if the user returns to the directory.
+    DirectoryLock(&'a User),
 }
 
 /// Each kind of thing that gives a user access. [`State::end_access`] has a case for each kind.
@@ -72,7 +75,7 @@ impl State {
     pub(crate) fn end_access(&mut self, scope: Scope<'_>) -> Ended {
         let user = match scope {
             Scope::Browser(_) => None,
-            Scope::AllSessions(user) | Scope::Lock(user) => Some(user),
+            Scope::AllSessions(user) | Scope::Lock(user) | Scope::DirectoryLock(user) => Some(user),
         };
         let sessions = self.sessions_in(scope);
 
@@ -89,20 +92,26 @@ impl State {
                     }
                 }
                 Credential::ClusterIdToken => {
-                    if let Scope::Lock(user) = scope {
+                    if let Scope::Lock(user) | Scope::DirectoryLock(user) = scope {
                         ended.has_withdrawn_keys = self.withdraw_keys_of(user);
                     }
                 }
-                Credential::EnrollmentToken => {
-                    if let Scope::Lock(user) = scope {
-                        self.management
-                            .enrollment_tokens
-                            .retain(|token| !user.has_name(&token.created_by));
-                    }
-                }
+                Credential::EnrollmentToken => self.end_enrollment_tokens(scope),
             }
         }
         ended
+    }
+
+    fn end_enrollment_tokens(&mut self, scope: Scope<'_>) {
+        let can_suspend = self.has(Feature::SuspendedTokens);
+        let tokens = &mut self.management.enrollment_tokens;
+        match scope {
+            Scope::DirectoryLock(user) if can_suspend => tokens.suspend_those_of(user),
+            Scope::Lock(user) | Scope::DirectoryLock(user) => {
+                tokens.retain(|token| !user.has_name(&token.created_by));
+            }
+            Scope::Browser(_) | Scope::AllSessions(_) => {}
+        }
     }
 
     fn sessions_in(&self, scope: Scope<'_>) -> Sessions {
@@ -113,7 +122,7 @@ impl State {
                     table.get(id, self.time).into_iter().flat_map(|session| &session.earlier_ids);
                 earlier.map(String::as_str).chain([id]).collect()
             }
-            Scope::AllSessions(user) | Scope::Lock(user) => {
+            Scope::AllSessions(user) | Scope::Lock(user) | Scope::DirectoryLock(user) => {
                 let by_name =
                     user.names.iter().flat_map(|name| table.of_owner(name)).map(AsRef::as_ref);
                 let by_account = table

@@ -38,7 +38,7 @@ impl State {
         let person = self.user_with(vec![account.to_id()], []);
         let names = person.names.clone();
         let Some(lock) = self.existing_or_new_lock(account, &person, reason) else {
-            self.end_access(Scope::Lock(&person));
+            self.end_access(Scope::DirectoryLock(&person));
             return;
         };
         self.enforce_lock(lock, person);
@@ -120,11 +120,7 @@ impl State {
             }
             let author = connector_principal(account.connector);
             self.record_change(FleetEventKind::UserUnlocked, &lock.user, &author);
-            self.publish_lock(UserLock {
-                is_unlocked: true,
-                unlocked_us: self.time.0,
-                ..lock.clone()
-            });
+            self.end_lock(lock.clone());
         }
     }
 

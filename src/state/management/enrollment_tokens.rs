@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_log::{
-    CreateEnrollmentToken, EnrollmentToken, Rejection, RejectionKind, RevokeEnrollmentToken, reply,
+    CreateEnrollmentToken, EnrollmentToken, ManagedCluster, Rejection, RejectionKind,
+    RevokeEnrollmentToken, UserLock, reply,
 };
+use muster_text::case;
 use prost::Message as _;
 
 use super::enrollment::attribute_change;
@@ -17,6 +19,7 @@ use super::{ADMINISTRATOR, Management, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::user::User;
 use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, invalid};
 use crate::names::{NoteRule, check_visible};
@@ -39,19 +42,23 @@ pub(super) fn token_name(id: &str) -> String {
     format!("enrollment-token:{id}")
 }
 
+fn is_usable(token: &EnrollmentToken, now: LogTime) -> bool {
+    now.0 <= token.expires_us && !token.is_suspended
+}
+
 impl EnrollmentTokens {
     /// All tokens ordered by ID, including expired tokens that are not deleted yet.
     pub fn iter(&self) -> impl Iterator<Item = &EnrollmentToken> {
         self.by_id.values().map(Arc::as_ref)
     }
 
-    /// The token with this digest, unless it has expired. It may be used up.
+    /// The token with this digest, unless it has expired or is suspended. It may be used up.
     pub fn find(&self, digest: &[u8], now: LogTime) -> Result<&EnrollmentToken, Rejection> {
         let given_digest = secret::read("enrollment_token_digest", digest)?;
         if let Some(token) = self.by_id.get(&id_of(digest))
             && let Ok(stored_digest) = secret::read("digest", &token.digest)
             && secret::is_same(&stored_digest, &given_digest)
-            && now.0 <= token.expires_us
+            && is_usable(token, now)
         {
             return Ok(token.as_ref());
         }
@@ -74,11 +81,59 @@ impl EnrollmentTokens {
     }
 
     pub(crate) fn retain(&mut self, keeps: impl Fn(&EnrollmentToken) -> bool) {
-        self.by_id = self.by_id.clone().into_iter().filter(|(_, token)| keeps(token)).collect();
+        for (id, token) in &self.by_id.clone() {
+            if !keeps(token) {
+                self.by_id.remove(id);
+            }
+        }
+    }
+
+    /// Deletes the user's tokens, but keeps the reusable ones for the user's return. A directory may
+    /// disable somebody for a minute, and the clusters need these tokens years later.
+    pub(crate) fn suspend_those_of(&mut self, user: &User) {
+        self.retain(|token| token.is_reusable || !user.has_name(&token.created_by));
+        for token in self.clone().iter().filter(|token| user.has_name(&token.created_by)) {
+            self.set(EnrollmentToken { is_suspended: true, ..token.clone() });
+        }
+    }
+
+    /// Lets the tokens work again that were suspended with this lock.
+    pub(super) fn resume_after(&mut self, lock: &UserLock) {
+        for token in self.clone().iter().filter(|token| token.is_suspended) {
+            let mut names = lock.spellings.iter().chain([&lock.user]);
+            if names.any(|name| case::is_same(name, &token.created_by)) {
+                self.set(EnrollmentToken { is_suspended: false, ..token.clone() });
+            }
+        }
+    }
+}
+
+impl State {
+    /// The reusable tokens that a lock of the person with this name would end.
+    pub fn reusable_tokens_of(&self, name: &str) -> Vec<&EnrollmentToken> {
+        let Ok(person) = self.find_person(name) else { return Vec::new() };
+        let is_own = |token: &&EnrollmentToken| {
+            token.is_reusable
+                && self.time.0 <= token.expires_us
+                && person.has_name(&token.created_by)
+        };
+        self.management.enrollment_tokens.iter().filter(is_own).collect()
     }
 }
 
 impl Management {
+    /// The clusters whose agents enroll themselves, but could not do so again after losing their
+    /// credentials.
+    pub fn clusters_without_token(&self, now: LogTime) -> impl Iterator<Item = &str> {
+        let lacks_token = move |row: &&ManagedCluster| {
+            let observation = row.report.as_ref().and_then(|report| report.observation.as_ref());
+            let token = self.enrollment_tokens.by_id.get(&row.enrollment_token_id);
+            observation.is_some_and(|observation| observation.enrolls_itself)
+                && !token.is_some_and(|token| token.is_reusable && is_usable(token, now))
+        };
+        self.clusters.iter().filter(lacks_token).map(|row| row.id.as_str())
+    }
+
     /// Runs when a request for a token was repeated, with the digests of both tokens. The earlier
     /// token is deleted, and its uses count against the new token.
     pub(crate) fn replace_enrollment_token(&mut self, earlier: &[u8], new: &[u8]) {
@@ -131,6 +186,7 @@ impl ReplicatedCommand for CreateEnrollmentToken {
 
         tokens.set(EnrollmentToken {
             uses: 0,
+            is_suspended: false,
             created_by: caller.name().to_owned(),
             created_us: now.0,
             expires_us: now.plus_seconds(self.seconds).0,

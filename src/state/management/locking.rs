@@ -32,8 +32,19 @@ impl ReplicatedCommand for LockUser {
         Some(self.user.to_ascii_lowercase())
     }
 
-    fn audited_change(&self, _: &State) -> Option<String> {
-        if self.reason.is_empty() { None } else { Some(self.reason.clone()) }
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let mut parts = Vec::new();
+        if !self.reason.is_empty() {
+            parts.push(self.reason.clone());
+        }
+        if state.has(Feature::SuspendedTokens) {
+            let tokens = state.reusable_tokens_of(&self.user);
+            let clusters: Vec<&str> = tokens.iter().map(|token| token.cluster.as_str()).collect();
+            if !clusters.is_empty() {
+                parts.push(format!("ends the enrollment tokens for {}", clusters.join(", ")));
+            }
+        }
+        if parts.is_empty() { None } else { Some(parts.join("; ")) }
     }
 
     fn check_names(&self, state: &State) -> Result<(), Rejection> {
@@ -162,7 +173,11 @@ impl State {
         // Access also ends for the accounts and addresses that the lock already had.
         person.accounts.clone_from(&lock.accounts);
         person.names.extend(lock.spellings.iter().chain([&lock.user]).cloned());
-        let ended = self.end_access(Scope::Lock(&person));
+        let ended = if lock.connector_id.is_empty() {
+            self.end_access(Scope::Lock(&person))
+        } else {
+            self.end_access(Scope::DirectoryLock(&person))
+        };
 
         person.names.remove(&lock.user);
         lock.spellings = person.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();

@@ -8,6 +8,7 @@
 //! All replicas must apply an entry alike, also during a rolling upgrade. So a branch on a
 //! [`Feature`] keeps the earlier rule until the group has that feature, see [`crate::level`].
 
+mod announced_ca;
 mod checks;
 pub mod clusters;
 pub mod conditions;
@@ -33,7 +34,9 @@ pub mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_log::{FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection};
+use muster_log::{
+    AnnouncedCa, FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection,
+};
 use muster_pachyderm::auth_v2::Permission;
 
 use self::clusters::ManagedClusters;
@@ -67,6 +70,7 @@ pub struct Management {
     pub(super) enrollment_tokens: EnrollmentTokens,
     pub(super) locks: Locks,
     users: KnownUsers,
+    announced_ca: Option<AnnouncedCa>,
 }
 
 impl Management {

@@ -28,8 +28,13 @@ impl Management {
             counters: Some(self.counters),
             ..ManagementRecords::default()
         });
+        let announced_ca = self.announced_ca.clone().map(|announced| ManagementRecords {
+            announced_ca: Some(announced),
+            ..ManagementRecords::default()
+        });
         counters
             .into_iter()
+            .chain(announced_ca)
             .chain(chunks!(lost: self.discarded.iter().copied()))
             .chain(chunks!(clusters: self.clusters.iter().cloned()))
             .chain(chunks!(policies: self.policies.iter().map(Policy::record)))
@@ -46,6 +51,7 @@ impl Management {
         usize::from(self.counters != ManagementCounters::default())
             + self.discarded.len()
             + self.gaps.len()
+            + usize::from(self.announced_ca.is_some())
             + self.orphaned_locks.len()
             + self.clusters.iter().count()
             + self.policies.iter().count()
@@ -66,10 +72,14 @@ impl Management {
             users,
             orphaned_locks,
             gaps,
+            announced_ca,
         } = records;
 
         if let Some(counters) = counters {
             self.counters = counters;
+        }
+        if announced_ca.is_some() {
+            self.announced_ca = announced_ca;
         }
         self.discarded.extend(discarded);
         self.gaps.extend(gaps);

@@ -209,6 +209,11 @@ impl State {
         if self.has(Feature::AgentSettings) {
             record.settings_problem =
                 sanitized(&observation.settings_problem, limits::AGENT_PROBLEM_BYTES_MAX);
+            record.enrolls_itself = observation.enrolls_itself;
+        }
+        if self.has(Feature::AnnouncedCa) {
+            record.ca_revision = observation.ca_revision;
+            record.ca_problem = stored_form(&observation.ca_problem);
         }
         record
     }

@@ -118,6 +118,7 @@ impl State {
             left_roles: update.inherited.map(left_roles).unwrap_or_default(),
             issuer_change: self.issuer_change(id),
             state_time: self.time.0,
+            announced_ca: management.ca_to_follow(id),
         })
     }
 

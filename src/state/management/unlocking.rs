@@ -49,7 +49,7 @@ impl ReplicatedCommand for UnlockUser {
         }
 
         for lock in ending_locks {
-            state.publish_lock(UserLock { is_unlocked: true, unlocked_us: state.time.0, ..lock });
+            state.end_lock(lock);
         }
         state.management.orphaned_locks.remove(&case::fold(&self.user));
         Ok(DONE)
@@ -57,6 +57,11 @@ impl ReplicatedCommand for UnlockUser {
 }
 
 impl State {
+    pub(super) fn end_lock(&mut self, lock: UserLock) {
+        self.management.enrollment_tokens.resume_after(&lock);
+        self.publish_lock(UserLock { is_unlocked: true, unlocked_us: self.time.0, ..lock });
+    }
+
     /// The active locks that an unlock of `name` ends:
     ///
     /// 1. The locks that are named after `name`.

@@ -150,9 +150,11 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin root
         /muster.v1.Incident/Describe: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Incident/List: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/AnnounceCa: (off) clusterAdmin root
         /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
         /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/DecideRemovals: (off) clusterAdmin root
+        /muster.v1.Management/DescribeCa: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/DescribeLock: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/DescribeUser: (off) clusterAdmin root
         /muster.v1.Management/Enroll: anonymous every token

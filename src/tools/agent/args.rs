@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use muster_agent::{AgentCredentials, AgentRegistration, LicenseServerToken, Pachd};
+use muster_agent::{AgentCredentials, AgentRegistration, LicenseServerToken, Pachd, ServerTrust};
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial::TrustedCertificates;
 use muster_cli::environment::Environment;
 use muster_cli::fleet::enroll::redirect_uri;
-use muster_cli::fleet::enroll::unattended::{ClusterUrl, UnattendedEnrollment};
+use muster_cli::fleet::enroll::unattended::{ClusterUrl, ConsoleLogin, UnattendedEnrollment};
 use muster_cli::output::{Exit, Failure};
 use muster_log as log;
 use muster_pachyderm::versionpb_v2::Version;
@@ -113,6 +113,18 @@ pub(crate) struct AgentArgs {
     /// port 30657 of pachd.
     #[arg(long, env = "MUSTER_AGENT_REDIRECT", value_name = "URI", value_parser = redirect_uri, requires = "enrollment_token_file")]
     redirect: Option<String>,
+    /// File with a secret for Pachyderm's Console, which then gets the OIDC client `ID-console`.
+    #[arg(
+        long,
+        env = "MUSTER_AGENT_CONSOLE_SECRET_FILE",
+        value_name = "FILE",
+        requires = "enrollment_token_file"
+    )]
+    console_secret_file: Option<PathBuf>,
+    /// Redirect URI of Console. Default: `/oauth/callback/?inline=true` at the proxy, or at
+    /// `http://localhost:4000`.
+    #[arg(long, env = "MUSTER_AGENT_CONSOLE_REDIRECT", value_name = "URI", value_parser = redirect_uri, requires = "console_secret_file")]
+    console_redirect: Option<String>,
     #[arg(skip)]
     pub(super) settings_problem: muster_agent::SettingsProblem,
     /// Let the enrollment replace a login that uses another identity provider.
@@ -128,7 +140,7 @@ pub(crate) struct AgentArgs {
     #[arg(long)]
     insecure: bool,
     /// PEM file of the CA certificates to trust for the enterprise server. Default: those in
-    /// `--credentials`, or else the system's.
+    /// `--credentials`, or else the system's. The agent also follows `muster fleet ca announce`.
     #[arg(long, env = "MUSTER_AGENT_CA_CERT", value_name = "FILE")]
     ca_cert: Option<PathBuf>,
     /// Pachyderm version to report to the enterprise server, unless that of `--cluster` is known.
@@ -182,11 +194,14 @@ impl AgentArgs {
             root_token_file: self.root_token_file.clone()?,
             id: self.id.clone()?,
             server: self.enterprise_server.clone()?,
-            ca_cert: self.ca_cert.clone(),
             cluster: self.cluster.clone()?,
             cluster_ca_cert: self.cluster_ca_cert.clone(),
             url: self.url.clone()?,
             redirect: self.redirect.clone(),
+            console: self.console_secret_file.clone().map(|secret_file| ConsoleLogin {
+                secret_file,
+                redirect: self.console_redirect.clone(),
+            }),
             replace_login: self.replace_login,
             folder: self.record.with_extension("enrollment"),
         })
@@ -201,7 +216,9 @@ impl AgentArgs {
     /// The files that [`Self::options`] reads.
     pub(super) fn files(&self) -> Vec<PathBuf> {
         let certificates = [&self.ca_cert, &self.cluster_ca_cert, &self.tls_cert, &self.tls_key];
-        certificates.into_iter().flatten().cloned().chain(self.credentials_file()).collect()
+        let certificates = certificates.into_iter().flatten().cloned();
+        let learnt = ServerTrust::file_beside(&self.record);
+        certificates.chain(self.credentials_file()).chain([learnt]).collect()
     }
 
     pub(super) fn options(
@@ -219,7 +236,7 @@ impl AgentArgs {
         let (credentials, token) =
             self.credentials_file().as_deref().map(read_credentials).transpose()?.unzip();
         let pachd = self.pachd(token)?;
-        let roots = self.server_roots(credentials.as_ref())?;
+        let trust = self.server_trust(credentials.as_ref())?;
         let tls = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => {
                 let certificate = read_pem(certificate, pem::certificates_as_pem)?;
@@ -238,20 +255,41 @@ impl AgentArgs {
             attributes,
             pachd,
             deployment_id: self.deployment_id.clone(),
-            roots,
+            trust,
             registration,
             credentials,
+            enrolls_itself: self.enrollment_token_file.is_some(),
             settings_problem: self.settings_problem.clone(),
         })
     }
 
-    fn server_roots(
+    /// What the agent trusts for Muster now, also in an enrollment.
+    pub(super) fn current_roots(&self) -> Result<TrustedCertificates, Failure> {
+        let (credentials, _) =
+            self.credentials_file().as_deref().map(read_credentials).transpose()?.unzip();
+        Ok(self.server_trust(credentials.as_ref())?.roots())
+    }
+
+    fn server_trust(&self, credentials: Option<&AgentCredentials>) -> Result<ServerTrust, Failure> {
+        ServerTrust::read(&self.given_roots(credentials)?, &self.record).map_err(|error| {
+            Failure::new("cannot read which CAs Muster has announced")
+                .caused_by(&error)
+                .exit(Exit::Damaged)
+                .hint("move the file away, and give the agent Muster's present CA")
+        })
+    }
+
+    fn given_roots(
         &self,
         credentials: Option<&AgentCredentials>,
     ) -> Result<TrustedCertificates, Failure> {
         let enrolled = credentials.map_or("", |credentials| &credentials.ca_cert);
         if self.ca_cert.is_some() || enrolled.is_empty() {
             return read_roots(self.ca_cert.as_deref());
+        }
+        // These credentials have the CA of a `--ca-cert` that was removed since, as for a public CA.
+        if self.enrollment_token_file.is_some() {
+            return Ok(TrustedCertificates::SystemAnd(enrolled.to_owned()));
         }
         TrustedCertificates::from_pem(enrolled).map_err(|error| {
             Failure::new("cannot read `ca_cert` in the credentials")

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use muster_agent::SettingsProblem;
 use muster_base::runtime::backoff::Backoff;
 use muster_cli::client::connect::Invocation;
 use muster_cli::fleet::enroll::unattended::UnattendedEnrollment;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::FILE_CHECK_INTERVAL;
+use super::{AgentArgs, FILE_CHECK_INTERVAL};
 
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 
@@ -22,7 +21,7 @@ const SECOND_AGENT_TIME: Duration = Duration::from_secs(15);
 
 pub(super) async fn keep_enrolled(
     enrollment: &UnattendedEnrollment,
-    problem: &SettingsProblem,
+    args: &AgentArgs,
     invocation: &Invocation,
 ) -> ! {
     if !enrollment.is_due() {
@@ -35,15 +34,15 @@ pub(super) async fn keep_enrolled(
     }
 
     loop {
-        enroll_while_due(enrollment, problem, invocation).await;
-        problem.set(None);
+        enroll_while_due(enrollment, args, invocation).await;
+        args.settings_problem.set(None);
         sleep(FILE_CHECK_INTERVAL).await;
     }
 }
 
 async fn enroll_while_due(
     enrollment: &UnattendedEnrollment,
-    problem: &SettingsProblem,
+    args: &AgentArgs,
     invocation: &Invocation,
 ) {
     let mut delays = RETRY_DELAYS;
@@ -51,7 +50,8 @@ async fn enroll_while_due(
         info!(id = enrollment.id, muster = enrollment.server, pachd = %enrollment.cluster, "enrolling the cluster");
         let attempt =
             Invocation { deadline: Some(Instant::now() + ATTEMPT_TIMEOUT), ..invocation.clone() };
-        match Box::pin(enrollment.run(&attempt)).await {
+        let enrolling = async { enrollment.run(args.current_roots()?, &attempt).await };
+        match Box::pin(enrolling).await {
             Ok(enrolled) => {
                 info!(changes = enrolled.changes.join("; "), "the cluster is enrolled");
                 for warning in enrolled.warnings {
@@ -62,7 +62,8 @@ async fn enroll_while_due(
             Err(failure) => {
                 let cause = failure.summary();
                 warn!(cause, "cannot enroll the cluster, retrying");
-                problem.set(Some(format!("the agent cannot apply its settings: {cause}")));
+                args.settings_problem
+                    .set(Some(format!("the agent cannot apply its settings: {cause}")));
             }
         }
         sleep(delays.next_delay()).await;

@@ -35,7 +35,7 @@ pub(crate) async fn run(args: AgentArgs, invocation: &Invocation) -> Result<(), 
         tokio::select! {
             biased;
             served = serving => served,
-            never = enrollment::keep_enrolled(&enrollment, &args.settings_problem, invocation) => never,
+            never = enrollment::keep_enrolled(&enrollment, &args, invocation) => never,
         }
     };
     let served = tokio::select! {

@@ -26,6 +26,8 @@ const EXAMPLES: &[&str] = &[
     "fleet describe payroll",
     "fleet enroll payroll --cluster grpcs://payroll.example:30650 --tier production",
     "fleet rotate-secrets payroll",
+    "fleet ca announce tls-new/api-ca.crt",
+    "fleet ca announce --public",
     "fleet delete payroll --dry-run",
     "fleet set payroll --tier production --region eu",
     "fleet set payroll --mute --for 12h",

@@ -9,6 +9,7 @@ mod convergence;
 mod doctor;
 mod enroll;
 mod locks;
+mod new_ca;
 mod plans;
 mod plans_after_restore;
 mod policies;

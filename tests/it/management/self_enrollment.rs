@@ -172,3 +172,30 @@ async fn an_agent_follows_new_addresses_without_a_token_and_reports_a_failure() 
     assert!(admin.ok("audit list").contains("agent:a"));
     assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn console_gets_its_client_and_doctor_names_a_cluster_without_a_token() {
+    let admin = Administrator::start().await;
+    let pachd = TestPachd::start(11).await;
+    let mut pod = Pod::start(&admin, &pachd, &admin.ok(CREATE_TOKEN));
+    pod.wait_ready().await;
+    let advice = "no valid reusable enrollment token in 1 cluster: a";
+    assert!(!admin.run("doctor").out.contains(advice));
+
+    pod.write("console", "the-secret-of-console\n");
+    pod.flags.push_str(" --console-secret-file console");
+    pod.restart();
+    admin.wait_json("fleet describe a", "/management/clients/1", "a-console");
+    let console = admin.ok("idp get-client a-console");
+    assert!(console.contains("the-secret-of-console"), "{console}");
+    assert!(console.contains("https://a.example/oauth/callback/?inline=true"), "{console}");
+    assert!(admin.ok("idp get-client a").contains("a-console"));
+
+    let id = admin.json("fleet enrollment-token list")["tokens"][0]["id"].clone();
+    admin.ok(&format!("fleet enrollment-token revoke {}", id.as_str().unwrap()));
+    assert!(admin.run("doctor").out.contains(advice));
+    pod.write("token", &admin.ok(CREATE_TOKEN));
+    wait::until("the end of the advice", || {
+        (!admin.run("doctor").out.contains(advice)).then_some(())
+    });
+}

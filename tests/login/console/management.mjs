@@ -36,7 +36,7 @@ export function managementScenarios(site, pictures) {
       await follow(page, button(page, 'Show the plan'));
       await follow(page, link(page, 'Edit again'));
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await text(page), /grants repoReader to .* in 2 clusters: lab-1, lab-2 \(1 not managed\)/);
+      assert.match(await text(page), /grants repoReader to .* in 2 clusters: lab-1, lab-2 \(1 not managed, where it has no effect\)/);
       assert.equal(await policy('lab'), undefined);
       await follow(page, button(page, 'Save the policy'));
       const { principals, description } = await policy('lab');

@@ -33,6 +33,12 @@ labels:
 {{- with $enrollment.redirect }}
 - {name: MUSTER_AGENT_REDIRECT, value: {{ quote . }}}
 {{- end }}
+{{- if $enrollment.console }}
+- {name: MUSTER_AGENT_CONSOLE_SECRET_FILE, value: /etc/muster-agent/OAUTH_CLIENT_SECRET}
+{{- with $enrollment.consoleRedirect }}
+- {name: MUSTER_AGENT_CONSOLE_REDIRECT, value: {{ quote . }}}
+{{- end }}
+{{- end }}
 {{- if $enrollment.replaceLogin }}
 - {name: MUSTER_AGENT_REPLACE_LOGIN, value: "true"}
 {{- end }}

@@ -57,6 +57,9 @@ license-public-key:
 {{- range $index, $_ := .Values.license.publicKeys }}
   - /etc/muster/trust/authority-{{ $index }}.pub
 {{- end }}
+{{- if .Values.license.publicKeySecret }}
+  - /etc/muster/license-authority/authority.pub
+{{- end }}
 {{- if .Values.identity.caCertificates }}
 issuer-ca: /etc/muster/trust/issuer-ca.crt
 {{- end }}

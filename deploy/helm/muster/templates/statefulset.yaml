@@ -126,6 +126,9 @@ spec:
             {{- if $hasTrust }}
             - {name: trust, mountPath: /etc/muster/trust, readOnly: true}
             {{- end }}
+            {{- if .Values.license.publicKeySecret }}
+            - {name: license-authority, mountPath: /etc/muster/license-authority, readOnly: true}
+            {{- end }}
             {{- if .Values.backup.existingClaim }}
             - {name: backups, mountPath: {{ quote .Values.backup.to }}}
             {{- end }}
@@ -175,6 +178,13 @@ spec:
         {{- if $hasTrust }}
         - name: trust
           configMap: {name: {{ $name }}-trust}
+        {{- end }}
+        {{- with .Values.license.publicKeySecret }}
+        - name: license-authority
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288
+            items: [{key: authority.pub, path: authority.pub}]
         {{- end }}
         {{- with .Values.backup.existingClaim }}
         - name: backups

@@ -19,8 +19,10 @@ use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
 
-use super::users::{count, require_people};
+use super::require_level;
+use super::users::count;
 use super::{ManagementService, View};
+use muster_state::level::Feature;
 
 const LIST_BYTES_MAX: usize = 1 << 20;
 const UNMATCHED_MAX: usize = 10_000;
@@ -31,7 +33,7 @@ pub(super) async fn list(
     state: State,
     request: ListDirectoriesRequest,
 ) -> Result<ListDirectoriesResponse, Status> {
-    require_people(&state)?;
+    require_level(&state, Feature::People)?;
     let mut followed = service.server.followed_connectors(&state);
     let is_one = !request.connector.is_empty();
     if is_one {
@@ -170,7 +172,7 @@ pub(super) async fn decide(
     state: State,
     request: DecideRemovalsRequest,
 ) -> Result<DecideRemovalsResponse, Status> {
-    require_people(&state)?;
+    require_level(&state, Feature::People)?;
     let command = DecideRemovals {
         connector_id: request.connector,
         version: request.version,

@@ -267,6 +267,7 @@ pub(super) async fn create_token(
         token: Some(token_message(stored.unwrap_or(&token))),
         secret,
         shared_address: shared_address(service.server, &state).unwrap_or_default(),
+        issuer: state.identity().config().map(|config| config.issuer.clone()).unwrap_or_default(),
     })
 }
 
@@ -302,7 +303,7 @@ pub(super) fn list_tokens(
     Ok(ListEnrollmentTokensResponse { tokens, time: view.now.to_proto() })
 }
 
-fn token_message(token: &log::EnrollmentToken) -> EnrollmentToken {
+pub(super) fn token_message(token: &log::EnrollmentToken) -> EnrollmentToken {
     let EnrolledAttributes { region, tier, labels } = token.attributes.clone().unwrap_or_default();
     EnrollmentToken {
         id: id_of(&token.digest),
@@ -313,6 +314,7 @@ fn token_message(token: &log::EnrollmentToken) -> EnrollmentToken {
         labels: labels.into_iter().map(|it| (it.key, it.value)).collect(),
         max_uses: token.max_uses,
         reusable: token.is_reusable,
+        suspended: token.is_suspended,
         uses: token.uses,
         created_by: token.created_by.clone(),
         created_at: LogTime(token.created_us).to_proto(),

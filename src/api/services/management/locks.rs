@@ -20,8 +20,8 @@ use muster_state::{LogTime, State};
 use muster_views::shell::quote;
 use tonic::Status;
 
-use super::users::require_people;
-use super::{ManagementService, View};
+use super::enrollment::token_message;
+use super::{ManagementService, View, require_level};
 
 const PAGE_MAX: usize = 500;
 /// Clusters of each state in a description.
@@ -35,10 +35,12 @@ pub(super) fn with_prefix(name: &str) -> String {
 pub(super) async fn lock(
     service: &ManagementService,
     call: Call,
-    _: State,
+    state: State,
     request: LockUserRequest,
 ) -> Result<LockUserResponse, Status> {
     let command = LockUser { user: with_prefix(&request.user), reason: request.reason };
+    let ending_tokens = state.reusable_tokens_of(&command.user);
+    let ended_enrollment_tokens = ending_tokens.into_iter().map(token_message).collect();
     let log::LockApplied {
         lock,
         was_locked,
@@ -57,6 +59,7 @@ pub(super) async fn lock(
         sessions,
         known: is_known,
         keys_withdrawn: has_withdrawn_keys,
+        ended_enrollment_tokens,
     })
 }
 
@@ -98,7 +101,7 @@ pub(super) async fn release(
     state: State,
     request: ReleaseFromLockRequest,
 ) -> Result<ReleaseFromLockResponse, Status> {
-    require_people(&state)?;
+    require_level(&state, Feature::People)?;
     let user = with_prefix(&request.user);
     let before = state.applying_lock(&user).cloned().unwrap_or_default();
     service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;

@@ -2,6 +2,7 @@
 
 mod access;
 mod agent;
+mod announced_ca;
 mod client_secrets;
 mod clusters;
 pub(crate) mod directories;
@@ -14,18 +15,19 @@ mod users;
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
 use muster_proto::v1::{
-    ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
-    CreateEnrollmentTokenResponse, DecideRemovalsRequest, DecideRemovalsResponse,
-    DescribeLockRequest, DescribeLockResponse, DescribeUserRequest, DescribeUserResponse,
-    EnrollRequest, EnrollResponse, ForgetUsersRequest, ForgetUsersResponse, GetAccessRequest,
-    GetAccessResponse, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
-    ListDirectoriesRequest, ListDirectoriesResponse, ListEnrollmentTokensRequest,
-    ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse, ListPoliciesRequest,
-    ListPoliciesResponse, ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse,
-    PlanRequest, PlanResponse, PolicyPlan, ReleaseFromLockRequest, ReleaseFromLockResponse,
-    RemovePolicyRequest, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
-    RotateSecretsRequest, RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest,
-    UnlockUserResponse, management_server,
+    AnnounceCaRequest, AnnounceCaResponse, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
+    CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, DecideRemovalsRequest,
+    DecideRemovalsResponse, DescribeCaRequest, DescribeCaResponse, DescribeLockRequest,
+    DescribeLockResponse, DescribeUserRequest, DescribeUserResponse, EnrollRequest, EnrollResponse,
+    ForgetUsersRequest, ForgetUsersResponse, GetAccessRequest, GetAccessResponse,
+    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListDirectoriesRequest,
+    ListDirectoriesResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
+    ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
+    ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse, PlanRequest,
+    PlanResponse, PolicyPlan, ReleaseFromLockRequest, ReleaseFromLockResponse, RemovePolicyRequest,
+    RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
+    RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
+    management_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::{Call, StateRead};
@@ -100,6 +102,7 @@ methods! {
         list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
         decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
         rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
+        announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
     }
     reads {
         list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse: enrollment::list_tokens;
@@ -110,6 +113,7 @@ methods! {
         list_users(ListUsersRequest) -> ListUsersResponse: users::list;
         describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
         get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse: clusters::license_delivery;
+        describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
     }
 }
 
@@ -145,4 +149,14 @@ fn require_management(state: &State) -> Result<(), Status> {
     Err(Status::failed_precondition(
         "the management of clusters starts when all voters run this release: retry later",
     ))
+}
+
+fn require_level(state: &State, feature: Feature) -> Result<(), Status> {
+    if state.has(feature) {
+        return Ok(());
+    }
+    let level = feature.level();
+    Err(Status::failed_precondition(format!(
+        "this needs feature level {level}: first upgrade all replicas"
+    )))
 }

@@ -23,18 +23,11 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::locks::{lock_message, with_prefix};
-use super::{ManagementService, View, access, directories};
+use super::{ManagementService, View, access, directories, require_level};
 
 const PAGE_MAX: usize = 500;
 /// A page ends with the account that exceeds this size.
 const PAGE_BYTES_TARGET: usize = 1 << 20;
-
-pub(super) fn require_people(state: &State) -> Result<(), Status> {
-    if state.has(Feature::People) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition("this needs feature level 5: first upgrade all replicas"))
-}
 
 fn account_message(state: &State, account: &Account) -> UserAccount {
     let key = AccountRef::of_row(account);
@@ -185,7 +178,7 @@ pub(super) async fn forget(
     state: State,
     request: ForgetUsersRequest,
 ) -> Result<ForgetUsersResponse, Status> {
-    require_people(&state)?;
+    require_level(&state, Feature::People)?;
     let command = ForgetAccounts { connector_id: request.connector.clone() };
     let counted = service.admission.search(&call, move |search| {
         let accounts = search.scan(state.identity().sign_ins().accounts.iter());

@@ -100,6 +100,9 @@ struct LoginArgs {
     /// Also create the OIDC client `ID-console` for Pachyderm's Console, with this redirect URI.
     #[arg(long, value_name = "URI", value_parser = redirect_uri)]
     console_redirect: Option<String>,
+    /// Instead of a generated one.
+    #[arg(skip)]
+    console_secret: Option<String>,
     /// Replace a login that uses another identity provider or another OIDC client.
     #[arg(long)]
     replace_login: bool,
@@ -260,7 +263,9 @@ impl Enrollment<'_> {
             [(CA, "--ca-cert", &self.server), (CLUSTER_CA, "--cluster-ca-cert", &self.pachd.0)];
         sides.into_iter().filter_map(|(name, flag, side)| match &side.roots {
             TrustedCertificates::Pem(pem) => Some((name, flag, pem.as_str())),
-            TrustedCertificates::System | TrustedCertificates::Pinned(_) => None,
+            TrustedCertificates::System
+            | TrustedCertificates::SystemAnd(_)
+            | TrustedCertificates::Pinned(_) => None,
         })
     }
 

@@ -8,6 +8,7 @@ use muster_proto::v1::{
     ClusterFilter, DescribeRequest, EnrollAction, EnrollClient, EnrollRequest, EnrollResponse,
     FleetCluster, ListRequest,
 };
+use muster_views::enrollment::console_client;
 use muster_views::fleet::is_managed;
 use tonic::Code;
 
@@ -426,9 +427,12 @@ impl Enrollment<'_> {
 
     fn console_client(&self) -> Result<Option<EnrollClient>, Failure> {
         let Some(redirect) = self.args.login.console_redirect.clone() else { return Ok(None) };
+        let given_secret = self.args.login.console_secret.clone();
         Ok(Some(EnrollClient {
-            id: format!("{}-console", self.args.id),
-            secret: self.folder.read(CONSOLE_SECRET)?.unwrap_or_else(entropy::client_secret),
+            id: console_client(&self.args.id),
+            secret: given_secret
+                .or(self.folder.read(CONSOLE_SECRET)?)
+                .unwrap_or_else(entropy::client_secret),
             redirect_uris: vec![redirect],
             ..EnrollClient::default()
         }))

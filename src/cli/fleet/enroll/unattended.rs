@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use muster_base::net::address::Address;
+use muster_base::net::dial::TrustedCertificates;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_state::secret::token_digest;
-use muster_views::enrollment::ID_PLACEHOLDER;
+use muster_views::enrollment::{CONSOLE_CALLBACK, ID_PLACEHOLDER};
 
 use super::folder::{CREDENTIALS, Folder};
 use super::plan::default_redirect;
@@ -25,12 +26,26 @@ const FIRST_ATTEMPT: &str = "first-attempt";
 /// The file with the address for users at the last complete enrollment.
 const USER_ADDRESS: &str = "user-address";
 
+/// Where `pachctl port-forward` serves Console. Pachyderm's chart expects that without its proxy.
+const FORWARDED_CONSOLE: &str = "http://localhost:4000";
+
 /// Where users reach a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterUrl {
     address: Address,
+    /// The URL of Pachyderm's proxy; none if users reach pachd itself.
+    proxy: Option<String>,
+}
+
+impl ClusterUrl {
     /// None if pachd serves its login on the default port.
-    redirect: Option<String>,
+    fn redirect(&self) -> Option<String> {
+        self.proxy.as_ref().map(|proxy| format!("{proxy}/authorization-code/callback"))
+    }
+
+    fn console_redirect(&self) -> String {
+        format!("{}{CONSOLE_CALLBACK}", self.proxy.as_deref().unwrap_or(FORWARDED_CONSOLE))
+    }
 }
 
 impl FromStr for ClusterUrl {
@@ -42,14 +57,21 @@ impl FromStr for ClusterUrl {
         let text = text.trim().trim_end_matches('/');
         let address: Address = text.parse().map_err(|_| invalid)?;
         if text.starts_with("grpc://") || text.starts_with("grpcs://") {
-            return Ok(ClusterUrl { address, redirect: None });
+            return Ok(ClusterUrl { address, proxy: None });
         }
 
         Ok(ClusterUrl {
             address: Address::of_url(text).ok_or(invalid)?,
-            redirect: Some(format!("{text}/authorization-code/callback")),
+            proxy: Some(text.to_owned()),
         })
     }
+}
+
+/// The OIDC client of Pachyderm's Console. The operator chooses the secret, because Console needs it too.
+#[derive(Debug)]
+pub struct ConsoleLogin {
+    pub secret_file: PathBuf,
+    pub redirect: Option<String>,
 }
 
 #[derive(Debug)]
@@ -57,11 +79,11 @@ pub struct UnattendedEnrollment {
     pub id: String,
     /// The addresses of Muster, separated by commas. pachd gets the first one.
     pub server: String,
-    pub ca_cert: Option<PathBuf>,
     pub cluster: Address,
     pub cluster_ca_cert: Option<PathBuf>,
     pub url: ClusterUrl,
     pub redirect: Option<String>,
+    pub console: Option<ConsoleLogin>,
     pub replace_login: bool,
     pub enrollment_token_file: PathBuf,
     pub root_token_file: PathBuf,
@@ -118,12 +140,16 @@ impl UnattendedEnrollment {
     }
 
     /// Makes one attempt, which continues after the steps of earlier ones.
-    pub async fn run(&self, invocation: &Invocation) -> Result<Enrolled, Failure> {
+    pub async fn run(
+        &self,
+        roots: TrustedCertificates,
+        invocation: &Invocation,
+    ) -> Result<Enrolled, Failure> {
         if self.id == ID_PLACEHOLDER {
             return Err(Failure::new(format!("replace {ID_PLACEHOLDER} by the ID of the cluster")));
         }
         let root_token = read_token(&self.root_token_file)?;
-        let connection = Connection::to(&self.server, self.ca_cert.clone(), None);
+        let connection = Connection::to(&self.server, None, None).trusting(roots);
         let mut server = connection.connect(invocation).await?;
         // A context on this host must not lend its roles to the agent.
         server.set_token("")?;
@@ -167,7 +193,9 @@ impl UnattendedEnrollment {
             pachd_user_address: Some(self.url.address.clone()),
             enterprise_server_address: Some(server),
             login: LoginArgs {
-                redirect: self.redirect().cloned().or(self.moved_redirect()?),
+                redirect: self.redirect().or(self.moved_redirect()?),
+                console_redirect: self.console_redirect(),
+                console_secret: self.console_secret()?,
                 replace_login: self.replace_login,
                 ..LoginArgs::default()
             },
@@ -192,14 +220,29 @@ impl UnattendedEnrollment {
         Ok((has_login && has_moved).then(|| default_redirect(&self.url.address)))
     }
 
-    fn redirect(&self) -> Option<&String> {
-        self.redirect.as_ref().or(self.url.redirect.as_ref())
+    fn redirect(&self) -> Option<String> {
+        self.redirect.clone().or_else(|| self.url.redirect())
+    }
+
+    fn console_redirect(&self) -> Option<String> {
+        let console = self.console.as_ref()?;
+        Some(console.redirect.clone().unwrap_or_else(|| self.url.console_redirect()))
+    }
+
+    fn console_secret(&self) -> Result<Option<String>, Failure> {
+        self.console.as_ref().map(|console| read_token(&console.secret_file)).transpose()
     }
 
     fn digest(&self, token: &str) -> String {
         let UnattendedEnrollment { id, server, url, replace_login, .. } = self;
-        let redirect = self.redirect().map_or("", String::as_str);
-        let inputs = format!("{token} {id} {server} {} {redirect} {replace_login}", url.address);
+        let redirect = self.redirect().unwrap_or_default();
+        let mut inputs =
+            format!("{token} {id} {server} {} {redirect} {replace_login}", url.address);
+        if let Some(console_redirect) = self.console_redirect() {
+            // If the file is unreadable, the enrollment is due, and names the cause.
+            let secret = self.console_secret().unwrap_or_default().unwrap_or_default();
+            inputs.extend([" ", &console_redirect, " ", &secret]);
+        }
         hex::encode(token_digest(inputs))
     }
 }
@@ -212,8 +255,9 @@ mod tests {
     fn a_url_gives_the_address_and_the_redirect() {
         let proxy: ClusterUrl = "https://a.example/".parse().unwrap();
         assert_eq!(proxy.address.to_string(), "grpcs://a.example:443");
-        assert_eq!(proxy.redirect.unwrap(), "https://a.example/authorization-code/callback");
-        assert_eq!("grpc://a.example:30650".parse::<ClusterUrl>().unwrap().redirect, None);
+        assert_eq!(proxy.redirect().unwrap(), "https://a.example/authorization-code/callback");
+        assert_eq!(proxy.console_redirect(), "https://a.example/oauth/callback/?inline=true");
+        assert_eq!("grpc://a.example:30650".parse::<ClusterUrl>().unwrap().redirect(), None);
         for invalid in ["a.example", "CLUSTER_URL", "https://a.example/console", "https://a:b"] {
             invalid.parse::<ClusterUrl>().unwrap_err();
         }

@@ -8,6 +8,7 @@ use muster_proto::v1::{
     LockUserRequest, UnlockUserRequest, UserLock,
 };
 use muster_text::go_duration;
+use muster_views::enrollment::ended_tokens_text;
 use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -109,6 +110,9 @@ impl UserArgs {
             "{user} is locked; ended at Muster: {} token(s), {} refresh token(s), {} session(s)",
             done.tokens, done.refresh_tokens, done.sessions
         ));
+        if let Some(ended) = ended_tokens_text(&done.ended_enrollment_tokens) {
+            output::write_stderr_line(&format!("warning: {ended}"));
+        }
         if done.keys_withdrawn {
             output::write_stderr_line(
                 "the clusters' signing key was replaced, so they refuse all earlier ID tokens; other users stay signed in",

@@ -65,6 +65,11 @@ impl ScriptLine<'_> {
                 seen_us: Vec::from_iter(self.number("seen").map(|seconds| seconds * 1_000_000)),
                 ..muster_log::RecordRollback::default()
             }),
+            "ca" => Kind::AnnounceCa(muster_log::AnnounceCa {
+                certificates: self.text("pem"),
+                is_public: false,
+                finishes: id == "finish",
+            }),
             "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
             "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
                 user: id,

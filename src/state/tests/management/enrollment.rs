@@ -134,3 +134,16 @@ fn a_new_agent_has_missed_no_heartbeats_before_its_start() {
          history c1 => [Received, Missed, Received]",
     );
 }
+
+#[test]
+fn only_an_administrator_announces_a_ca_and_only_an_announced_one_is_finished() {
+    check(
+        "ca announce pem=new as=member => rejected: NOT_AUTHORIZED robot:member needs CLUSTER_MODIFY_BINDINGS on CLUSTER \"\"
+         ca finish as=root => rejected: FIELD_INVALID finish: no CA is announced
+         ca announce pem=new as=root => done
+         ca cancel as=root => done
+         ca finish as=root => rejected: FIELD_INVALID finish: no CA is announced
+         ca announce pem=new as=root => done
+         ca finish as=root => done",
+    );
+}

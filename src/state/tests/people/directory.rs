@@ -86,6 +86,27 @@ fn a_return_ends_the_lock_of_the_directory_but_not_that_of_an_administrator() {
 }
 
 #[test]
+fn a_directory_only_suspends_reusable_tokens_but_an_administrator_ends_them() {
+    let (mut site, tokens) = Site::with_users(2);
+    site.run("bind user:u0@x clusterAdmin");
+    let admin = &tokens[0];
+    assert_eq!(site.run(&format!("invite lasting for=c1 uses=any as={admin}")), "done");
+    assert_eq!(site.run(&format!("invite once as={admin}")), "done");
+    let invalid = "rejected: ENROLLMENT_TOKEN_INVALID";
+
+    site.find(many(0..1, Absence::Disabled));
+    assert_eq!(site.run("enroll c1 agent=a token=lasting"), invalid);
+    site.find(many(0..1, Absence::None));
+    assert_eq!(site.run("enroll c1 agent=a token=lasting"), "done");
+    assert_eq!(site.run("enroll c2 agent=a token=once"), invalid);
+
+    site.find(many(0..1, Absence::Disabled));
+    site.run("user-lock user:u0@x");
+    site.run("user-unlock user:u0@x");
+    assert_eq!(site.run("enroll c1 agent=a token=lasting"), invalid);
+}
+
+#[test]
 fn a_lost_group_ends_everywhere_unless_a_later_login_has_it() {
     let mut site = Site::new(level::NEWEST);
     let login = Login { groups: &["a".to_owned(), "b".to_owned()], ..Login::ldap("ann", "ann@x") };

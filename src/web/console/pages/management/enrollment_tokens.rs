@@ -164,6 +164,7 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
     let setup = AgentSetup {
         cluster: &token.cluster,
         server,
+        issuer: &created.issuer,
         has_private_ca: visit.get("ca") == "private",
     };
     steps.extend(setup.steps().into_iter().map(|step| (step.explanation, step.to_paste)));

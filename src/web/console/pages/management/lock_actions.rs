@@ -2,6 +2,7 @@
 
 use muster_proto::v1::{GetAccessRequest, GetAccessResponse, LockUserRequest, UnlockUserRequest};
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, USER_PREFIX};
+use muster_views::enrollment::ended_tokens_text;
 use tonic::Status;
 
 use super::api;
@@ -82,8 +83,10 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
             let request = LockUserRequest { user: user.to_owned(), reason };
             let done = api(visit).lock_user(request).await?.into_inner();
             let warning = if done.known { "" } else { " Muster knows no login of this user." };
+            let ended = ended_tokens_text(&done.ended_enrollment_tokens);
+            let ended = ended.map(|text| format!(" Also, {text}.")).unwrap_or_default();
             Ok(format!(
-                "{address} is locked. At Muster, {}, {} and {} have ended.{warning}",
+                "{address} is locked. At Muster, {}, {} and {} have ended.{warning}{ended}",
                 count(done.tokens, "token"),
                 count(done.refresh_tokens, "refresh token"),
                 count(done.sessions, "session")

@@ -1,0 +1,103 @@
+//! The announcement of the next CA, and which clusters are ready for it.
+
+use muster_base::net::server_certificate::ServerVerifier;
+use muster_log::{AnnounceCa, ConditionKind};
+use muster_proto::v1::{
+    AnnounceCaRequest, AnnounceCaResponse, ClusterCa, DescribeCaRequest, DescribeCaResponse,
+};
+use muster_replica::Call;
+use muster_state::State;
+use muster_state::level::Feature;
+use muster_state::management::conditions::Verdict;
+use muster_text::pem;
+use tonic::Status;
+
+use super::{ManagementService, View, require_level};
+
+/// Of the clusters that are ready, and of the others.
+const LISTED_MAX: u64 = 1000;
+
+pub(super) async fn announce(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: AnnounceCaRequest,
+) -> Result<AnnounceCaResponse, Status> {
+    require_level(&state, Feature::AnnouncedCa)?;
+    if request.finish && (request.public || !request.certificates.is_empty()) {
+        return Err(Status::invalid_argument("finish excludes certificates and public"));
+    }
+
+    let certificates = only_certificates(&request.certificates)
+        .map_err(|reason| Status::invalid_argument(format!("invalid certificates: {reason}")))?;
+    let command = AnnounceCa { certificates, is_public: request.public, finishes: request.finish };
+    service.server.management.send(call, command).await?;
+    Ok(AnnounceCaResponse {})
+}
+
+/// A file may also contain the CA's key, which must reach neither the log nor the agents.
+fn only_certificates(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Ok(String::new());
+    }
+    let certificates = pem::certificates_as_pem(text).map_err(|error| error.to_string())?;
+    ServerVerifier::from_pem(&certificates)?;
+    Ok(certificates)
+}
+
+#[expect(
+    clippy::unnecessary_wraps,
+    clippy::trivially_copy_pass_by_ref,
+    reason = "all reads of the service have one signature"
+)]
+pub(super) fn describe(
+    view: &View<'_>,
+    &DescribeCaRequest {}: &DescribeCaRequest,
+) -> Result<DescribeCaResponse, Status> {
+    let Some(announced) = view.state.management().announced_ca() else {
+        return Ok(DescribeCaResponse::default());
+    };
+
+    let mut response = DescribeCaResponse::default();
+    for (id, _) in view.members() {
+        let managed = view.report(id).is_some();
+        let obstacle = obstacle(view, id, announced.revision);
+        let position = if obstacle.is_none() {
+            response.ready += 1;
+            response.ready
+        } else {
+            response.unready += u64::from(managed);
+            response.unmanaged += u64::from(!managed);
+            response.unready + response.unmanaged
+        };
+        if position <= LISTED_MAX {
+            let obstacle = obstacle.unwrap_or_default();
+            response.clusters.push(ClusterCa { id: id.to_owned(), managed, obstacle });
+        }
+    }
+    Ok(DescribeCaResponse { announced: Some(announced), ..response })
+}
+
+fn obstacle(view: &View<'_>, id: &str, revision: u64) -> Option<String> {
+    let Some(report) = view.report(id) else { return Some("it has no agent".to_owned()) };
+
+    // pachd shows whether it trusts the new CA only once Muster uses that, by a failing login.
+    for condition in view.state.conditions(id, view.now)?.all {
+        if let Verdict::Failed(detail) = condition.verdict
+            && [ConditionKind::Agent, ConditionKind::Pachd, ConditionKind::Client]
+                .contains(&condition.kind)
+        {
+            return Some(detail);
+        }
+    }
+
+    let observation = report.observation.clone().unwrap_or_default();
+    match observation.ca_revision {
+        None => Some("its agent is too old to learn a CA".to_owned()),
+        Some(followed) if followed == revision => None,
+        Some(_) if observation.ca_problem.is_empty() => {
+            Some("its agent has not confirmed yet".to_owned())
+        }
+        Some(_) => Some(observation.ca_problem),
+    }
+}

@@ -1,0 +1,84 @@
+//! Tells agents which CAs will sign this server's certificates, so that a new certificate cuts none of
+//! them off.
+//!
+//! An announcement has two steps, each with its own revision. After the first, agents trust the
+//! announced CAs besides their own. After it is *finished*, they trust no others.
+
+use muster_log::{AnnounceCa, AnnouncedCa, Rejection, reply};
+use muster_types::v1;
+
+use super::{ADMINISTRATOR, Management};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::secret::token_digest;
+use crate::{State, limits};
+
+impl ReplicatedCommand for AnnounceCa {
+    /// Whoever has the key of an announced CA can give the agents policies.
+    const ACCESS: AccessRule = ADMINISTRATOR;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("announced CA".to_owned())
+    }
+
+    fn audited_change(&self, _: &State) -> Option<String> {
+        if self.finishes {
+            return Some("finished".to_owned());
+        }
+
+        let mut parts = Vec::new();
+        if !self.certificates.is_empty() {
+            let digest = hex::encode(token_digest(&self.certificates));
+            parts.push(format!("certificates with the digest {digest}"));
+        }
+        if self.is_public {
+            parts.push("public CAs".to_owned());
+        }
+        Some(if parts.is_empty() { "withdrawn".to_owned() } else { parts.join(", ") })
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::AnnouncedCa)?;
+        limits::check_size("certificates", self.certificates.len(), limits::CA_BYTES_MAX)?;
+        let current = state.management.announced_ca.clone().unwrap_or_default();
+        if self.finishes && current.certificates.is_empty() && !current.is_public {
+            return Err(invalid("finish", "no CA is announced"));
+        }
+
+        let wanted = if self.finishes {
+            AnnouncedCa { is_finished: true, ..current.clone() }
+        } else {
+            AnnouncedCa {
+                certificates: self.certificates.clone(),
+                is_public: self.is_public,
+                is_finished: false,
+                revision: current.revision,
+            }
+        };
+        if wanted != current {
+            let revision = state.management.next_revision(state.time);
+            state.management.announced_ca = Some(AnnouncedCa { revision, ..wanted });
+        }
+        Ok(DONE)
+    }
+}
+
+impl Management {
+    pub fn announced_ca(&self) -> Option<v1::AnnouncedCa> {
+        let AnnouncedCa { certificates, is_public, is_finished, revision } =
+            self.announced_ca.clone()?;
+        Some(v1::AnnouncedCa { certificates, public: is_public, finished: is_finished, revision })
+    }
+
+    /// The announcement, if the agent of this cluster can follow it and has not done so yet.
+    pub(super) fn ca_to_follow(&self, id: &str) -> Option<v1::AnnouncedCa> {
+        let followed = self.clusters.report(id)?.observation.as_ref()?.ca_revision?;
+        if followed == self.announced_ca.as_ref()?.revision {
+            return None;
+        }
+        self.announced_ca()
+    }
+}
