@@ -1,7 +1,11 @@
 use muster_proto_generate::{Result, TYPES, builder, compile};
 
 /// Messages with secrets. `lib.rs` implements `Debug` for them.
-const SECRET: &[&str] = &[".muster.v1.SyncRequest", ".muster.v1.SubmitSecretsRequest"];
+const SECRET: &[&str] = &[
+    ".muster.v1.SyncRequest",
+    ".muster.v1.SubmitSecretsRequest",
+    ".muster.v1.SubmitAccessRequest",
+];
 
 fn main() -> Result {
     compile(builder(SECRET), TYPES, &[])

@@ -18,3 +18,10 @@ pub fn within<T: Message>(bytes_max: usize, items: impl Iterator<Item = T>) -> V
     };
     items.take_while(fits).collect()
 }
+
+/// The principal with which an agent administers its cluster.
+pub const AGENT_ROBOT: &str = "robot:muster-agent";
+
+/// One part of a report on access. With the agent's credentials, it fits into the request of a caller
+/// without a token.
+pub const ACCESS_PART_BYTES_MAX: usize = 48 << 10;

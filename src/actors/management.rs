@@ -1,7 +1,8 @@
 //! The management actor owns enrollments, access policies, rotations and the reports of agents.
 //!
 //! Messages: the `SyncRecord` of an agent, and the commands that enroll a cluster, change enrollment
-//! tokens and policies, request and submit new secrets, announce a CA, and record a rollback.
+//! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
+//! access, and record a rollback.
 //! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents.
 //!
 //! A *report* is a `SyncRecord`. After a user is locked, all agents report at once. So reports are
@@ -36,7 +37,7 @@ pub struct ManagementActor {
 
 accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken,
     SetAccessPolicy, RemoveAccessPolicy, ConfirmPolicies, RequestRotation, SubmitSecrets,
-    RecordRollback, AnnounceCa);
+    RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess);
 
 /// Publishes the current revision of the management, which wakes the waiting calls of agents.
 #[derive(Clone, Copy, Message)]

@@ -3,10 +3,8 @@
 use muster_base::net::address::Address;
 use muster_base::net::failover::KnownReplicas;
 use muster_text::parse_error;
+pub use muster_types::sync_report::AGENT_ROBOT as ROBOT;
 use serde::{Deserialize, Serialize};
-
-/// The principal with which the agent administers its cluster.
-pub const ROBOT: &str = "robot:muster-agent";
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentCredentials {

@@ -50,7 +50,8 @@ reply_types! {
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
     EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,
     ConfirmPolicies, UnlockUser, ReleaseFromLock, RecordSyncs, RequestRotation, SubmitSecrets,
-    RecordRollback, AnnounceCa, RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
+    RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess,
+    RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
     ActivateLicense => log::LicenseActivated, only!(LicenseActivated);
     HeartbeatEnterprise, TakeLicenseServerAnswer => log::EnterpriseState, only!(EnterpriseState);
     ConfigureServer => log::ServerConfigured, only!(ServerConfigured);

@@ -252,6 +252,8 @@ commands![
     ConfirmPolicies,
     RecordRollback,
     AnnounceCa,
+    SubmitAccess,
+    RefreshAccess,
     LockUser,
     UnlockUser,
     ReleaseFromLock,

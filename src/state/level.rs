@@ -95,6 +95,8 @@ pub enum Feature {
     AnnouncedCa,
     /// A directory's lock only suspends reusable enrollment tokens, and the record of a lock names them.
     SuspendedTokens,
+    /// Agents report who has access to their clusters, and the role `accessViewer` can be bound.
+    AccessReports,
 }
 
 impl Feature {
@@ -137,7 +139,8 @@ impl Feature {
             | Self::UnsteadyLinks
             | Self::AgentSettings
             | Self::AnnouncedCa
-            | Self::SuspendedTokens => 6,
+            | Self::SuspendedTokens
+            | Self::AccessReports => 6,
         }
     }
 }

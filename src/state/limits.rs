@@ -363,6 +363,13 @@ pub const REUSABLE_TOKEN_BYTES_MAX: usize = 2 << 10;
 
 /// The announced CA certificates. Each has one or two KiB.
 pub const CA_BYTES_MAX: usize = 32 << 10;
+
+/// The report on access of one cluster: about 20,000 bindings.
+pub const ACCESS_REPORT_BYTES_MAX: usize = 1 << 20;
+/// Those of all clusters, which get equal shares. Each replica has them in memory and in its snapshots.
+pub const ACCESS_REPORTS_BYTES_MAX: usize = 256 << 20;
+/// More than the largest report needs, even if its parts are only half full.
+pub const ACCESS_PARTS_MAX: usize = 64;
 pub const REUSABLE_TOKEN_SECONDS_MAX: u64 = 3650 * 24 * 60 * 60;
 
 /// OIDC clients of one cluster, such as one for pachd and one for Console.

@@ -10,7 +10,7 @@ use muster_log::{
     CreateConnector, CreateEnrollmentToken, DeactivateAuth, DeactivateEnterprise, DeclareOutage,
     DeleteClient, DeleteCluster, DeleteConnector, DeleteExpiredTokens, DeleteIdentity,
     EndMaintenance, EndSessions, EnrollCluster, HeartbeatEnterprise, IssueRobotToken, LockUser,
-    ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RemoveAccessPolicy,
+    ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RefreshAccess, RemoveAccessPolicy,
     RemoveLicenseAndClusters, RemoveReceiver, RequestRotation, RestoreToken, RetryDeliveries,
     RevokeEnrollmentToken, RevokeToken, RevokeTokensOf, RotateRootToken, SetAccessPolicy,
     SetClusterAttributes, SetGroups, SetReceiver, StartMaintenance, SubmitSecrets, UnlockPassword,
@@ -62,6 +62,8 @@ pub enum RateClass {
 }
 
 pub const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClusters);
+/// For reading who has access: roles in clusters, users and directories.
+const ACCESS_READ: AccessRule = RefreshAccess::ACCESS;
 /// For reading the state of replicas.
 const OPERATOR_READ: AccessRule = View(P::ClusterDebugDump);
 /// For changing the group; only administrators have this permission.
@@ -150,6 +152,7 @@ pub static RPCS: &[Rpc] = &[
     rpc("/license_v2.API/ListClusters", PermissionIfAuthOn(P::ClusterLicenseListClusters), Denials, USUAL, General),
     rpc("/license_v2.API/ListUserClusters", TokenIfAuthOn, Denials, USUAL, General),
     rpc("/license_v2.API/UpdateCluster", UpdateCluster::ACCESS, Always, USUAL, General),
+    rpc("/muster.v1.Agent/SubmitAccess", Open, Denials, SMALL, Heartbeat),
     rpc("/muster.v1.Agent/SubmitSecrets", SubmitSecrets::ACCESS, Always, SMALL, Heartbeat),
     rpc("/muster.v1.Agent/Sync", Open, Denials, SMALL, Heartbeat),
     rpc("/muster.v1.Audit/Export", PermissionIfAuthOn(P::ClusterGetPachdLogs), Denials, USUAL, General),
@@ -175,18 +178,20 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Management/DecideRemovals", LockUser::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/DescribeCa", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/DescribeLock", FLEET_READ, Denials, USUAL, General),
-    rpc("/muster.v1.Management/DescribeUser", LockUser::ACCESS, Denials, USUAL, General),
+    rpc("/muster.v1.Management/DescribeUser", ACCESS_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/Enroll", EnrollCluster::ACCESS, Always, SMALL, General),
     rpc("/muster.v1.Management/ForgetUsers", LockUser::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/GetAccess", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/GetLicenseDelivery", FLEET_READ, Denials, USUAL, General),
-    rpc("/muster.v1.Management/ListDirectories", LockUser::ACCESS, Denials, USUAL, General),
+    rpc("/muster.v1.Management/ListAccess", ACCESS_READ, Denials, USUAL, General),
+    rpc("/muster.v1.Management/ListDirectories", ACCESS_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/ListEnrollmentTokens", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/ListLocks", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/ListPolicies", FLEET_READ, Denials, USUAL, General),
-    rpc("/muster.v1.Management/ListUsers", LockUser::ACCESS, Denials, USUAL, General),
+    rpc("/muster.v1.Management/ListUsers", ACCESS_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/LockUser", LockUser::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/Plan", SetClusterAttributes::ACCESS, Denials, POLICIES, General),
+    rpc("/muster.v1.Management/RefreshAccess", RefreshAccess::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/ReleaseFromLock", LockUser::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/RemovePolicy", RemoveAccessPolicy::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/RevokeEnrollmentToken", RevokeEnrollmentToken::ACCESS, Always, USUAL, General),

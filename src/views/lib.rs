@@ -7,6 +7,7 @@ pub mod fleet;
 pub mod group_health;
 pub mod label;
 pub mod management;
+pub mod review;
 pub mod shell;
 pub mod urgency;
 pub mod users;

@@ -3,6 +3,7 @@
 use muster_proto::v1::{DescribeUserResponse, UserAccount};
 
 use crate::directory::TimeFormat;
+use crate::shell::quote;
 
 /// `CONNECTOR:USER_ID`.
 pub fn account_name(account: &UserAccount) -> String {
@@ -17,6 +18,31 @@ pub fn account_state(account: &UserAccount) -> &'static str {
     } else {
         "active"
     }
+}
+
+/// Why the person cannot sign in, or else where to look further.
+fn sign_in(user: &DescribeUserResponse) -> String {
+    if user.lock.is_some() {
+        return "refused, because of the lock".to_owned();
+    }
+    let usable = user.accounts.iter().filter(|account| !account.connector_deleted);
+    let newest = usable.max_by_key(|account| account.last_login_at.map(|time| time.seconds));
+    let Some(account) = newest else {
+        if user.accounts.is_empty() {
+            return "not refused by Muster".to_owned();
+        }
+        return "possible only through another connector, because the one used so far is deleted"
+            .to_owned();
+    };
+
+    let mut command = format!("muster idp check-connector {}", quote(&account.connector));
+    let mut subject = "the identity provider";
+    if ["ldap", "atlassian-crowd"].contains(&account.connector_type.as_str()) {
+        let name = account.other_names.first().unwrap_or(&account.address);
+        command.extend([" --user ", &quote(name)]);
+        subject = "the directory about this person";
+    }
+    format!("not refused by Muster; with the role idpAdmin, {command} asks {subject}")
 }
 
 /// Names and values of what concerns all accounts of the person. A value may be empty.
@@ -36,6 +62,7 @@ pub fn fields(user: &DescribeUserResponse, format: TimeFormat<'_>) -> Vec<(&'sta
         ("addresses", addresses.join(", ")),
         ("other names", names.join(", ")),
         ("lock", lock.unwrap_or_default()),
+        ("sign-in", sign_in(user)),
         ("roles at Muster", user.roles.join(", ")),
         ("browser sessions", user.sessions.to_string()),
         ("refresh tokens", user.refresh_tokens.to_string()),

@@ -30,7 +30,13 @@ impl CaFollower {
 
         let trust = self.trust.after(announced);
         let trial = self.dialer.with_roots(trust.roots()).connect(server, TRIAL_TIMEOUT).await;
-        trial.map_err(|status| format!("the agent would lose Muster: {}", status.message()))?;
+        if let Err(status) = trial {
+            return Err(format!(
+                "the agent would lose Muster, so it keeps its CAs; first change the certificate, or \
+                 announce again: {}",
+                status.message()
+            ));
+        }
 
         supervisor::blocking(move || trust.save()).await.map_err(|error| error.to_string())
     }

@@ -21,9 +21,13 @@ use muster_pachyderm::enterprise_v2::{
     ActivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
 };
 use muster_types::v1::agent_client::AgentClient;
-use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
+use muster_types::v1::{SubmitAccessRequest, SubmitSecretsRequest, SyncRequest, SyncResponse};
 use parking_lot::Mutex;
+use prost::Message;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Response, Status};
+use tonic_prost::ProstCodec;
 
 use super::{Binding, Cluster, SYNC_WAIT, Server};
 use crate::pachd::{Pachd, database_problem, is_database_error, shows_active_auth};
@@ -33,6 +37,9 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for a request, in addition to the time for which it asks the server to wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// pachd looks up the size and the permissions of each repo that it lists.
+const LIST_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A connection that is opened on demand, and again after a failure.
 pub(super) struct Connection {
@@ -88,6 +95,18 @@ impl Connection {
         Ok(AuthClient::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
+    async fn binding_on(&self, resource: Resource) -> Result<Binding, Status> {
+        let request = self.request(auth::GetRoleBindingRequest { resource: Some(resource) });
+        let mut client = self.auth_client().await?;
+        let response = self.call(client.get_role_binding(request)).await?;
+
+        let mut binding = Binding::new();
+        for (principal, entry) in response.binding.unwrap_or_default().entries {
+            binding.insert(principal, entry.roles.into_keys().collect());
+        }
+        Ok(binding)
+    }
+
     async fn call<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
@@ -120,6 +139,60 @@ impl Connection {
             *self.channel.lock() = None;
         }
         Err(status)
+    }
+}
+
+/// The requests that only the report on access needs.
+impl Connection {
+    pub(super) async fn submit_access(&self, request: SubmitAccessRequest) -> Result<(), Status> {
+        let mut client = AgentClient::new(self.channel().await?);
+        self.call(client.submit_access(request)).await.map(drop)
+    }
+
+    /// `project` is empty before version 2.5.
+    pub(super) async fn repo_binding(&self, project: &str, repo: &str) -> Result<Binding, Status> {
+        let name = if project.is_empty() { repo.to_owned() } else { format!("{project}/{repo}") };
+        self.binding_on(Resource { r#type: ResourceType::Repo.into(), name }).await
+    }
+
+    pub(super) async fn members(&self, group: &str) -> Result<Vec<String>, Status> {
+        let request = self.request(auth::GetUsersRequest { group: group.to_owned() });
+        let mut client = self.auth_client().await?;
+        match self.call(client.get_users(request)).await {
+            Ok(response) => Ok(response.usernames),
+            // pachd knows a group only once a member has signed in.
+            Err(status) if status.message().contains("not found") => Ok(Vec::new()),
+            Err(status) => Err(status),
+        }
+    }
+
+    pub(super) async fn robot_tokens(&self) -> Result<Vec<auth::TokenInfo>, Status> {
+        let request = self.request(auth::ExtractAuthTokensRequest {});
+        let mut client = self.auth_client().await?;
+        Ok(self.call(client.extract_auth_tokens(request)).await?.tokens)
+    }
+
+    /// All messages of a method that responds with a stream.
+    pub(super) async fn list<Q: Message + 'static, R: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        question: Q,
+    ) -> Result<Vec<R>, Status> {
+        let mut client = Grpc::new(self.channel().await?);
+        let request = self.request(question);
+        let listing = async {
+            client.ready().await.map_err(|_| Status::unavailable("the connection has closed"))?;
+            let path = PathAndQuery::from_static(path);
+            let response = client.server_streaming(request, path, ProstCodec::default()).await?;
+            let mut stream = response.into_inner();
+
+            let mut messages = Vec::new();
+            while let Some(message) = stream.message().await? {
+                messages.push(message);
+            }
+            Ok(Response::new(messages))
+        };
+        self.call_within(LIST_TIMEOUT, listing).await
     }
 }
 
@@ -202,16 +275,7 @@ impl Cluster for Connection {
     }
 
     async fn binding(&self, project: &str) -> Result<Binding, Status> {
-        let request =
-            self.request(auth::GetRoleBindingRequest { resource: Some(resource(project)) });
-        let mut client = self.auth_client().await?;
-        let response = self.call(client.get_role_binding(request)).await?;
-
-        let mut binding = Binding::new();
-        for (principal, entry) in response.binding.unwrap_or_default().entries {
-            binding.insert(principal, entry.roles.into_keys().collect());
-        }
-        Ok(binding)
+        self.binding_on(resource(project)).await
     }
 
     async fn set_roles(

@@ -4,11 +4,13 @@
 //! The *record* is what the agent keeps on disk. Three loops work on it independently: one syncs
 //! with Muster, one applies locks, and one applies the *settings*, which are everything else. So a
 //! slow pachd does not delay a report, many roles do not delay a lock, and everything stays in
-//! force while Muster is away. One pass of a loop is a *round*.
+//! force while Muster is away. One pass of a loop is a *round*. Two further loops follow an announced
+//! CA, and report who has access.
 //!
 //! A *lock* keeps a user out of the cluster. The *observation* is what the agent has last read from
 //! pachd, and is a part of each report.
 
+mod access;
 mod announced_ca;
 mod apply;
 mod grpc;
@@ -32,7 +34,8 @@ use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
 use muster_base::secrets::entropy;
 use muster_types::v1::{
-    AnnouncedCa, ClusterObservation, IssuerChange, SyncReport, SyncRequest, SyncResponse,
+    AccessReading, AccessRequest, AnnouncedCa, ClusterObservation, IssuerChange, SyncReport,
+    SyncRequest, SyncResponse,
 };
 pub use policies::Binding;
 pub use record::ManagementRecord;
@@ -41,6 +44,7 @@ use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
+use self::access::AccessReporter;
 use self::announced_ca::CaFollower;
 use self::apply::GroupCheck;
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
@@ -118,6 +122,9 @@ struct Shared {
     announced_ca: Option<AnnouncedCa>,
     /// Why the agent cannot follow it.
     ca_problem: Option<String>,
+    /// None until a server has asked for a report on access.
+    access_request: Option<AccessRequest>,
+    access_reading: AccessReading,
 }
 
 impl Shared {
@@ -129,6 +136,7 @@ impl Shared {
             locks_problem: first_problem(&[Task::Store, Task::Locks, Task::Sweep]),
             policies_problem: first_problem(&[Task::Store, Task::Policies, Task::Groups]),
             ca_problem: self.ca_problem.clone().unwrap_or_default(),
+            access: Some(self.access_reading.clone()),
             ..observation
         });
         let problem = self.problems.values().next().cloned().unwrap_or_default();
@@ -145,6 +153,8 @@ pub struct Manager {
     enrolls_itself: bool,
     /// None in simulations, which have no TLS.
     ca_follower: Option<CaFollower>,
+    /// None in simulations.
+    access_reporter: Option<AccessReporter>,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -174,6 +184,7 @@ impl Manager {
             settings_problem: SettingsProblem::default(),
             enrolls_itself: false,
             ca_follower: None,
+            access_reporter: None,
             credentials,
             server,
             cluster,
@@ -198,6 +209,10 @@ impl Manager {
         let dialer = ServerDialer::new(options);
         let server = grpc::Connection::to_muster(credentials.server.clone(), dialer.clone());
         let cluster = grpc::Connection::to_pachd(pachd.clone());
+        let access_reporter = AccessReporter {
+            pachd: grpc::Connection::to_pachd(pachd.clone()),
+            muster: grpc::Connection::to_muster(credentials.server.clone(), dialer.clone()),
+        };
         let manager = Manager::new(
             credentials,
             record,
@@ -211,6 +226,7 @@ impl Manager {
             settings_problem: options.settings_problem.clone(),
             enrolls_itself: options.enrolls_itself,
             ca_follower: Some(CaFollower { trust: options.trust.clone(), dialer }),
+            access_reporter: Some(access_reporter),
             ..manager
         })
     }
@@ -239,6 +255,7 @@ impl Manager {
                 wait: if is_acknowledged { SYNC_WAIT.try_into().ok() } else { None },
                 group: shared.record.group.clone(),
                 state_time: shared.server_state_time,
+                access_request: Some(shared.access_request.unwrap_or_default().revision),
             };
             (report, is_acknowledged, request)
         };
@@ -266,6 +283,7 @@ impl Manager {
         self.shared.send_modify(|shared| {
             shared.issuer_change.clone_from(&response.issuer_change);
             shared.announced_ca.clone_from(&response.announced_ca);
+            shared.access_request = response.access;
             shared.server_state_time = response.state_time;
             shared.wants_heartbeat = response.wants_heartbeat;
             if !response.wants_heartbeat {

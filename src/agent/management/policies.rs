@@ -244,6 +244,11 @@ impl Policies {
         grants
     }
 
+    /// Whether the role, if it exists, counts as bound by the agent.
+    pub(super) fn has_bound(&self, grant: &Grant) -> bool {
+        self.0.get(grant).is_some_and(Tracked::counts_as_bound)
+    }
+
     pub(super) fn claim<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
         for grant in grants {
             self.0.entry(grant.clone()).or_default().origin = Some(Origin::Claimed);

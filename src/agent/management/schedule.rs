@@ -67,6 +67,7 @@ impl Manager {
             self.repeat(lock_interval, locks_input, || self.round_of_locks(paces)),
             self.repeat(settings_interval, settings_input, || self.round_of_settings(paces)),
             self.repeat(settings_interval, ca_input, || self.follow_announced_ca()),
+            self.keep_reporting_access(),
         );
     }
 

@@ -1,5 +1,7 @@
 //! Checks of who can use Muster and its clusters.
 
+use muster_config::Config;
+use muster_log::OidcConfig;
 use muster_proto::v1::DoctorFinding;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
@@ -81,6 +83,9 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     };
 
     let uses_own_provider = state.identity().config().is_some_and(|own| own.issuer == login.issuer);
+    if uses_own_provider && let Some(finding) = outdated_redirect(login, config) {
+        return vec![finding];
+    }
     if !uses_own_provider || !state.identity().connectors().is_empty() {
         return Vec::new();
     }
@@ -89,6 +94,29 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
         return vec![advice(text, "Add one to IDP_CONNECTORS (in Helm, identity.connectors).", "")];
     }
     vec![advice(text, "Add your identity provider.", "muster idp create-connector --config FILE")]
+}
+
+/// A new issuer moves the logins of clusters, but not the redirect of Muster's own login.
+fn outdated_redirect(login: &OidcConfig, config: &Config) -> Option<DoctorFinding> {
+    // Without the shared port, logins may end at another host on purpose.
+    config.shared_listen?;
+    let origin = |url: &str| url.split('/').take(3).collect::<Vec<_>>().join("/");
+    let wanted = origin(&login.issuer);
+    if origin(&login.redirect_uri) == wanted {
+        return None;
+    }
+    Some(advice(
+        &format!(
+            "Logins to Muster end at {}, but its issuer is at {wanted}.",
+            origin(&login.redirect_uri)
+        ),
+        "If the host name has changed, move the login before the previous name ends.",
+        &format!(
+            "muster auth activate --enterprise --issuer {} --redirect {}",
+            quote(&login.issuer),
+            quote(&format!("{wanted}/authorization-code/callback"))
+        ),
+    ))
 }
 
 pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {

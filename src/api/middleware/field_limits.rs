@@ -45,6 +45,8 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.EnrollmentToken.labels", limits::LABELS_MAX, "labels"),
     (".muster.v1.EventsRequest.types", FILTER_ITEMS_MAX, "event types in a filter"),
     (".muster.v1.LeaderPreference.regions", 1024, "preferred regions"),
+    (".muster.v1.ListAccessRequest.principals", FILTER_ITEMS_MAX, "principals in a filter"),
+    (".muster.v1.ListAccessRequest.roles", FILTER_ITEMS_MAX, "roles in a filter"),
     (".muster.v1.MaintenanceWindow.clusters", FILTER_ITEMS_MAX, "IDs of a maintenance"),
     (".muster.v1.NotificationReceiver.email_to", limits::RECEIVER_RECIPIENTS_MAX, "recipients"),
     (".muster.v1.NotificationReceiver.regions", limits::RECEIVER_REGIONS_MAX, "regions of a receiver"),

@@ -26,20 +26,20 @@ impl Poll<'_> {
     /// Returns the first response that `is_done` accepts, or the last one after the limit.
     pub(crate) async fn until<T>(
         &self,
-        server: Server,
+        server: &Server,
         fetch: impl AsyncFn(&Server) -> Result<T, Status>,
         is_done: impl Fn(&T) -> bool,
     ) -> Result<T, Failure> {
         let started = Instant::now();
         let mut pause = PAUSE_MIN;
         loop {
-            let response = with_timeout(REQUEST_TIMEOUT, fetch(&server)).await;
+            let response = with_timeout(REQUEST_TIMEOUT, fetch(server)).await;
             let is_late = self.invocation.deadline.is_some_and(|it| it <= Instant::now() + pause);
             let is_over = is_late || started.elapsed() >= self.limit;
             match response {
                 Ok(response) if is_over || is_done(&response) => return Ok(response),
                 Err(status) if is_over || !is_temporary(&status) => {
-                    return Err(request_failure(&server, self.failure, &status));
+                    return Err(request_failure(server, self.failure, &status));
                 }
                 Ok(_) | Err(_) => (),
             }

@@ -1,19 +1,25 @@
 //! `muster fleet access`.
 
+use std::time::Duration;
+
 use clap::Args;
 use muster_proto::v1::{
     AccessGrant, BoundRole, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
+    ListAccessRequest, ListRequest,
 };
 use muster_state::auth::principal::USER_PREFIX;
+use muster_text::go_duration;
 use muster_views::management::resource_text;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
-use super::filter::Filter;
+use super::filter::{Filter, Selection};
+use super::list::fetch_page;
 use super::policy_format::policy_json;
+use super::review::{self, ReportedRoles, ReviewFormat};
 use super::{fleet_failure, sample};
-use crate::client::connect::Invocation;
-use crate::client::remote::{Format, Remote};
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 use crate::output::{self, Failure};
@@ -22,29 +28,100 @@ use crate::pachctl::auth::locks::lock_json;
 #[derive(Debug, Args)]
 pub(crate) struct Access {
     /// E-mail address of a user, or `group:NAME` or `robot:NAME`.
-    principal: String,
+    #[arg(required_unless_present = "all")]
+    principal: Option<String>,
+    /// Print the roles of everybody, as the clusters report them.
+    #[arg(long, conflicts_with = "principal")]
+    all: bool,
+    /// Only these roles of the report.
+    #[arg(long, value_name = "ROLE", value_delimiter = ',')]
+    role: Vec<String>,
+    /// Only roles of locked users, administrators outside policies, roles of `allClusterUsers`, and
+    /// robots with a token that never expires.
+    #[arg(long)]
+    findings: bool,
+    /// First have the agents read their clusters again. Otherwise a report can be an hour old.
+    #[arg(long)]
+    refresh: bool,
+    /// How long `--refresh` waits for the agents.
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = go_duration::parse)]
+    wait: Duration,
     /// Only the clusters with these IDs.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     cluster: Vec<String>,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: ReviewFormat,
     #[command(flatten)]
-    remote: Remote,
-    // The last one, as clap continues its heading.
+    connection: Connection,
+    // The last ones, as clap continues their heading.
     #[command(flatten, next_help_heading = "Filter")]
     filter: Filter,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 impl Access {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
-        let filter = Some(ClusterFilter { ids: self.cluster, ..self.filter.to_message() });
-        let request = GetAccessRequest { principal: self.principal, filter };
-        let response = server.call(server.management().get_access(request)).await;
+        let server = self.connection.connect(invocation).await?;
+        let filter = Some(self.cluster_filter(&server).await?);
+        let request = ListAccessRequest {
+            filter: filter.clone(),
+            principals: Vec::from_iter(self.principal.clone()),
+            roles: self.role,
+            findings_only: self.findings,
+            ..ListAccessRequest::default()
+        };
+        if self.refresh {
+            review::refresh(&server, &request, self.wait, invocation).await?;
+        }
+        let principal = match self.principal {
+            Some(principal) if self.output != ReviewFormat::Csv => principal,
+            Some(_) | None => return review::print(&server, request, self.output).await,
+        };
+
+        let question = GetAccessRequest { principal, filter };
+        let response = server.call(server.management().get_access(question)).await;
         let access =
             response.map_err(|status| fleet_failure(&server, "cannot get roles from", &status))?;
-        output::data(&match self.remote.output {
-            Format::Table => access_text(&access),
-            Format::Json => format!("{:#}\n", access_json(&access)),
-        })
+        let reported = ReportedRoles::matching(&server, request).await;
+        if self.output == ReviewFormat::Table {
+            return output::data(&format!("{}\n{}", access_text(&access), reported.text()));
+        }
+        output::data(&format!("{:#}\n", reported.added_to(access_json(&access))))
+    }
+
+    /// The server does not know the filters of a [`Selection`], so these become a list of IDs.
+    async fn cluster_filter(&self, server: &Server) -> Result<ClusterFilter, Failure> {
+        let filter = ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() };
+        let is_selected = self.selection.needs_details() || !self.selection.prefix.is_empty();
+        let has_ids_to_check = self.all && !self.cluster.is_empty();
+        if !is_selected && !has_ids_to_check {
+            return Ok(filter);
+        }
+
+        let mut request = ListRequest { filter: Some(filter), ..ListRequest::default() };
+        let mut ids = Vec::new();
+        loop {
+            let page = fetch_page(server, request.clone()).await?;
+            let selected = page.clusters.into_iter().filter(|it| self.selection.admits(it));
+            ids.extend(selected.map(|cluster| cluster.id));
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+
+        // A report that silently left out a mistyped cluster would look complete.
+        if let Some(missing) = self.cluster.iter().find(|id| !ids.contains(id)) {
+            return Err(
+                Failure::new(format!("no cluster {missing} matches")).hint("muster fleet list")
+            );
+        }
+        if ids.is_empty() {
+            return Err(Failure::new("no cluster matches").hint("muster fleet list"));
+        }
+        Ok(ClusterFilter { ids, ..ClusterFilter::default() })
     }
 }
 
@@ -58,10 +135,9 @@ pub(crate) fn access_text(access: &GetAccessResponse) -> String {
 
     let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
     let header = ["LEFT BEHIND", "ON", "THROUGH", "IN", "REASON"];
-    let leftovers = if rows.is_empty() { String::new() } else { table(header, &rows) + "\n" };
-
-    let note = "Roles that were bound in a cluster itself are not listed.";
-    format!("{}\n{grants}\n{leftovers}{note}\n", principal_properties(access))
+    let leftovers =
+        if rows.is_empty() { String::new() } else { format!("\n{}", table(header, &rows)) };
+    format!("{}\n{grants}{leftovers}", principal_properties(access))
 }
 
 fn principal_properties(access: &GetAccessResponse) -> String {

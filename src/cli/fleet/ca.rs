@@ -7,6 +7,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use muster_proto::v1::{
     AnnounceCaRequest, AnnouncedCa, ClusterCa, DescribeCaRequest, DescribeCaResponse,
 };
+use muster_state::secret::token_digest;
 use muster_text::{file_name, go_duration, pem};
 use serde_json::json;
 use x509_parser::parse_x509_certificate;
@@ -104,7 +105,9 @@ impl Progress {
     ) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let response = server.call(server.management().announce_ca(request)).await;
-        response.map_err(|status| fleet_failure(&server, "cannot announce the CA at", &status))?;
+        response.map_err(|status| {
+            fleet_failure(&server, "cannot change the announcement at", &status)
+        })?;
         self.show(server, invocation).await
     }
 
@@ -114,7 +117,7 @@ impl Progress {
         };
         let failure = "cannot get the announced CA from";
         let poll = Poll { invocation, limit: self.wait, failure };
-        let found = poll.until(server, fetch, |found| found.unready == 0).await?;
+        let found = poll.until(&server, fetch, |found| found.unready == 0).await?;
 
         output::data(&match self.remote.output {
             Format::Table => description(&found),
@@ -122,20 +125,25 @@ impl Progress {
         })?;
         if found.unready > 0 {
             return Err(Failure::new(format!("{} cluster(s) are not ready", found.unready))
-                .hint("remove each reason, and run muster fleet ca status")
+                .hint("if pachd cannot use its issuer, give it the CA and restart it")
+                .hint("muster fleet ca status")
                 .exit(Exit::Degraded));
         }
         Ok(())
     }
 }
 
-/// The subject and the expiry of each announced CA.
+/// The subject, the expiry and the start of the fingerprint of each announced CA.
 fn authorities(announced: &AnnouncedCa) -> Vec<String> {
     let mut names = Vec::new();
     for der in pem::certificates(&announced.certificates).unwrap_or_default() {
         if let Ok((_, certificate)) = parse_x509_certificate(&der) {
+            let fingerprint: String = hex::encode(token_digest(&der)).chars().take(16).collect();
             let end = certificate.validity().not_after.to_datetime().date();
-            names.push(format!("{}, valid until {end}", certificate.subject()));
+            names.push(format!(
+                "{}, valid until {end}, SHA-256 {fingerprint}…",
+                certificate.subject()
+            ));
         }
     }
     if announced.public {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use muster_proto::v1::{ClusterFilter, ClusterState};
+use muster_proto::v1::{ClusterFilter, ClusterState, FleetCluster};
 use muster_text::go_duration;
+use muster_views::fleet::is_managed;
 
 // Not doc comments: clap would print them as descriptions of the commands.
 
@@ -40,6 +41,53 @@ pub(super) struct Filter {
     tier: Vec<String>,
     #[command(flatten)]
     health: HealthFilter,
+}
+
+// Filters that the command applies itself to a list of clusters.
+#[derive(Debug, Default, Args)]
+pub(super) struct Selection {
+    /// Only clusters whose ID starts with this text.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(super) prefix: String,
+    /// Only clusters that never sent a heartbeat.
+    #[arg(long)]
+    silent: bool,
+    /// Only muted clusters; with `--muted=false`, only the others.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    muted: Option<bool>,
+    /// Only clusters that an agent manages; with `--managed=false`, only the others.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    managed: Option<bool>,
+    /// Only clusters that have not fetched the current license.
+    #[arg(long)]
+    license_pending: bool,
+}
+
+impl Selection {
+    /// Whether it asks for more than the prefix of the ID.
+    pub(super) fn needs_details(&self) -> bool {
+        self.silent || self.license_pending || self.muted.is_some() || self.managed.is_some()
+    }
+
+    pub(super) fn admits(&self, cluster: &FleetCluster) -> bool {
+        cluster.id.starts_with(&self.prefix)
+            && (!self.silent || cluster.last_heartbeat.is_none())
+            && self.muted.is_none_or(|muted| cluster.muted == muted)
+            && self.managed.is_none_or(|managed| is_managed(cluster) == managed)
+            && (!self.license_pending || cluster.license_pending)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

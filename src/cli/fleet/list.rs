@@ -4,9 +4,9 @@ use clap::{Args, ValueEnum};
 use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
 };
-use muster_views::fleet::{STATES, is_managed};
+use muster_views::fleet::STATES;
 
-use super::filter::Filter;
+use super::filter::{Filter, Selection};
 use super::format::{FleetFormat, ListFormatter};
 use super::{fleet_failure, watch};
 use crate::client::connect::{Invocation, Server};
@@ -15,33 +15,8 @@ use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only clusters whose ID starts with this text.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: String,
-    /// Only clusters that never sent a heartbeat.
-    #[arg(long)]
-    silent: bool,
-    /// Only muted clusters; with `--muted=false`, only the others.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
-    muted: Option<bool>,
-    /// Only clusters that an agent manages; with `--managed=false`, only the others.
-    #[arg(
-        long,
-        value_name = "BOOL",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
-    managed: Option<bool>,
-    /// Only clusters that have not fetched the current license.
-    #[arg(long)]
-    license_pending: bool,
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     pub(super) filter: Filter,
     /// Order of the clusters. Default: by urgency in tables, otherwise by ID.
@@ -91,8 +66,7 @@ impl List {
         let server = self.connection.connect(invocation).await?;
         let limit = self.limit.unwrap_or(usize::MAX);
         // The server does not know these filters, so they may need more clusters than they print.
-        let filters_locally =
-            self.silent || self.license_pending || self.muted.is_some() || self.managed.is_some();
+        let filters_locally = self.selection.needs_details();
 
         let mut request = self.request();
         let mut formatter = ListFormatter::new(self.output);
@@ -121,7 +95,7 @@ impl List {
             Order::Id => ListOrder::Unspecified,
         };
         ListRequest {
-            id_prefix: self.prefix.clone(),
+            id_prefix: self.selection.prefix.clone(),
             filter: Some(self.filter.to_message()),
             order: order.into(),
             critical_first: self.order() == Order::Urgency,
@@ -140,11 +114,7 @@ impl List {
 
     /// Whether a cluster matches the conditions that are not in the filter.
     pub(super) fn shows(&self, cluster: &FleetCluster) -> bool {
-        cluster.id.starts_with(&self.prefix)
-            && (!self.silent || cluster.last_heartbeat.is_none())
-            && self.muted.is_none_or(|muted| cluster.muted == muted)
-            && self.managed.is_none_or(|managed| is_managed(cluster) == managed)
-            && (!self.license_pending || cluster.license_pending)
+        self.selection.admits(cluster)
     }
 }
 

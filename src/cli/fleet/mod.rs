@@ -27,6 +27,7 @@ mod policy;
 mod policy_format;
 mod report;
 mod report_format;
+pub(crate) mod review;
 mod rotate;
 pub(crate) mod sample;
 mod screen;
@@ -80,7 +81,9 @@ pub(crate) enum Fleet {
     /// Manage access policies, which give roles in all managed clusters that a selector matches.
     #[command(subcommand)]
     Policy(policy::Policy),
-    /// Print which roles the policies give a user in which clusters, and why.
+    /// Print who has which role in which cluster, and why.
+    ///
+    /// With `--all`, the exit code is 7 if the report lacks a cluster or is outdated for one.
     Access(Box<access::Access>),
     /// Replace the secrets of managed clusters and of their OIDC clients, without an interruption.
     ///
@@ -105,7 +108,7 @@ pub(crate) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), F
         Fleet::Delete(command) => Box::pin(command.run(invocation)).await,
         Fleet::EnrollmentToken(command) => Box::pin(command.run(invocation)).await,
         Fleet::Policy(command) => Box::pin(command.run(invocation)).await,
-        Fleet::Access(command) => command.run(invocation).await,
+        Fleet::Access(command) => Box::pin(command.run(invocation)).await,
         Fleet::Ca(command) => Box::pin(command.run(invocation)).await,
         Fleet::RotateSecrets(command) => Box::pin(command.run(invocation)).await,
     }

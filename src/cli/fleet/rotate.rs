@@ -82,7 +82,7 @@ impl RotateSecrets {
             let failure = "the rotation is requested, but its progress cannot be read from";
             let poll = Poll { invocation, limit: wait, failure };
             let waited = poll.until(
-                server,
+                &server,
                 async |it| matching(it, &filter, is_rotating).await,
                 Vec::is_empty,
             );

@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::fleet::fleet_failure;
+use crate::fleet::review::ReportedRoles;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::locks::lock_json;
 
@@ -111,21 +112,38 @@ impl List {
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let request = DescribeUserRequest { user: self.user };
-        let user =
-            server.call(server.management().describe_user(request)).await.map_err(|status| {
-                let failure = fleet_failure(&server, "cannot find the user at", &status);
-                if status.code() == Code::NotFound {
-                    failure.hint("muster user list")
-                } else {
-                    failure
-                }
-            })?;
+        let request = DescribeUserRequest { user: self.user.clone() };
+        let user = match server.call(server.management().describe_user(request)).await {
+            Ok(user) => user,
+            Err(status) => return Err(self.failure(&server, &status).await),
+        };
 
+        let mut principals: Vec<String> =
+            user.access.iter().map(|it| it.principal.clone()).collect();
+        principals.push(self.user);
+        let reported = ReportedRoles::of(&server, principals).await;
         output::data(&match self.remote.output {
-            Format::Table => format::description(&user),
-            Format::Json => format!("{:#}\n", format::description_json(&user)),
+            Format::Table => format!("{}\n{}", format::description(&user), reported.text()),
+            Format::Json => format!("{:#}\n", reported.added_to(format::description_json(&user))),
         })
+    }
+
+    async fn failure(&self, server: &Server, status: &Status) -> Failure {
+        let mut failure = fleet_failure(server, "cannot find the user at", status);
+        if status.code() != Code::NotFound {
+            return failure;
+        }
+
+        if ReportedRoles::of(server, vec![self.user.clone()]).await.has_rows() {
+            failure = failure
+                .cause(
+                    "a cluster knows this address, although it has never signed in through Muster",
+                )
+                .hint(format!("muster fleet access {}", quote(&self.user)));
+        }
+        failure.hint("muster user list").hint(
+            "if the first login fails, an idpAdmin runs muster idp check-connector ID, for LDAP with --user NAME",
+        )
     }
 }
 
@@ -133,8 +151,10 @@ impl Release {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let released = self.account.as_ref().unwrap_or(&self.user).clone();
-        let request =
-            ReleaseFromLockRequest { user: self.user, account: self.account.unwrap_or_default() };
+        let request = ReleaseFromLockRequest {
+            user: self.user.clone(),
+            account: self.account.unwrap_or_default(),
+        };
         let done = server.call(server.management().release_from_lock(request)).await;
         let lock = done
             .map_err(|status| fleet_failure(&server, "cannot release it at", &status))?
@@ -151,6 +171,7 @@ impl Release {
         output::write_stderr_line(
             "roles that are bound to an address stay with it: check them with muster fleet access",
         );
+        ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
         output::data(&match self.remote.output {
             Format::Table => {
                 format!("{released} is released; its earlier owner stays locked as {}\n", lock.user)

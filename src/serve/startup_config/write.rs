@@ -77,8 +77,12 @@ pub(super) async fn environment(
         parts.apply("the OIDC configuration", || apply_oidc_config(server, configuration)).await;
     }
     if let Some(roles) = &environment.cluster_roles {
-        if roles.iter().flat_map(|(_, roles)| roles).any(|role| role == "fleetViewer") {
-            wait_for_feature(server, Feature::FleetViewer).await;
+        let own_roles =
+            [("fleetViewer", Feature::FleetViewer), ("accessViewer", Feature::AccessReports)];
+        for (name, feature) in own_roles {
+            if roles.iter().flat_map(|(_, roles)| roles).any(|role| role == name) {
+                wait_for_feature(server, feature).await;
+            }
         }
         parts.apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
     }

@@ -38,8 +38,13 @@ impl ReplicatedCommand for ModifyRoleBinding {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        let role_set =
-            if state.has(Feature::FleetViewer) { RoleSet::All } else { RoleSet::Pachyderm };
+        let role_set = if state.has(Feature::AccessReports) {
+            RoleSet::All
+        } else if state.has(Feature::FleetViewer) {
+            RoleSet::WithFleetViewer
+        } else {
+            RoleSet::Pachyderm
+        };
         let auth = &mut state.auth;
         auth.require_on()?;
         let resource = require_resource(self.resource.as_ref())?;

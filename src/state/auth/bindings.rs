@@ -139,16 +139,20 @@ pub(crate) enum RoleSet {
     /// Only the roles that Pachyderm has.
     Pachyderm,
     /// Pachyderm's roles and Muster's `fleetViewer`.
+    WithFleetViewer,
+    /// These and `accessViewer`.
     All,
 }
 
 impl RoleSet {
     fn find(self, name: &str) -> Option<&'static Role> {
         let role = roles::role(name)?;
-        if self == RoleSet::Pachyderm && *role == roles::FLEET_VIEWER {
-            return None;
-        }
-        Some(role)
+        let is_excluded = match self {
+            RoleSet::Pachyderm => [&roles::FLEET_VIEWER, &roles::ACCESS_VIEWER].contains(&role),
+            RoleSet::WithFleetViewer => *role == roles::ACCESS_VIEWER,
+            RoleSet::All => false,
+        };
+        if is_excluded { None } else { Some(role) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Pachyderm's seventeen roles, Muster's `fleetViewer`, and their permissions.
+//! Pachyderm's seventeen roles, Muster's `fleetViewer` and `accessViewer`, and their permissions.
 
 use std::fmt;
 
@@ -19,7 +19,8 @@ pub struct Role {
 }
 
 /// All roles, ordered by name.
-pub static ROLES: [&Role; 18] = [
+pub static ROLES: [&Role; 19] = [
+    &ACCESS_VIEWER,
     &CLUSTER_ADMIN,
     &DEBUGGER,
     &FLEET_VIEWER,
@@ -68,6 +69,15 @@ impl PartialEq for Role {
 }
 
 impl Eq for Role {}
+
+/// For auditors and the help desk: reads who has access, and the audit log, but changes nothing.
+pub(super) static ACCESS_VIEWER: Role = Role {
+    name: "accessViewer",
+    includes: &[],
+    adds: &[P::ClusterGetBindings, P::ClusterLicenseListClusters, P::ClusterGetPachdLogs],
+    bindable: &[Cluster],
+    returned_for: &[Cluster],
+};
 
 pub(super) static CLUSTER_ADMIN: Role = Role {
     name: "clusterAdmin",
@@ -346,7 +356,7 @@ mod tests {
             ROLES.iter().map(|role| format!("{role:?} {}", role.permissions().len())).collect();
         assert_eq!(
             counts.join(", "),
-            "clusterAdmin 71, debugger 3, fleetViewer 1, identityAdmin 2, idpAdmin 5, \
+            "accessViewer 3, clusterAdmin 71, debugger 3, fleetViewer 1, identityAdmin 2, idpAdmin 5, \
              licenseAdmin 6, lokiLogReader 1, oidcAppAdmin 5, pachdLogReader 1, projectCreator 1, \
              projectOwner 21, projectViewer 1, projectWriter 2, repoOwner 16, repoReader 9, \
              repoWriter 14, robotUser 1, secretAdmin 4"

@@ -25,7 +25,7 @@ const CONDITIONS: [(Kind, &str, &str); 14] = [
     (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
     (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
     (Kind::Login, "login", "Give the agent --replace-login (in Helm, enrollment.replaceLogin) and a new enrollment token. If you have enrolled the cluster by hand, repeat that with --replace-login."),
-    (Kind::Client, "client", "Check that pachd reaches Muster's issuer and trusts its CA; it reads a new CA only at a restart, so restart it. If that does not help, give the agent a new enrollment token, which repairs the login and its OIDC client. If you have enrolled the cluster by hand, repeat that."),
+    (Kind::Client, "client", "Check that Muster's issuer is spelled correctly, and that pachd reaches it and trusts its CA; it reads a new CA only at a restart, so restart it. If that does not help, give the agent a new enrollment token, which repairs the login and its OIDC client. If you have enrolled the cluster by hand, repeat that."),
     (Kind::LicenseServer, "license-server", "Give the agent an address of Muster that pachd reaches. If you have enrolled the cluster by hand, repeat that with --enterprise-server-address."),
     (Kind::Roles, "roles", "Correct the policy or the role that muster fleet describe lists as drift."),
     (Kind::Settings, "settings", "Correct the addresses or the token that the agent was given, and check that the agent and pachd reach them."),
@@ -87,6 +87,11 @@ impl Conditions {
     /// applied.
     pub fn lock_obstacle(&self) -> Option<&str> {
         self.failure_in_basics_or(&[Kind::Locks, Kind::Login])
+    }
+
+    /// The failure that keeps the agent from reading this cluster.
+    pub fn basic_failure(&self) -> Option<&str> {
+        self.failure_in_basics_or(&[])
     }
 
     pub fn are_locks_applied(&self) -> bool {

@@ -8,6 +8,7 @@
 //! All replicas must apply an entry alike, also during a rolling upgrade. So a branch on a
 //! [`Feature`] keeps the earlier rule until the group has that feature, see [`crate::level`].
 
+pub mod access_reports;
 mod announced_ca;
 mod checks;
 pub mod clusters;
@@ -39,6 +40,7 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
+use self::access_reports::AccessReports;
 use self::clusters::ManagedClusters;
 use self::enrollment_tokens::EnrollmentTokens;
 use self::locks::Locks;
@@ -71,6 +73,7 @@ pub struct Management {
     pub(super) locks: Locks,
     users: KnownUsers,
     announced_ca: Option<AnnouncedCa>,
+    access_reports: AccessReports,
 }
 
 impl Management {
@@ -89,6 +92,10 @@ impl Management {
 
     pub fn enrollment_tokens(&self) -> &EnrollmentTokens {
         &self.enrollment_tokens
+    }
+
+    pub fn access_reports(&self) -> &AccessReports {
+        &self.access_reports
     }
 
     pub fn locks(&self) -> &Locks {

@@ -43,6 +43,7 @@ impl Management {
             .chain(chunks!(users: self.users.iter().cloned()))
             .chain(chunks!(orphaned_locks: self.orphaned_locks.values().cloned()))
             .chain(chunks!(gaps: self.gaps.iter().copied()))
+            .chain(chunks!(access_parts: self.access_reports.parts().cloned()))
             .map(Kind::Management)
     }
 
@@ -51,6 +52,7 @@ impl Management {
         usize::from(self.counters != ManagementCounters::default())
             + self.discarded.len()
             + self.gaps.len()
+            + self.access_reports.parts().count()
             + usize::from(self.announced_ca.is_some())
             + self.orphaned_locks.len()
             + self.clusters.iter().count()
@@ -73,6 +75,7 @@ impl Management {
             orphaned_locks,
             gaps,
             announced_ca,
+            access_parts,
         } = records;
 
         if let Some(counters) = counters {
@@ -100,6 +103,9 @@ impl Management {
         }
         for lock in locks {
             self.locks.set(lock);
+        }
+        for part in access_parts {
+            self.access_reports.add(part);
         }
         for user in users {
             self.users.set(user);

@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 
 use muster_log::{
-    BoundRole, ClusterObservation, ConditionKind, PolicyDrift, Protection, RecordSyncs, Rejection,
-    SyncRecord, SyncReport, reply,
+    AccessReading, BoundRole, ClusterObservation, ConditionKind, PolicyDrift, Protection,
+    RecordSyncs, Rejection, SyncRecord, SyncReport, reply,
 };
 use muster_types::sync_report::{BOUND_ROLES_BYTES_MAX, LOST_LOCKS_BYTES_MAX, within};
 use muster_types::v1;
@@ -214,6 +214,14 @@ impl State {
         if self.has(Feature::AnnouncedCa) {
             record.ca_revision = observation.ca_revision;
             record.ca_problem = stored_form(&observation.ca_problem);
+        }
+        if self.has(Feature::AccessReports) {
+            record.access = observation.access.as_ref().map(|reading| AccessReading {
+                digest: reading.digest,
+                read_at: reading.read_at,
+                request: reading.request,
+                problem: sanitized(&reading.problem, limits::AGENT_PROBLEM_BYTES_MAX),
+            });
         }
         record
     }

@@ -127,6 +127,7 @@ impl State {
             self.management.enrollment_tokens.delete_used_reusable(id, None);
         }
         self.management.clusters.remove(id);
+        self.management.access_reports.remove(id);
     }
 
     /// Marks the time since the backup as discarded. The restore must have moved the time forward.

@@ -119,6 +119,7 @@ impl State {
             issuer_change: self.issuer_change(id),
             state_time: self.time.0,
             announced_ca: management.ca_to_follow(id),
+            access: self.access_request(id),
         })
     }
 

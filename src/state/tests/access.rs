@@ -73,42 +73,42 @@ fn rpcs_accept_only_callers_with_access() {
         let _ = writeln!(table, "{path}: {}", admitted.join(" "));
     }
     expect![[r#"
-        /admin_v2.API/InspectCluster: anonymous every token
-        /auth_v2.API/Activate: anonymous every token
-        /auth_v2.API/Authenticate: anonymous every token
-        /auth_v2.API/Authorize: every token
+        /admin_v2.API/InspectCluster: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/Activate: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/Authenticate: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/Authorize: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /auth_v2.API/Deactivate: clusterAdmin root
         /auth_v2.API/DeleteExpiredAuthTokens: clusterAdmin root
         /auth_v2.API/ExtractAuthTokens: clusterAdmin root
         /auth_v2.API/GetConfiguration: clusterAdmin root
-        /auth_v2.API/GetGroups: every token
+        /auth_v2.API/GetGroups: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /auth_v2.API/GetGroupsForPrincipal: clusterAdmin root
-        /auth_v2.API/GetOIDCLogin: anonymous every token
-        /auth_v2.API/GetPermissions: every token
+        /auth_v2.API/GetOIDCLogin: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/GetPermissions: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /auth_v2.API/GetPermissionsForPrincipal: clusterAdmin root
         /auth_v2.API/GetRobotToken: clusterAdmin robotUser root
-        /auth_v2.API/GetRoleBinding: every token
-        /auth_v2.API/GetRolesForPermission: every token
+        /auth_v2.API/GetRoleBinding: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/GetRolesForPermission: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /auth_v2.API/GetUsers: clusterAdmin root
         /auth_v2.API/ModifyMembers: clusterAdmin root
-        /auth_v2.API/ModifyRoleBinding: every token
+        /auth_v2.API/ModifyRoleBinding: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /auth_v2.API/RestoreAuthToken: clusterAdmin root
-        /auth_v2.API/RevokeAuthToken: every token
+        /auth_v2.API/RevokeAuthToken: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /auth_v2.API/RevokeAuthTokensForUser: clusterAdmin root
         /auth_v2.API/RotateRootToken: clusterAdmin root
         /auth_v2.API/SetConfiguration: clusterAdmin root
         /auth_v2.API/SetGroupsForUser: clusterAdmin root
-        /auth_v2.API/WhoAmI: every token
+        /auth_v2.API/WhoAmI: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /enterprise_v2.API/Activate: (off) clusterAdmin root
         /enterprise_v2.API/Deactivate: (off) clusterAdmin root
         /enterprise_v2.API/GetActivationCode: (off) clusterAdmin root
-        /enterprise_v2.API/GetState: anonymous every token
+        /enterprise_v2.API/GetState: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /enterprise_v2.API/Heartbeat: (off) clusterAdmin root
         /enterprise_v2.API/Pause: (off) clusterAdmin root
-        /enterprise_v2.API/PauseStatus: (off) every token
+        /enterprise_v2.API/PauseStatus: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /enterprise_v2.API/Unpause: (off) clusterAdmin root
-        /grpc.health.v1.Health/Check: anonymous every token
-        /grpc.health.v1.Health/Watch: anonymous every token
+        /grpc.health.v1.Health/Check: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /grpc.health.v1.Health/Watch: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /identity_v2.API/CreateIDPConnector: clusterAdmin idpAdmin root
         /identity_v2.API/CreateOIDCClient: clusterAdmin oidcAppAdmin root
         /identity_v2.API/DeleteAll: clusterAdmin root
@@ -127,47 +127,50 @@ fn rpcs_accept_only_callers_with_access() {
         /license_v2.API/DeleteAll: (off) clusterAdmin root
         /license_v2.API/DeleteCluster: (off) clusterAdmin licenseAdmin root
         /license_v2.API/GetActivationCode: (off) clusterAdmin licenseAdmin root
-        /license_v2.API/Heartbeat: anonymous every token
-        /license_v2.API/ListClusters: (off) clusterAdmin fleetViewer licenseAdmin root
-        /license_v2.API/ListUserClusters: (off) every token
+        /license_v2.API/Heartbeat: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /license_v2.API/ListClusters: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /license_v2.API/ListUserClusters: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /license_v2.API/UpdateCluster: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Agent/SubmitSecrets: anonymous every token
-        /muster.v1.Agent/Sync: anonymous every token
-        /muster.v1.Audit/Export: (off) clusterAdmin debugger pachdLogReader root
-        /muster.v1.Audit/List: (off) clusterAdmin debugger pachdLogReader root
+        /muster.v1.Agent/SubmitAccess: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Agent/SubmitSecrets: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Agent/Sync: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Audit/Export: (off) accessViewer clusterAdmin debugger pachdLogReader root
+        /muster.v1.Audit/List: (off) accessViewer clusterAdmin debugger pachdLogReader root
         /muster.v1.Backup/List: (off) clusterAdmin debugger fleetViewer root
-        /muster.v1.Console/CreateLink: (off) every token
+        /muster.v1.Console/CreateLink: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /muster.v1.Fleet/DeclareOutage: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Describe: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Fleet/EndMaintenance: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Events: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/List: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/Report: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Events: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Report: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Fleet/SetAttributes: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/StartMaintenance: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Summary: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/Watch: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Summary: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Watch: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Incident/Describe: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Incident/List: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Incident/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Incident/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/AnnounceCa: (off) clusterAdmin root
         /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
         /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/DecideRemovals: (off) clusterAdmin root
-        /muster.v1.Management/DescribeCa: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/DescribeLock: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/DescribeUser: (off) clusterAdmin root
-        /muster.v1.Management/Enroll: anonymous every token
+        /muster.v1.Management/DescribeCa: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/DescribeLock: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/DescribeUser: (off) accessViewer clusterAdmin root
+        /muster.v1.Management/Enroll: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /muster.v1.Management/ForgetUsers: (off) clusterAdmin root
-        /muster.v1.Management/GetAccess: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/GetLicenseDelivery: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/ListDirectories: (off) clusterAdmin root
-        /muster.v1.Management/ListEnrollmentTokens: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/ListLocks: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/ListPolicies: (off) clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/ListUsers: (off) clusterAdmin root
+        /muster.v1.Management/GetAccess: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/GetLicenseDelivery: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListAccess: (off) accessViewer clusterAdmin root
+        /muster.v1.Management/ListDirectories: (off) accessViewer clusterAdmin root
+        /muster.v1.Management/ListEnrollmentTokens: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListLocks: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListPolicies: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListUsers: (off) accessViewer clusterAdmin root
         /muster.v1.Management/LockUser: (off) clusterAdmin root
         /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Management/RefreshAccess: (off) accessViewer clusterAdmin root
         /muster.v1.Management/ReleaseFromLock: (off) clusterAdmin root
         /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
         /muster.v1.Management/RevokeEnrollmentToken: (off) clusterAdmin root
@@ -177,7 +180,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
         /muster.v1.Membership/AcceptClock: (off) clusterAdmin root
         /muster.v1.Membership/Configure: (off) clusterAdmin root
-        /muster.v1.Membership/Join: anonymous every token
+        /muster.v1.Membership/Join: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /muster.v1.Membership/MintJoinToken: (off) clusterAdmin root
         /muster.v1.Membership/Promote: (off) clusterAdmin root
         /muster.v1.Membership/ReencryptSecrets: (off) clusterAdmin root
@@ -186,7 +189,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/SetLeaderPreference: (off) clusterAdmin root
         /muster.v1.Membership/SetTimeouts: (off) clusterAdmin root
         /muster.v1.Notification/Check: (off) clusterAdmin root
-        /muster.v1.Notification/List: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Notification/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Notification/Remove: (off) clusterAdmin root
         /muster.v1.Notification/Retry: (off) clusterAdmin root
         /muster.v1.Notification/Set: (off) clusterAdmin root
@@ -209,8 +212,8 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Replica/Status: (off) clusterAdmin debugger fleetViewer root
         /muster.v1.Replica/TransferLeader: (off) clusterAdmin root
         /muster.v1.Restore/Confirm: (off) clusterAdmin root
-        /muster.v1.Restore/Status: (off) clusterAdmin fleetViewer licenseAdmin root
-        /versionpb_v2.API/GetVersion: anonymous every token
+        /muster.v1.Restore/Status: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /versionpb_v2.API/GetVersion: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
     "#]]
     .assert_eq(&table);
 }

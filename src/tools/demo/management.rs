@@ -103,6 +103,11 @@ impl ManagementDemo {
         let leaver_tokens = self.sign_in_everywhere(LEAVER).await?;
         chapter.step(&format!("{} signs in to both clusters through Muster", LEAVER.email()));
 
+        for cluster in &self.clusters {
+            cluster.pachd.work_as(&LEAVER.email());
+        }
+        self.succeed(&format!("fleet access --all --refresh --cluster {}", ids.join(","))).await?;
+
         self.company.provision(LEAVER, Employment::Ended).await?;
         chapter.step("the identity provider deactivates her, and tells Muster through SCIM");
         while self.accepting_clusters(&leaver_tokens) > 0 {

@@ -1,5 +1,5 @@
 //! A stand-in for a pachd 2.12. It has only what an enrollment and an agent use: tokens, role
-//! bindings and the login settings, in memory.
+//! bindings, one repo and the login settings, in memory.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,6 +15,7 @@ use muster_cli::output::Failure;
 use muster_pachyderm::admin_v2::ClusterInfo;
 use muster_pachyderm::auth_v2 as auth;
 use muster_pachyderm::auth_v2::{OidcConfig, RoleBinding, Roles};
+use muster_pachyderm::pfs_v2::Project;
 use muster_pachyderm::versionpb_v2::Version;
 use parking_lot::Mutex;
 use prost::Message;
@@ -35,6 +36,22 @@ use super::browser::{Browser, Landing, parameter};
 
 const ROOT: &str = "pach:root";
 const ADMIN: &str = "clusterAdmin";
+const PROJECT: &str = "default";
+const REPO: &str = "images";
+
+#[derive(Clone, Message)]
+struct RepoInfo {
+    #[prost(message, optional, tag = "1")]
+    repo: Option<Repo>,
+}
+
+#[derive(Clone, Message)]
+struct Repo {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(message, optional, tag = "3")]
+    project: Option<Project>,
+}
 
 /// Serves until it is dropped.
 pub(super) struct StandIn {
@@ -48,7 +65,7 @@ struct State {
     deployment_id: String,
     /// The owner of each token; empty while auth is off.
     tokens: BTreeMap<String, String>,
-    /// By project; the empty name is the cluster.
+    /// By the name of a project or repo; the empty name is the cluster.
     bindings: BTreeMap<String, RoleBinding>,
     login: OidcConfig,
 }
@@ -61,7 +78,8 @@ impl StandIn {
         let services = Server::builder()
             .add_service(Api::<0>(Arc::clone(&state)))
             .add_service(Api::<1>(Arc::clone(&state)))
-            .add_service(Api::<2>(Arc::clone(&state)));
+            .add_service(Api::<2>(Arc::clone(&state)))
+            .add_service(Api::<3>(Arc::clone(&state)));
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let mut server = JoinSet::new();
         server.spawn(services.serve_with_incoming(incoming));
@@ -105,6 +123,19 @@ impl StandIn {
         let email = user.get("email").and_then(Value::as_str);
         let email = email.ok_or_else(|| Failure::new("the provider names no e-mail address"))?;
         Ok(Some(self.state.lock().issue(&format!("user:{email}"))))
+    }
+
+    /// What people do at a cluster without telling Muster: a user owns the repo, and has made a robot
+    /// token that reads it for ever.
+    pub(super) fn work_as(&self, email: &str) {
+        let mut state = self.state.lock();
+        state.issue("robot:nightly");
+        let binding = state.bindings.entry(format!("{PROJECT}/{REPO}")).or_default();
+        let owner = format!("user:{email}");
+        for (principal, role) in [(owner.as_str(), "repoOwner"), ("robot:nightly", "repoReader")] {
+            let roles = [(role.to_owned(), true)].into();
+            binding.entries.insert(principal.to_owned(), Roles { roles });
+        }
     }
 
     /// Whether the cluster accepts this token.
@@ -192,11 +223,26 @@ fn route(call: Call) -> Reply {
             let token = state.as_admin(token)?.issue(&format!("robot:{}", request.robot));
             Ok(auth::GetRobotTokenResponse { token })
         }),
-        "GetUsers" => call.to(|state, token, ()| {
-            let usernames = state.as_admin(token)?.tokens.values().cloned().collect();
-            Ok(auth::GetUsersResponse { usernames })
+        // Its groups have no members.
+        "GetUsers" => call.to(|state, token, request: auth::GetUsersRequest| {
+            let owners = state.as_admin(token)?.tokens.values();
+            let users = owners.filter(|it| it.starts_with("user:") && request.group.is_empty());
+            Ok(auth::GetUsersResponse { usernames: users.cloned().collect() })
         }),
-        "SetGroupsForUser" => call.to(|state, token, ()| state.as_admin(token).map(drop)),
+        "ExtractAuthTokens" => call.to(|state, token, ()| {
+            let owners = state.as_admin(token)?.tokens.values();
+            let robots = owners.filter(|owner| owner.starts_with("robot:")).cloned();
+            let tokens = robots.map(|subject| auth::TokenInfo { subject, ..Default::default() });
+            Ok(auth::ExtractAuthTokensResponse { tokens: tokens.collect() })
+        }),
+        // A stream with one message looks like a single response.
+        "ListRepo" => call.to(|_, _, ()| {
+            let project = Some(Project { name: PROJECT.to_owned() });
+            Ok(RepoInfo { repo: Some(Repo { name: REPO.to_owned(), project }) })
+        }),
+        "ActivateAuth" | "SetGroupsForUser" => {
+            call.to(|state, token, ()| state.as_admin(token).map(drop))
+        }
         "RevokeAuthTokensForUser" => {
             call.to(|state, token, request: auth::RevokeAuthTokensForUserRequest| {
                 state.as_admin(token)?.tokens.retain(|_, owner| *owner != request.username);
@@ -243,7 +289,7 @@ impl<Q, R> UnaryService<Q> for Method<Q, R> {
     }
 }
 
-/// One of three gRPC services.
+/// One of four gRPC services.
 #[derive(Clone)]
 struct Api<const N: usize>(Arc<Mutex<State>>);
 
@@ -251,6 +297,7 @@ impl<const N: usize> NamedService for Api<N> {
     const NAME: &'static str = match N {
         0 => "admin_v2.API",
         1 => "auth_v2.API",
+        2 => "pfs_v2.API",
         _ => "versionpb_v2.API",
     };
 }

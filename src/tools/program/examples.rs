@@ -28,6 +28,7 @@ const EXAMPLES: &[&str] = &[
     "fleet rotate-secrets payroll",
     "fleet ca announce tls-new/api-ca.crt",
     "fleet ca announce --public",
+    "fleet access --all --refresh -o csv",
     "fleet delete payroll --dry-run",
     "fleet set payroll --tier production --region eu",
     "fleet set payroll --mute --for 12h",

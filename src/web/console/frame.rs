@@ -32,6 +32,7 @@ const IDENTITY: &[&str] = &[
     "/identity_v2.API/ListOIDCClients",
 ];
 const USERS: &[&str] = &["/muster.v1.Management/ListUsers"];
+const REVIEW: &[&str] = &["/muster.v1.Management/ListAccess"];
 const ROLES: &[&str] = &["/auth_v2.API/GetRoleBinding"];
 const AUDIT: &[&str] = &["/muster.v1.Audit/List"];
 const REPLICAS: &[&str] = &["/muster.v1.Replica/Group"];
@@ -51,6 +52,7 @@ pub(super) static NAVIGATION: [(&str, &[Entry]); 3] = [
     ]),
     ("Access", &[
         entry("/console/policies", "Policies", FLEET, "M3 7l2 2 3-4M12 7h9M3 17l2 2 3-4M12 17h9"),
+        entry("/console/review", "Access review", REVIEW, "M10 4a6 6 0 1 0 0 12 6 6 0 0 0 0-12M15 15l6 6"),
         entry("/console/users", "Users", USERS, "M9 5a3 3 0 1 0 0 6 3 3 0 0 0 0-6M3 20c0-7 12-7 12 0M16 5a3 3 0 0 1 0 6M18 15q3 1 3 5"),
         entry("/console/locks", "Locks", FLEET, "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4"),
         entry("/console/identity", "Identity", IDENTITY, "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0"),

@@ -30,7 +30,7 @@ use tonic::Status;
 
 use self::pages::management::{
     self, directories, enrollment, enrollment_tokens, lock_actions, locks, policies,
-    policy_actions, user_access, users,
+    policy_actions, review, user_access, users,
 };
 use self::pages::{
     access, audit, backups, checklist, cluster, cluster_actions, clusters, events, identity,
@@ -112,6 +112,9 @@ static ROUTES: &[Route] = routes! {
     Form "/policies/edit" => policy_actions::edit,
     Form "/policies/remove" => policy_actions::remove,
     Form "/policies/confirm" => policy_actions::confirm,
+    Page "/review" => review::page,
+    Page "/review.csv" => review::export,
+    Form "/review/refresh" => review::refresh,
     Page "/users" => users::page,
     Page "/users/user" => users::describe,
     Page "/users/directory" => directories::describe,

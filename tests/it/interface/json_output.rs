@@ -327,6 +327,7 @@ async fn record_management(recorder: &mut Recorder) {
     recorder.record("auth describe-lock", "ann@x.example --wait=0s");
     recorder.record("auth list-locks", "");
     recorder.record("fleet access", "ann@x.example");
+    recorder.record("fleet access", "--all");
     recorder.record("auth unlock", "ann@x.example --wait=0s");
     recorder.record("fleet policy remove", "p --yes");
     let file =

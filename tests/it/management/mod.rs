@@ -13,6 +13,8 @@ mod new_ca;
 mod plans;
 mod plans_after_restore;
 mod policies;
+mod review;
+mod review_benchmark;
 mod rotation;
 mod routine;
 mod self_enrollment;

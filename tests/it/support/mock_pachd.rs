@@ -171,6 +171,7 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
         Box::pin(async move {
             let frame = request.into_body().collect().await.unwrap().to_bytes();
             let message = frame.slice(FRAME_HEADER_BYTES..);
+            let is_stream = path.starts_with("pfs_v2.API/List");
             let request = RecordedRequest { path, token, message };
             if !is_discovery {
                 calls.lock().unwrap().push(request.clone());
@@ -180,7 +181,9 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
                 Database::RefusesConnections => Err(Status::unknown(CONNECTION_REFUSED)),
                 Database::Hangs => std::future::pending().await,
             };
-            Ok(found.map_or_else(Status::into_http, |message| grpc_response(&message)))
+            Ok(found.map_or_else(Status::into_http, |message| {
+                grpc_response(if is_stream { message } else { stream([message.to_vec()]) })
+            }))
         })
     }
 }
@@ -188,13 +191,21 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
 /// Compression flag and length.
 const FRAME_HEADER_BYTES: usize = 5;
 
-/// A gRPC response: flag, length, message, and the status 0 in the trailers.
-fn grpc_response(message: &Bytes) -> Response<Body> {
-    let length = u32::try_from(message.len()).unwrap();
-    let frame = [&[0], &length.to_be_bytes()[..], message].concat();
+/// The body of a gRPC response: flag and length before each message. The handler of a method that
+/// responds with a stream returns this.
+pub(super) fn stream(messages: impl IntoIterator<Item = Vec<u8>>) -> Bytes {
+    let frame = |message: Vec<u8>| {
+        let length = u32::try_from(message.len()).unwrap();
+        [&[0], &length.to_be_bytes()[..], &message].concat()
+    };
+    messages.into_iter().flat_map(frame).collect()
+}
+
+/// With the status 0 in the trailers.
+fn grpc_response(frames: Bytes) -> Response<Body> {
     let end =
         HeaderMap::from_iter([("grpc-status".parse().unwrap(), HeaderValue::from_static("0"))]);
-    let body = Full::new(Bytes::from(frame)).with_trailers(ready(Some(Ok(end))));
+    let body = Full::new(frames).with_trailers(ready(Some(Ok(end))));
     let mut response = Response::new(Body::new(body));
     let kind = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert("content-type", kind);

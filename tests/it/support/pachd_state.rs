@@ -13,7 +13,7 @@ use muster_pachyderm::{auth_v2 as auth, enterprise_v2 as enterprise};
 use prost::Message;
 use tonic::Status;
 
-use super::mock_pachd::ANONYMOUS;
+use super::mock_pachd::{ANONYMOUS, stream};
 
 pub(crate) const ROOT: &str = "pach:root";
 const ADMIN: &str = "clusterAdmin";
@@ -38,7 +38,8 @@ const LATER_ROLES: [&str; 5] =
     ["lokiLogReader", "projectViewer", "projectWriter", "projectOwner", "projectCreator"];
 
 /// The methods that need a permission on the cluster. Here only `clusterAdmin` grants any.
-const PERMISSIONS: [(&str, &str); 14] = [
+const PERMISSIONS: [(&str, &str); 15] = [
+    ("auth_v2.API/ExtractAuthTokens", "CLUSTER_AUTH_EXTRACT_TOKENS"),
     ("auth_v2.API/Deactivate", "CLUSTER_AUTH_DEACTIVATE"),
     ("auth_v2.API/GetConfiguration", "CLUSTER_AUTH_GET_CONFIG"),
     ("auth_v2.API/SetConfiguration", "CLUSTER_AUTH_SET_CONFIG"),
@@ -68,7 +69,7 @@ pub(crate) struct PachdState {
     pub(crate) heartbeat_failed: bool,
     /// The subject of each token.
     pub(crate) tokens: BTreeMap<String, String>,
-    /// By project; the empty name is the cluster, whose binding exists while auth is active.
+    /// By project, or by `PROJECT/REPO`; the empty name is the cluster, whose binding exists while auth is active.
     pub(crate) bindings: BTreeMap<String, Binding>,
     /// The groups of everyone who has signed in, with their prefixes.
     pub(crate) members: BTreeMap<String, BTreeSet<String>>,
@@ -233,6 +234,7 @@ impl PachdState {
                 }
                 Ok(Bytes::new())
             }
+            "pfs_v2.API/ListProject" | "pfs_v2.API/ListRepo" => Ok(self.list(path)),
             "pps_v2.API/ActivateAuth" => Ok(Bytes::new()),
             _ => self.call_auth(path, token, body),
         }
@@ -285,9 +287,16 @@ impl PachdState {
                 )
             }
             "ModifyRoleBinding" => encode(&self.modify_binding(decode(body))?),
-            "GetUsers" => encode(&auth::GetUsersResponse {
-                usernames: self.members.keys().cloned().collect(),
-            }),
+            "GetUsers" => encode(&self.users(&decode::<auth::GetUsersRequest>(body).group)?),
+            "ExtractAuthTokens" => {
+                let robots = self.tokens.iter().filter(|(_, owner)| owner.starts_with("robot:"));
+                let info = |(token, owner): (&String, &String)| auth::TokenInfo {
+                    subject: owner.clone(),
+                    expiration: None,
+                    hashed_token: format!("hash-of-{token}"),
+                };
+                encode(&auth::ExtractAuthTokensResponse { tokens: robots.map(info).collect() })
+            }
             "GetGroupsForPrincipal" => {
                 let request: auth::GetGroupsForPrincipalRequest = decode(body);
                 let groups = self.members.get(&request.principal).into_iter().flatten();
@@ -324,6 +333,33 @@ impl PachdState {
             if request.root_token.is_empty() { self.issue_token(ROOT) } else { request.root_token };
         self.tokens.insert(pach_token.clone(), ROOT.to_owned());
         Ok(auth::ActivateResponse { pach_token })
+    }
+
+    fn users(&self, group: &str) -> Result<auth::GetUsersResponse, Status> {
+        let members = self.members.iter().filter(|(_, it)| group.is_empty() || it.contains(group));
+        let usernames: Vec<String> = members.map(|(user, _)| user.clone()).collect();
+        if usernames.is_empty() && !group.is_empty() {
+            return Err(Status::not_found(format!("groups {group} not found")));
+        }
+        Ok(auth::GetUsersResponse { usernames })
+    }
+
+    /// The messages of `ListProject` or `ListRepo`.
+    fn list(&self, path: &str) -> Bytes {
+        let field = |number: u32, content: &[u8]| {
+            let mut encoded = Vec::new();
+            prost::encoding::bytes::encode(number, &content.to_vec(), &mut encoded);
+            encoded
+        };
+        let info = |name: &String| match (name.split_once('/'), path.ends_with("ListRepo")) {
+            (Some((project, repo)), true) => {
+                let project = field(3, &field(1, project.as_bytes()));
+                Some(field(1, &[field(1, repo.as_bytes()), project].concat()))
+            }
+            (None, false) if !name.is_empty() => Some(field(1, &field(1, name.as_bytes()))),
+            _ => None,
+        };
+        stream(self.bindings.keys().filter_map(info))
     }
 
     /// A project that does not exist has an empty binding.

@@ -64,7 +64,7 @@ export function managementScenarios(site, pictures) {
       await follow(page, link(page, 'Edit'));
       await fill(page, { roles: 'repoWriter' });
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await text(page), /repoReader → repoWriter.*grants repoWriter.*withdraws repoReader/s);
+      assert.match(await text(page), /repoReader → repoWriter.*grants repoWriter.*withdraws? repoReader/s);
       await manage('SetPolicy', { policy: { ...await policy('lab'), project: 'images' } });
       await follow(page, button(page, 'Save the policy'));
       assert.match(await text(page), /have changed meanwhile.*project images → cluster/s);
@@ -72,7 +72,7 @@ export function managementScenarios(site, pictures) {
       assert.match(await (await page.request.post(`${site.url}/policies/edit`, { form })).text(), /A policy with this name exists/);
       await follow(page, link(page, 'Cancel'));
       await follow(page, link(page, 'Remove'));
-      assert.match(await text(page), /withdraws repoReader on project images .* in 2 clusters/);
+      assert.match(await text(page), /withdraws? repoReader on project images .* in 2 clusters/);
       assert.deepEqual((await policy('lab')).roles, ['repoReader']);
       await follow(page, button(page, 'Remove the policy'));
       assert.equal(await page.getByRole('status').innerText(), 'The policy lab is removed.');

@@ -5,19 +5,21 @@ use std::time::Duration;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::AttemptOutcome;
-use muster_log::{Internal, SubmitSecrets};
+use muster_log::{AccessPart, Internal, SubmitAccess, SubmitSecrets};
 use muster_proto::v1::{
-    SubmitSecretsRequest, SubmitSecretsResponse, SyncRequest, SyncResponse, agent_server,
+    SubmitAccessRequest, SubmitAccessResponse, SubmitSecretsRequest, SubmitSecretsResponse,
+    SyncRequest, SyncResponse, agent_server,
 };
 use muster_replica::{Call, CallError, NotDone};
 use muster_state::State;
+use muster_state::level::Feature;
 use muster_state::secret::cluster_secret_digest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::enrollment::{client_secret_sealed, secret_digest};
-use super::{client_secrets, require_management};
+use super::{client_secrets, require_level, require_management};
 use crate::caller::RequestTimeout;
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::CallerLimits;
@@ -28,6 +30,9 @@ const WAIT_MAX: Duration = Duration::from_secs(12);
 /// Reports that wait in the actor: half of its mailbox, so that operators still get through when all
 /// agents report at once. Further ones wait here.
 const REPORTS_MAX: usize = 512;
+/// Parts of reports on access that are written at once. After an upgrade all agents send theirs, and a
+/// heartbeat must not wait behind megabytes of them.
+const ACCESS_PARTS_MAX: usize = 2;
 
 #[derive(Clone)]
 pub(crate) struct AgentService {
@@ -35,6 +40,7 @@ pub(crate) struct AgentService {
     admission: RequestAdmission,
     clusters: CallerLimits<String>,
     reports: Arc<Semaphore>,
+    access_parts: Arc<Semaphore>,
 }
 
 impl agent_server::Agent for AgentService {
@@ -79,7 +85,10 @@ impl agent_server::Agent for AgentService {
         loop {
             let response = self.response(&request)?;
             let is_other_group = !request.group.is_empty() && request.group != response.group;
-            if response.revisions != Some(received) || is_other_group || Instant::now() >= end {
+            let wants_access = (request.access_request.zip(response.access))
+                .is_some_and(|(known, wanted)| known != wanted.revision);
+            let has_news = response.revisions != Some(received) || is_other_group || wants_access;
+            if has_news || Instant::now() >= end {
                 return Ok(Response::new(response));
             }
             drop(response);
@@ -125,6 +134,29 @@ impl agent_server::Agent for AgentService {
         self.server.management.send(call.without_request_id(), command).await?;
         Ok(Response::new(SubmitSecretsResponse {}))
     }
+
+    async fn submit_access(
+        &self,
+        request: Request<SubmitAccessRequest>,
+    ) -> Result<Response<SubmitAccessResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let SubmitAccessRequest { id, secret, .. } = request.get_ref();
+        let state = self.authenticate(&request, &call, id, secret).await?;
+        require_level(&state, Feature::AccessReports)?;
+        drop(state);
+        let SubmitAccessRequest { id, secret, digest, index, is_last, facts } =
+            request.into_inner();
+        let _share = self.clusters.acquire(id.clone())?;
+
+        let turn = timeout_at(call.deadline, self.access_parts.acquire()).await;
+        let _turn = turn.map_err(|_| CallError::from(NotDone::Overloaded))?;
+        let command = SubmitAccess {
+            agent_secret_digest: secret_digest("secret", &id, &secret)?,
+            part: Some(AccessPart { cluster: id, digest, index, is_last, facts: facts.into() }),
+        };
+        self.server.management.send(call.without_request_id(), command).await?;
+        Ok(Response::new(SubmitAccessResponse {}))
+    }
 }
 
 impl AgentService {
@@ -135,6 +167,7 @@ impl AgentService {
             admission: RequestAdmission { timeout, ..admission },
             clusters,
             reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+            access_parts: Arc::new(Semaphore::new(ACCESS_PARTS_MAX)),
         }
     }
 

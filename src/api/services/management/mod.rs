@@ -10,6 +10,7 @@ mod enrollment;
 mod locks;
 mod plan;
 mod policies;
+mod review;
 mod users;
 
 use muster_actors::context::ServerContext;
@@ -20,11 +21,12 @@ use muster_proto::v1::{
     DecideRemovalsResponse, DescribeCaRequest, DescribeCaResponse, DescribeLockRequest,
     DescribeLockResponse, DescribeUserRequest, DescribeUserResponse, EnrollRequest, EnrollResponse,
     ForgetUsersRequest, ForgetUsersResponse, GetAccessRequest, GetAccessResponse,
-    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListDirectoriesRequest,
-    ListDirectoriesResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
-    ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
-    ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse, PlanRequest,
-    PlanResponse, PolicyPlan, ReleaseFromLockRequest, ReleaseFromLockResponse, RemovePolicyRequest,
+    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListAccessRequest, ListAccessResponse,
+    ListDirectoriesRequest, ListDirectoriesResponse, ListEnrollmentTokensRequest,
+    ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse, ListPoliciesRequest,
+    ListPoliciesResponse, ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse,
+    PlanRequest, PlanResponse, PolicyPlan, RefreshAccessRequest, RefreshAccessResponse,
+    ReleaseFromLockRequest, ReleaseFromLockResponse, RemovePolicyRequest,
     RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
     RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
     management_server,
@@ -103,6 +105,7 @@ methods! {
         decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
         rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
         announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
+        refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
     }
     reads {
         list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse: enrollment::list_tokens;
@@ -114,6 +117,7 @@ methods! {
         describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
         get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse: clusters::license_delivery;
         describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
+        list_access(ListAccessRequest) -> ListAccessResponse: review::list;
     }
 }
 

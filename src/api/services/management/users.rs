@@ -55,6 +55,9 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
         address: current.email,
         lock: lock.map(|lock| lock.user.clone()).unwrap_or_default(),
         connector_deleted: state.identity().connectors().get(key.connector).is_none(),
+        connector_type: (state.identity().connectors().get(key.connector))
+            .map(|connector| connector.r#type.clone())
+            .unwrap_or_default(),
     }
 }
 

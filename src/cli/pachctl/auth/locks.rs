@@ -19,6 +19,7 @@ use crate::client::poll::Poll;
 use crate::client::remote::{Format, Remote};
 use crate::fleet::cluster::time_json;
 use crate::fleet::fleet_failure;
+use crate::fleet::review::ReportedRoles;
 use crate::format::relative_time::{ago, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
 use crate::output::{self, Exit, Failure};
@@ -105,7 +106,7 @@ impl UserArgs {
         let response = server.call(server.management().lock_user(request)).await;
         let done = response.map_err(|it| fleet_failure(&server, "cannot lock the user at", &it))?;
 
-        let user = done.lock.unwrap_or_default().user;
+        let UserLock { user, mut other_names, .. } = done.lock.unwrap_or_default();
         output::write_stderr_line(&format!(
             "{user} is locked; ended at Muster: {} token(s), {} refresh token(s), {} session(s)",
             done.tokens, done.refresh_tokens, done.sessions
@@ -134,6 +135,9 @@ impl UserArgs {
                 );
             }
         }
+
+        other_names.push(user.clone());
+        ReportedRoles::of(&server, other_names).await.warn("the user keeps");
 
         self.user = user;
         self.follow_change(server, invocation).await
@@ -179,7 +183,7 @@ impl UserArgs {
         let is_done = |it: &LockStatus| {
             it.pending == 0 && (it.unreachable == 0 || started.elapsed() >= unreachable_wait)
         };
-        poll.until(server, fetch, |it| it.status.as_ref().is_none_or(is_done)).await
+        poll.until(&server, fetch, |it| it.status.as_ref().is_none_or(is_done)).await
     }
 
     /// Prints the lock, and fails unless all clusters have confirmed it.

@@ -70,6 +70,19 @@ impl ScriptLine<'_> {
                 is_public: false,
                 finishes: id == "finish",
             }),
+            "access" => Kind::SubmitAccess(muster_log::SubmitAccess {
+                agent_secret_digest: digest(&id, &self.text("agent")),
+                part: Some(muster_log::AccessPart {
+                    digest: self.number("digest").unwrap_or(1),
+                    index: self.text("part").parse().unwrap_or(0),
+                    is_last: !self.values.contains_key("more"),
+                    facts: vec![0; self.text("bytes").parse().unwrap_or(0)].into(),
+                    cluster: id,
+                }),
+            }),
+            "access-refresh" => {
+                Kind::RefreshAccess(muster_log::RefreshAccess { clusters: vec![id] })
+            }
             "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
             "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
                 user: id,

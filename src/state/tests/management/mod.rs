@@ -1,6 +1,7 @@
 //! Enrollment, policies, locks, groups, the license and rotations. Each line of a script has its
 //! result after `=>`.
 
+mod access_reports;
 mod commands;
 mod delivery;
 mod enrollment;

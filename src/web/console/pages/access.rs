@@ -108,8 +108,9 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
 }
 
 /// Pachyderm's other roles allow nothing at Muster.
-const ROLES: [(&str, &str); 9] = [
+const ROLES: [(&str, &str); 10] = [
     ("fleetViewer", "Looks at the fleet and the replicas, and changes nothing."),
+    ("accessViewer", "Reads who has access, users, locks, directories and the audit log."),
     ("licenseAdmin", "Activates licenses, and registers, changes and deletes clusters."),
     ("pachdLogReader", "Reads the audit log."),
     ("debugger", "Reads the state of the replicas, and the audit log."),

@@ -8,6 +8,7 @@ pub(in crate::console) mod lock_actions;
 pub(in crate::console) mod locks;
 pub(in crate::console) mod policies;
 pub(in crate::console) mod policy_actions;
+pub(in crate::console) mod review;
 pub(in crate::console) mod user_access;
 pub(in crate::console) mod users;
 

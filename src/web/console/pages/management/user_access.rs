@@ -12,7 +12,7 @@ use tonic::Code;
 use super::lock_actions::LOCK_PATH;
 use super::locks::lock_url;
 use super::policies::policy_url;
-use super::{Button, NOT_MANAGED, Page, api, facts, sample_text};
+use super::{Button, NOT_MANAGED, Page, api, facts, review, sample_text};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
@@ -42,7 +42,10 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
     let request = GetAccessRequest { principal: principal.to_owned(), filter };
     match api(visit).get_access(request).await {
-        Ok(access) => describe(&mut page, access.get_ref()),
+        Ok(access) => {
+            describe(&mut page, access.get_ref());
+            page.sections.push(review::section(visit, vec![access.into_inner().principal]).await?);
+        }
         Err(status) if status.code() == Code::InvalidArgument => {
             page.banner(Tone::Bad, sentence(status.message()));
         }
@@ -121,7 +124,6 @@ fn leftovers(leftovers: &[LeftoverRole]) -> Section {
 }
 
 fn reasons(grants: &[AccessGrant]) -> Section {
-    let note = "Roles that were bound in a cluster itself are not listed.";
     let row = |grant: &AccessGrant| Row {
         name: policy_name(grant).to_owned(),
         cells: vec![
@@ -141,8 +143,7 @@ fn reasons(grants: &[AccessGrant]) -> Section {
             column("Action"),
         ],
         rows: grants.iter().map(row).collect(),
-        empty: format!("No policy grants a role. {note}"),
-        summary: note.to_owned(),
+        empty: "No policy grants a role.".to_owned(),
         ..Section::default()
     }
 }

@@ -6,7 +6,7 @@ use muster_views::users::{account_name, fields};
 
 use super::lock_actions::LOCK_PATH;
 use super::locks::lock_url;
-use super::{Button, Page, api, directories, facts, user_access};
+use super::{Button, Page, api, directories, facts, review, user_access};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
@@ -106,6 +106,8 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
             }
         }
         user_access::add_roles(&mut page, &access);
+        let principals = user.access.iter().map(|it| it.principal.clone()).collect();
+        page.sections.push(review::section(visit, principals).await?);
     }
     Ok(visit.show(&page))
 }

@@ -1,0 +1,150 @@
+//! Reads from pachd who has access. pachd logs each request, and has none that returns all bindings. So
+//! a reading costs one request for each project, each repo and each group that has a role.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_pachyderm::auth_v2::TokenInfo;
+use muster_types::v1::{AccessFacts, ClusterMember, ClusterRobot, PrincipalRoles, ResourceBinding};
+use prost::Message as _;
+use tonic::{Code, Status};
+
+use super::pfs::{self, Place};
+use crate::management::Cluster as _;
+use crate::management::grpc::Connection;
+use crate::management::policies::{Grant, Policies};
+
+const GROUP_PREFIX: &str = "group:";
+
+/// Everything is sorted, so that an unchanged cluster gives the same bytes. Stops reading bindings once
+/// they exceed `bytes_max`.
+pub(super) async fn read(
+    pachd: &Connection,
+    policies: &Policies,
+    now_seconds: i64,
+    bytes_max: usize,
+) -> Result<AccessFacts, Status> {
+    let mut facts = AccessFacts::default();
+    let tokens = if_implemented(pachd.robot_tokens().await, "robot tokens", &mut facts.omission)?;
+    facts.robots = robots(tokens, now_seconds);
+
+    // Before version 2.5, pachd has no projects, so nothing is missing.
+    let mut projects = if_implemented(pfs::projects(pachd).await, "projects", &mut String::new())?;
+    let mut repos = if_implemented(pfs::repos(pachd).await, "repos", &mut facts.omission)?;
+    projects.sort();
+    repos.sort();
+
+    let mut bytes = 0;
+    for place in [Place::default()].into_iter().chain(projects).chain(repos) {
+        let binding = read_binding(pachd, policies, place).await?;
+        bytes += binding.encoded_len();
+        facts.bindings.push(binding);
+        if bytes > bytes_max {
+            break;
+        }
+    }
+
+    facts.members = read_members(pachd, &facts.bindings).await?;
+    Ok(facts)
+}
+
+fn if_implemented<T>(
+    found: Result<Vec<T>, Status>,
+    what: &str,
+    omission: &mut String,
+) -> Result<Vec<T>, Status> {
+    match found {
+        Err(status) if status.code() == Code::Unimplemented => {
+            *omission = format!("this pachd cannot list its {what}");
+            Ok(Vec::new())
+        }
+        found => found,
+    }
+}
+
+/// Keeps only the owner and the expiry of each token. pachd also lists expired ones until it deletes them.
+fn robots(tokens: Vec<TokenInfo>, now_seconds: i64) -> Vec<ClusterRobot> {
+    let mut robots: BTreeMap<String, ClusterRobot> = BTreeMap::new();
+    for TokenInfo { subject, expiration, .. } in tokens {
+        if expiration.is_some_and(|expiry| expiry.seconds <= now_seconds) {
+            continue;
+        }
+        let robot = robots.entry(subject.clone()).or_default();
+        robot.principal = subject;
+        match expiration {
+            Some(expiry) => robot.last_expiry = robot.last_expiry.max(expiry.seconds),
+            None => robot.tokens_without_expiry += 1,
+        }
+    }
+    robots.into_values().collect()
+}
+
+async fn read_binding(
+    pachd: &Connection,
+    policies: &Policies,
+    (project, repo): Place,
+) -> Result<ResourceBinding, Status> {
+    let binding = if repo.is_empty() {
+        pachd.binding(&project).await?
+    } else {
+        pachd.repo_binding(&project, &repo).await?
+    };
+
+    let mut entries = Vec::new();
+    for (principal, roles) in binding {
+        let is_by_agent = |role: &String| {
+            let grant = Grant {
+                project: project.clone(),
+                principal: principal.clone(),
+                role: role.clone(),
+            };
+            repo.is_empty() && policies.has_bound(&grant)
+        };
+        let (by_agent, direct) = roles.into_iter().partition(is_by_agent);
+        entries.push(PrincipalRoles { principal, direct, by_agent });
+    }
+    entries.retain(|entry| !entry.direct.is_empty() || !entry.by_agent.is_empty());
+    Ok(ResourceBinding { project, repo, entries })
+}
+
+/// A cluster has far fewer groups with roles than users, so this asks for the members of each group.
+async fn read_members(
+    pachd: &Connection,
+    bindings: &[ResourceBinding],
+) -> Result<Vec<ClusterMember>, Status> {
+    let users = pachd.users().await?.into_iter();
+    let mut members: BTreeMap<String, Vec<String>> = users.map(|user| (user, Vec::new())).collect();
+
+    let principals = bindings.iter().flat_map(|it| &it.entries).map(|entry| &entry.principal);
+    let groups: BTreeSet<&String> = principals.filter(|it| it.starts_with(GROUP_PREFIX)).collect();
+    for group in groups {
+        for member in pachd.members(group).await? {
+            members.entry(member).or_default().push(group.clone());
+        }
+    }
+    Ok(members.into_iter().map(|(principal, groups)| ClusterMember { principal, groups }).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_robot_has_its_latest_expiry_and_nothing_of_its_tokens() {
+        let token = |subject: &str, seconds: Option<i64>| TokenInfo {
+            subject: subject.to_owned(),
+            expiration: seconds.map(|seconds| prost_types::Timestamp { seconds, nanos: 0 }),
+            hashed_token: "hash".to_owned(),
+        };
+        let tokens = vec![
+            token("robot:ci", Some(300)),
+            token("robot:ci", Some(200)),
+            token("robot:ci", None),
+            token("robot:expired", Some(99)),
+        ];
+        let principal = "robot:ci".to_owned();
+        assert_eq!(
+            robots(tokens, 100),
+            [ClusterRobot { principal, tokens_without_expiry: 1, last_expiry: 300 }]
+        );
+    }
+}

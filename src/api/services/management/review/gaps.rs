@@ -1,0 +1,68 @@
+//! The clusters for which the report on access is missing or may be wrong.
+
+use muster_log::AccessReading;
+use muster_proto::v1::{AccessGap, AccessGapKind as Kind, ListAccessResponse};
+use muster_state::level::Feature;
+use prost_types::Timestamp;
+
+use super::super::View;
+
+const LISTED_MAX: usize = 10_000;
+/// The gaps leave room for rows in a message of 4 MiB.
+const LISTED_BYTES_MAX: usize = 1 << 20;
+
+/// Counts the clusters, and lists their gaps.
+pub(super) fn add<'a>(
+    view: &View<'_>,
+    clusters: impl Iterator<Item = &'a str>,
+    page: &mut ListAccessResponse,
+) {
+    let mut bytes = 0;
+    let mut read_times = Vec::new();
+    for id in clusters {
+        page.clusters += 1;
+        read_times.extend(reading(view, id).map(|it| it.read_at).filter(|time| *time > 0));
+        let Some((kind, detail)) = gap(view, id) else { continue };
+
+        page.incomplete += 1;
+        bytes += id.len() + detail.len();
+        if page.gaps.len() < LISTED_MAX && bytes < LISTED_BYTES_MAX {
+            page.gaps.push(AccessGap { cluster: id.to_owned(), kind: kind.into(), detail });
+        }
+    }
+    page.oldest_read_at =
+        read_times.into_iter().min().map(|seconds| Timestamp { seconds, nanos: 0 });
+}
+
+fn reading<'a>(view: &View<'a>, id: &str) -> Option<&'a AccessReading> {
+    view.report(id)?.observation.as_ref()?.access.as_ref()
+}
+
+fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
+    let Some(conditions) = view.state.conditions(id, view.now) else {
+        return Some((Kind::Unmanaged, "it has no agent".to_owned()));
+    };
+    if let Some(failure) = conditions.basic_failure() {
+        return Some((Kind::Stale, failure.to_owned()));
+    }
+    if !view.state.has(Feature::AccessReports) {
+        return Some((Kind::Stale, "not all replicas are upgraded".to_owned()));
+    }
+    let Some(reading) = reading(view, id) else {
+        return Some((Kind::OldAgent, "its agent is older than 0.6.0".to_owned()));
+    };
+    if !reading.problem.is_empty() {
+        return Some((Kind::Stale, reading.problem.clone()));
+    }
+
+    let management = view.state.management();
+    let is_answered = management.clusters().get(id)?.access_request == reading.request;
+    let report = management.access_reports().get(id);
+    let Some(report) = report.filter(|report| report.digest() == reading.digest && is_answered)
+    else {
+        return Some((Kind::Pending, "its agent is reading the cluster".to_owned()));
+    };
+
+    let omission = report.omission();
+    if omission.is_empty() { None } else { Some((Kind::Partial, omission)) }
+}

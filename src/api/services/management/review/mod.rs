@@ -1,0 +1,114 @@
+//! Who has which role where, according to the reports of the agents.
+
+mod gaps;
+mod rows;
+
+use muster_log::RefreshAccess;
+use muster_monitoring::schedule::COMMAND_BYTES;
+use muster_proto::v1::{
+    ListAccessRequest, ListAccessResponse, RefreshAccessRequest, RefreshAccessResponse,
+};
+use muster_replica::Call;
+use muster_state::level::Feature;
+use muster_state::{State, limits};
+use prost::Message as _;
+use tonic::Status;
+
+use self::rows::{ClusterAccess, RowFilter};
+use super::{ManagementService, View, require_level};
+use crate::services::fleet::Query;
+
+const PAGE_MAX: usize = 10_000;
+/// A page ends with the row that exceeds this size. gRPC clients accept 4 MiB by default.
+const PAGE_BYTES_TARGET: usize = 2 << 20;
+
+/// Where a page begins.
+#[derive(Default)]
+struct Position<'a> {
+    cluster: &'a str,
+    /// Of the cluster's report, because `skipped` means nothing in another one.
+    digest: u64,
+    /// The number of the cluster's entries that earlier pages have covered.
+    skipped: usize,
+}
+
+impl Position<'_> {
+    fn parse(token: &str) -> Option<Position<'_>> {
+        if token.is_empty() {
+            return Some(Position::default());
+        }
+        let (digest, rest) = token.split_once(':')?;
+        let (skipped, cluster) = rest.split_once(':')?;
+        Some(Position { cluster, digest: digest.parse().ok()?, skipped: skipped.parse().ok()? })
+    }
+
+    fn token(&self) -> String {
+        format!("{}:{}:{}", self.digest, self.skipped, self.cluster)
+    }
+}
+
+pub(super) fn list(
+    view: &View<'_>,
+    request: &ListAccessRequest,
+) -> Result<ListAccessResponse, Status> {
+    let query = Query::new(request.filter.as_ref(), "")?;
+    let filter = RowFilter::new(request)?;
+    let start = Position::parse(&request.page_token)
+        .ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
+    let page_size = match usize::try_from(request.page_size) {
+        Ok(0) | Err(_) => PAGE_MAX,
+        Ok(size) => size.min(PAGE_MAX),
+    };
+    let clusters = || view.members().filter(|(id, cluster)| query.matches(id, cluster, view.now));
+
+    let mut page = ListAccessResponse { time: view.now.to_proto(), ..Default::default() };
+    if request.page_token.is_empty() {
+        gaps::add(view, clusters().map(|(id, _)| id), &mut page);
+    }
+
+    let mut bytes = page.encoded_len();
+    for (id, cluster) in clusters().filter(|(id, _)| *id >= start.cluster) {
+        let Some(report) = view.state.management().access_reports().get(id) else { continue };
+        let skipped = if id == start.cluster { start.skipped } else { 0 };
+        if skipped > 0 && report.digest() != start.digest {
+            return Err(Status::aborted("the report of a cluster has just changed: start again"));
+        }
+
+        let facts = report.facts();
+        let access = ClusterAccess::new(view, id, cluster, &facts);
+        for (number, entry) in view.search.scan(access.entries().enumerate().skip(skipped)) {
+            let Some(row) = access.row(&entry, &filter) else { continue };
+            if page.rows.len() == page_size || bytes > PAGE_BYTES_TARGET {
+                let next = Position { cluster: id, digest: report.digest(), skipped: number };
+                return Ok(ListAccessResponse { next_page_token: next.token(), ..page });
+            }
+            bytes += row.encoded_len();
+            page.rows.push(row);
+        }
+    }
+    Ok(page)
+}
+
+pub(super) async fn refresh(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: RefreshAccessRequest,
+) -> Result<RefreshAccessResponse, Status> {
+    require_level(&state, Feature::AccessReports)?;
+    let query = Query::new(request.filter.as_ref(), "")?;
+    let select = move |view: &View<'_>| {
+        let managed = view.members().filter(|(id, _)| view.report(id).is_some());
+        let matching = managed.filter(|(id, cluster)| query.matches(id, cluster, view.now));
+        Ok(matching.map(|(id, _)| id.to_owned()).collect::<Vec<_>>())
+    };
+    let ids = service.search(&call, state, select).await?;
+
+    let longest = ids.iter().map(String::len).max().unwrap_or(0).max(1);
+    let size = (COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX);
+    for clusters in ids.chunks(size) {
+        let command = RefreshAccess { clusters: clusters.to_vec() };
+        service.server.management.send(call.without_request_id(), command).await?;
+    }
+    Ok(RefreshAccessResponse {})
+}

@@ -1,0 +1,278 @@
+//! Turns the report of one cluster into rows, and marks what a review looks for.
+//!
+//! An *entry* is a row before it is filtered and completed. A role of a group has one entry for the
+//! group, and one for each member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_proto::v1::{
+    AccessFacts, AccessRow, ClusterRobot, ListAccessRequest, PrincipalRoles, ResourceBinding,
+};
+use muster_state::LogTime;
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
+use muster_state::auth::roles::ROLES;
+use muster_state::fleet::Cluster;
+use muster_state::management::policies::Policy;
+use muster_text::case;
+use muster_types::sync_report::AGENT_ROBOT;
+use muster_views::review::Finding;
+use prost_types::Timestamp;
+use tonic::Status;
+
+use super::super::View;
+use super::super::locks::with_prefix;
+
+const ADMIN: &str = "clusterAdmin";
+
+pub(super) struct RowFilter {
+    /// Case-folded; empty = all.
+    principals: BTreeSet<String>,
+    /// Empty = all.
+    roles: Vec<&'static str>,
+    findings_only: bool,
+}
+
+impl RowFilter {
+    pub(super) fn new(request: &ListAccessRequest) -> Result<RowFilter, Status> {
+        let mut principals = BTreeSet::new();
+        for name in &request.principals {
+            let name = if name == ALL_CLUSTER_USERS { name.clone() } else { with_prefix(name) };
+            if !name.starts_with(GROUP_PREFIX) {
+                principals.insert(case::fold(ALL_CLUSTER_USERS));
+            }
+            principals.insert(case::fold(&name));
+        }
+
+        // A mistyped role would match nothing, which a reader would take for good news.
+        let mut roles = Vec::new();
+        for name in &request.roles {
+            let Some(role) = ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(name)) else {
+                let known = ROLES.map(|role| role.name).join(", ");
+                return Err(Status::invalid_argument(format!("each role must be one of {known}")));
+            };
+            roles.push(role.name);
+        }
+        Ok(RowFilter { principals, roles, findings_only: request.findings_only })
+    }
+
+    fn admits(&self, entry: &Entry<'_>) -> bool {
+        let has_role = |bound: Bound<'_>| self.roles.contains(&bound.role);
+        (self.roles.is_empty() || entry.bound.is_some_and(has_role))
+            && (self.principals.is_empty()
+                || self.principals.contains(&case::fold(entry.principal)))
+    }
+}
+
+/// One role in a binding.
+#[derive(Clone, Copy)]
+struct Bound<'a> {
+    resource: &'a ResourceBinding,
+    /// The principal that the binding names.
+    holder: &'a str,
+    role: &'a str,
+    is_by_agent: bool,
+}
+
+impl<'a> Bound<'a> {
+    fn all(
+        resource: &'a ResourceBinding,
+        entry: &'a PrincipalRoles,
+    ) -> impl Iterator<Item = Bound<'a>> {
+        let holder = entry.principal.as_str();
+        let bound =
+            move |role: &'a String, is_by_agent| Bound { resource, holder, role, is_by_agent };
+        let direct = entry.direct.iter().map(move |role| bound(role, false));
+        direct.chain(entry.by_agent.iter().map(move |role| bound(role, true)))
+    }
+
+    fn resource_text(&self) -> String {
+        match (self.resource.project.as_str(), self.resource.repo.as_str()) {
+            ("", "") => "cluster".to_owned(),
+            (project, "") => format!("project {project}"),
+            // Before version 2.5, pachd has no projects.
+            ("", repo) => format!("repo {repo}"),
+            (project, repo) => format!("repo {project}/{repo}"),
+        }
+    }
+
+    fn source(&self) -> Source {
+        let can_be_given = self.holder == ALL_CLUSTER_USERS
+            || [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX]
+                .iter()
+                .any(|it| self.holder.starts_with(it));
+        if self.is_by_agent {
+            Source::Policy
+        } else if self.holder == AGENT_ROBOT {
+            Source::Enrollment
+        } else if can_be_given {
+            Source::Person
+        } else {
+            Source::Pachyderm
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Policy,
+    Person,
+    Enrollment,
+    /// Root, pipelines and internal users get their roles from pachd itself.
+    Pachyderm,
+}
+
+impl Source {
+    fn name(self) -> &'static str {
+        match self {
+            Source::Policy => "policy",
+            Source::Person => "person",
+            Source::Enrollment => "enrollment",
+            Source::Pachyderm => "pachyderm",
+        }
+    }
+}
+
+pub(super) struct Entry<'a> {
+    principal: &'a str,
+    /// None for a user or robot without any role.
+    bound: Option<Bound<'a>>,
+}
+
+pub(super) struct ClusterAccess<'a> {
+    view: &'a View<'a>,
+    id: &'a str,
+    facts: &'a AccessFacts,
+    policies: Vec<&'a Policy>,
+    members_by_group: BTreeMap<&'a str, Vec<&'a str>>,
+    robots: BTreeMap<&'a str, &'a ClusterRobot>,
+}
+
+impl<'a> ClusterAccess<'a> {
+    pub(super) fn new(
+        view: &'a View<'a>,
+        id: &'a str,
+        cluster: &Cluster,
+        facts: &'a AccessFacts,
+    ) -> ClusterAccess<'a> {
+        let mut members_by_group: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for member in &facts.members {
+            for group in &member.groups {
+                members_by_group.entry(group).or_default().push(&member.principal);
+            }
+        }
+        ClusterAccess {
+            view,
+            id,
+            facts,
+            policies: view.state.management().policies().of(cluster),
+            members_by_group,
+            robots: facts.robots.iter().map(|robot| (robot.principal.as_str(), robot)).collect(),
+        }
+    }
+
+    /// They depend only on the report, so that a page can continue after a number of them.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        let roles = self.facts.bindings.iter().flat_map(|resource| {
+            resource.entries.iter().flat_map(move |entry| Bound::all(resource, entry))
+        });
+        let with_roles = roles.flat_map(|bound| {
+            let members = self.members_by_group.get(bound.holder).into_iter().flatten().copied();
+            let principals = [bound.holder].into_iter().chain(members);
+            principals.map(move |principal| Entry { principal, bound: Some(bound) })
+        });
+        with_roles
+            .chain(self.without_roles().into_iter().map(|it| Entry { principal: it, bound: None }))
+    }
+
+    /// These still have the roles of `allClusterUsers`.
+    fn without_roles(&self) -> BTreeSet<&str> {
+        let members = self.facts.members.iter().map(|member| member.principal.as_str());
+        let mut principals: BTreeSet<&str> = members.chain(self.robots.keys().copied()).collect();
+        for entry in self.facts.bindings.iter().flat_map(|resource| &resource.entries) {
+            principals.remove(entry.principal.as_str());
+        }
+        for member in self.members_by_group.values().flatten() {
+            principals.remove(member);
+        }
+        principals
+    }
+
+    pub(super) fn row(&self, entry: &Entry<'_>, filter: &RowFilter) -> Option<AccessRow> {
+        if !filter.admits(entry) {
+            return None;
+        }
+
+        let mut row = AccessRow {
+            principal: entry.principal.to_owned(),
+            cluster: self.id.to_owned(),
+            ..AccessRow::default()
+        };
+        if let Some(bound) = entry.bound {
+            self.add_role(&mut row, bound);
+        }
+        if entry.principal.starts_with(USER_PREFIX) {
+            self.add_user(&mut row);
+        }
+        if let Some(robot) = self.robots.get(entry.principal) {
+            self.add_robot(&mut row, robot);
+        }
+
+        if filter.findings_only && row.findings.is_empty() { None } else { Some(row) }
+    }
+
+    fn add_role(&self, row: &mut AccessRow, bound: Bound<'_>) {
+        bound.role.clone_into(&mut row.role);
+        row.resource = bound.resource_text();
+        bound.source().name().clone_into(&mut row.source);
+        if bound.holder != row.principal {
+            bound.holder.clone_into(&mut row.through);
+        }
+
+        let grants = |policy: &&&Policy| {
+            let definition = &policy.definition;
+            bound.resource.repo.is_empty()
+                && definition.project == bound.resource.project
+                && definition.roles.iter().any(|role| role == bound.role)
+                && definition.principals.iter().any(|principal| principal == bound.holder)
+        };
+        if let Some(policy) = self.policies.iter().find(grants) {
+            row.policy.clone_from(&policy.definition.name);
+        }
+
+        let is_given = [Source::Policy, Source::Person].contains(&bound.source());
+        if bound.role == ADMIN && is_given && row.policy.is_empty() {
+            Finding::AdminOutsidePolicy.add_to(row);
+        }
+        if bound.holder == ALL_CLUSTER_USERS {
+            Finding::AllUsers.add_to(row);
+        }
+    }
+
+    fn add_user(&self, row: &mut AccessRow) {
+        let management = self.view.state.management();
+        let logins = management.users().spellings(&row.principal).into_iter();
+        row.last_login_at =
+            LogTime(logins.map(|known| known.seen_us).max().unwrap_or(0)).to_proto();
+
+        if let Some(lock) = management.locks().of_address(&row.principal).next() {
+            row.locked_at = LogTime(lock.locked_us).to_proto();
+            if !row.role.is_empty() {
+                Finding::LockedUser.add_to(row);
+            }
+        }
+    }
+
+    fn add_robot(&self, row: &mut AccessRow, robot: &ClusterRobot) {
+        row.tokens_without_expiry = robot.tokens_without_expiry;
+        let now = self.view.now.to_proto().unwrap_or_default();
+        if robot.last_expiry > now.seconds {
+            row.tokens_expire_at = Some(Timestamp { seconds: robot.last_expiry, nanos: 0 });
+        }
+
+        // The agent needs one such token, but a second one belongs to somebody else.
+        let expected = u32::from(robot.principal == AGENT_ROBOT);
+        if robot.tokens_without_expiry > expected {
+            Finding::TokenWithoutExpiry.add_to(row);
+        }
+    }
+}

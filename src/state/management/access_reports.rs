@@ -1,0 +1,181 @@
+//! Stores who has access to each cluster, as its agent has read that from pachd.
+//!
+//! A report arrives in *parts*, so that no entry of the log is large. The last part replaces the
+//! previous report. The parts stay encoded, because no rule reads them and that form is the smallest.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use muster_log::{AccessPart, RefreshAccess, Rejection, SubmitAccess, reply};
+use muster_pachyderm::auth_v2::Permission;
+use muster_types::sync_report::ACCESS_PART_BYTES_MAX;
+use muster_types::v1::{AccessFacts, AccessRequest};
+use prost::Message as _;
+
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::{State, limits, rejection, secret};
+
+#[derive(Clone, Debug, Default)]
+pub struct AccessReports {
+    complete: OrdMap<String, AccessReport>,
+    /// The reports whose last part has not arrived.
+    incoming: OrdMap<String, AccessReport>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct AccessReport {
+    /// In order, and all with one digest.
+    parts: Vec<Arc<AccessPart>>,
+}
+
+impl AccessReport {
+    pub fn digest(&self) -> u64 {
+        self.parts.first().map_or(0, |part| part.digest)
+    }
+
+    /// Decodes the whole report.
+    pub fn facts(&self) -> AccessFacts {
+        let mut all = AccessFacts::default();
+        for part in &self.parts {
+            if all.merge(part.facts.clone()).is_err() {
+                "a part of the report is damaged".clone_into(&mut all.omission);
+            }
+        }
+        all
+    }
+
+    /// What the report lacks; empty if nothing. The agent says so in its last part.
+    pub fn omission(&self) -> String {
+        let last = self.parts.last().map(|part| AccessFacts::decode(part.facts.clone()));
+        last.and_then(Result::ok).unwrap_or_default().omission
+    }
+
+    fn bytes(&self) -> usize {
+        self.parts.iter().map(|part| part.facts.len()).sum()
+    }
+}
+
+impl AccessReports {
+    pub fn get(&self, cluster: &str) -> Option<&AccessReport> {
+        self.complete.get(cluster)
+    }
+
+    /// The parts that `part` continues, or none if these have not arrived.
+    fn before(&self, part: &AccessPart) -> Option<AccessReport> {
+        if part.index == 0 {
+            return Some(AccessReport::default());
+        }
+        let report = self.incoming.get(&part.cluster)?;
+        let is_next = usize::try_from(part.index) == Ok(report.parts.len());
+        if is_next && report.digest() == part.digest { Some(report.clone()) } else { None }
+    }
+
+    pub(super) fn add(&mut self, part: AccessPart) {
+        let Some(mut report) = self.before(&part) else { return };
+        let cluster = part.cluster.clone();
+        let is_last = part.is_last;
+        report.parts.push(Arc::new(part));
+
+        if is_last {
+            self.incoming.remove(&cluster);
+            self.complete.insert(cluster, report);
+        } else {
+            self.incoming.insert(cluster, report);
+        }
+    }
+
+    pub(super) fn remove(&mut self, cluster: &str) {
+        self.complete.remove(cluster);
+        self.incoming.remove(cluster);
+    }
+
+    /// In an order in which [`AccessReports::add`] restores the reports.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &AccessPart> {
+        let reports = self.complete.values().chain(self.incoming.values());
+        reports.flat_map(|report| &report.parts).map(Arc::as_ref)
+    }
+}
+
+impl State {
+    /// The bytes that the report of each cluster may have. All have the same share, so that no cluster
+    /// takes the room of another one.
+    fn access_share(&self) -> usize {
+        let clusters = self.management.clusters.count().max(1);
+        (limits::ACCESS_REPORTS_BYTES_MAX / clusters).min(limits::ACCESS_REPORT_BYTES_MAX)
+    }
+
+    pub(super) fn access_request(&self, id: &str) -> Option<AccessRequest> {
+        if !self.has(Feature::AccessReports) {
+            return None;
+        }
+        Some(AccessRequest {
+            revision: self.management.clusters.get(id)?.access_request,
+            stored_digest: self.management.access_reports.get(id).map_or(0, AccessReport::digest),
+            bytes_max: self.access_share().try_into().unwrap_or(u64::MAX),
+        })
+    }
+}
+
+impl ReplicatedCommand for SubmitAccess {
+    /// `execute` checks the agent's secret.
+    const ACCESS: AccessRule = AccessRule::Open;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::AccessReports)?;
+        let mut part = self.part.clone().unwrap_or_default();
+        let agent_secret = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
+        state.authenticate_agent(&part.cluster, &agent_secret)?;
+        let row = state.management.clusters.get(&part.cluster);
+        if row.is_some_and(|row| state.has_second_agent(row, state.time)) {
+            return Err(invalid("report", "two agents report with the same credentials"));
+        }
+
+        limits::check_size("part", part.facts.len(), ACCESS_PART_BYTES_MAX)?;
+        let Some(earlier) = state.management.access_reports.before(&part) else {
+            return Err(invalid("index", "the earlier parts of this report have not arrived"));
+        };
+        limits::check_size("report", earlier.bytes() + part.facts.len(), state.access_share())?;
+        if earlier.parts.len() >= limits::ACCESS_PARTS_MAX {
+            return Err(rejection::too_many("parts of a report", limits::ACCESS_PARTS_MAX));
+        }
+
+        // The decoded bytes would keep the whole buffer of the log in memory.
+        part.facts = part.facts.to_vec().into();
+        state.management.access_reports.add(part);
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for RefreshAccess {
+    /// Whoever may read the report may ask for a current one.
+    const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterGetBindings);
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("{} clusters", self.clusters.len()))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::AccessReports)?;
+        if self.clusters.len() > limits::CLUSTERS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("clusters", limits::CLUSTERS_PER_COMMAND_MAX));
+        }
+
+        let management = &mut state.management;
+        let revision = management.next_revision(state.time);
+        for id in &self.clusters {
+            if management.clusters.get(id).is_some() {
+                management.clusters.modify(id, |row| row.access_request = revision);
+            }
+        }
+        Ok(DONE)
+    }
+}

@@ -1,0 +1,106 @@
+//! The report on access, as the command line and the console show it.
+
+use muster_proto::v1::{AccessGap, AccessGapKind, AccessRow, ListAccessResponse};
+use muster_text::csv;
+
+use crate::fleet::rfc3339;
+
+/// What a review looks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    LockedUser,
+    AdminOutsidePolicy,
+    AllUsers,
+    TokenWithoutExpiry,
+}
+
+impl Finding {
+    pub fn add_to(self, row: &mut AccessRow) {
+        let name = match self {
+            Finding::LockedUser => "locked-user",
+            Finding::AdminOutsidePolicy => "admin-outside-policy",
+            Finding::AllUsers => "all-users",
+            Finding::TokenWithoutExpiry => "token-without-expiry",
+        };
+        row.findings.push(name.to_owned());
+    }
+}
+
+pub fn gap_name(gap: &AccessGap) -> &'static str {
+    match gap.kind() {
+        AccessGapKind::Unspecified => "unknown",
+        AccessGapKind::Unmanaged => "unmanaged",
+        AccessGapKind::OldAgent => "old-agent",
+        AccessGapKind::Stale => "stale",
+        AccessGapKind::Pending => "pending",
+        AccessGapKind::Partial => "partial",
+    }
+}
+
+/// None if the report is complete. `first` is its first page.
+pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
+    let ListAccessResponse { incomplete, clusters, .. } = first;
+    if *incomplete == 0 {
+        return None;
+    }
+    Some(format!("the report is incomplete for {incomplete} of {clusters} cluster(s)"))
+}
+
+/// Such as `policy admins`, or `person, also policy admins`.
+pub fn source_text(row: &AccessRow) -> String {
+    let AccessRow { source, policy, .. } = row;
+    match (source.as_str(), policy.as_str()) {
+        ("policy", "") => "an ended policy".to_owned(),
+        ("policy", name) => format!("policy {name}"),
+        (source, "") => source.to_owned(),
+        (source, name) => format!("{source}, also policy {name}"),
+    }
+}
+
+/// When a robot's last token expires; empty if it has none.
+pub fn token_expiry(row: &AccessRow) -> String {
+    if row.tokens_without_expiry > 0 { "never".to_owned() } else { rfc3339(row.tokens_expire_at) }
+}
+
+/// The header, and a line for each gap, so that the file itself says what it lacks.
+pub fn csv_start(first: &ListAccessResponse) -> String {
+    let mut text = csv::line([
+        "principal",
+        "role",
+        "cluster",
+        "resource",
+        "through",
+        "source",
+        "policy",
+        "last_login",
+        "locked_at",
+        "tokens_expire",
+        "findings",
+    ]);
+    for gap in &first.gaps {
+        let finding = format!("incomplete ({}): {}", gap_name(gap), gap.detail);
+        let cluster = gap.cluster.clone();
+        text.push_str(&csv_line(&AccessRow {
+            cluster,
+            findings: vec![finding],
+            ..Default::default()
+        }));
+    }
+    text
+}
+
+pub fn csv_line(row: &AccessRow) -> String {
+    csv::line([
+        row.principal.as_str(),
+        &row.role,
+        &row.cluster,
+        &row.resource,
+        &row.through,
+        &row.source,
+        &row.policy,
+        &rfc3339(row.last_login_at),
+        &rfc3339(row.locked_at),
+        &token_expiry(row),
+        &row.findings.join(" "),
+    ])
+}

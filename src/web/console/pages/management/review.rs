@@ -1,0 +1,226 @@
+//! Who has which role where, as the clusters report it.
+
+use futures::{StreamExt as _, stream};
+use muster_proto::v1::{
+    AccessGap, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
+    RefreshAccessRequest,
+};
+use muster_views::review::{
+    csv_line, csv_start, gap_name, incomplete_text, source_text, token_expiry,
+};
+use tonic::{Code, Status};
+
+use super::{Button, Page, api, cluster_row, listed};
+use crate::console::command::{Command, muster};
+use crate::console::form::Form;
+use crate::console::pages::PAGE_SIZE;
+use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::console::text::{Badge, Tone, count, or_dash, sentence};
+use crate::console::visit::{Visit, url};
+use crate::console::{Outcome, download};
+
+const PATH: &str = "/console/review";
+const GAPS_SHOWN_MAX: usize = 20;
+
+const FILTERS: &[Filter] = &[
+    Filter {
+        name: "principal",
+        label: "User, group or robot",
+        example: "ada@example.com or robot:ci",
+    },
+    Filter { name: "role", label: "Role", example: "clusterAdmin" },
+    Filter { name: "text", label: "Cluster", example: "Part of an ID" },
+    Filter { name: "selector", label: "Labels", example: "tier=production" },
+];
+
+fn request(visit: &Visit) -> ListAccessRequest {
+    let principal = visit.get("principal").trim();
+    ListAccessRequest {
+        filter: Some(ClusterFilter {
+            text: visit.get("text").trim().to_owned(),
+            selector: visit.get("selector").trim().to_owned(),
+            ..ClusterFilter::default()
+        }),
+        principals: if principal.is_empty() { Vec::new() } else { vec![principal.to_owned()] },
+        roles: visit.get("role").replace(',', " ").split_whitespace().map(str::to_owned).collect(),
+        findings_only: !visit.get("findings").is_empty(),
+        ..ListAccessRequest::default()
+    }
+}
+
+fn command(visit: &Visit, request: &ListAccessRequest) -> Command {
+    let words = match (request.principals.is_empty(), request.findings_only) {
+        (true, true) => "fleet access --all --findings",
+        (true, false) => "fleet access --all",
+        (false, true) => "fleet access --findings",
+        (false, false) => "fleet access",
+    };
+    let command = muster(words)
+        .flag("--role", &request.roles.join(","))
+        .flag("--text", visit.get("text").trim())
+        .flag("--selector", visit.get("selector").trim());
+    request.principals.iter().fold(command, |command, principal| command.argument(principal))
+}
+
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+    let request = ListAccessRequest { page_size: PAGE_SIZE, ..request(visit) };
+    let frame = visit.frame("Access review", command(visit, &request)).without_updates();
+    let mut page = Page { filters: FILTERS, ..Page::new(frame) };
+
+    let from = visit.get("from");
+    let first = match api(visit).list_access(request.clone()).await {
+        Ok(first) => first.into_inner(),
+        Err(status) if status.code() == Code::InvalidArgument => {
+            page.banner(Tone::Bad, sentence(status.message()));
+            return Ok(visit.show(&page));
+        }
+        Err(status) => return Err(status),
+    };
+    let shown = if from.is_empty() {
+        first.clone()
+    } else {
+        let request = ListAccessRequest { page_token: from.to_owned(), ..request.clone() };
+        api(visit).list_access(request).await?.into_inner()
+    };
+
+    let link = |path, name, value| visit.url_with(path, &[("from", ""), (name, value)]);
+    let (text, findings) =
+        if request.findings_only { ("All roles", "") } else { ("Only findings", "1") };
+    page.buttons.push(Button { text, url: link(PATH, "findings", findings), class: "" });
+    page.offer("RefreshAccess", "", "Read again", "/console/review/refresh");
+    let download = visit.url_with("/console/review.csv", &[("from", "")]);
+    page.buttons.push(Button { text: "Download CSV", url: download, class: "primary" });
+    if let Some(text) = incomplete_text(&first) {
+        page.banner(Tone::Idle, format!("{} They are listed below the roles.", sentence(&text)));
+    }
+
+    let page_from = |token: &str| visit.url_with(PATH, &[("from", token)]);
+    page.sections.push(Section {
+        summary: summary(visit, &first),
+        first_url: (!from.is_empty()).then(|| page_from("")),
+        next_url: (!shown.next_page_token.is_empty()).then(|| page_from(&shown.next_page_token)),
+        ..roles(visit, &shown.rows)
+    });
+    if first.incomplete > 0 {
+        page.sections.push(gaps(&first));
+    }
+    Ok(visit.show(&page))
+}
+
+fn summary(visit: &Visit, first: &ListAccessResponse) -> String {
+    let clusters = count(first.clusters - first.incomplete, "cluster");
+    match first.oldest_read_at {
+        None => format!("Complete for {clusters}"),
+        oldest => {
+            let age = visit.relative(oldest);
+            format!("Complete for {clusters}; the oldest report was read {}", age.text())
+        }
+    }
+}
+
+fn roles(visit: &Visit, rows: &[AccessRow]) -> Section {
+    let row = |row: &AccessRow| {
+        let mut role = String::new();
+        if !row.role.is_empty() {
+            role = format!("{} on {}", row.role, row.resource);
+        }
+        let expiry = token_expiry(row);
+        let activity = if row.locked_at.is_some() {
+            format!("Locked {}", visit.relative(row.locked_at).text())
+        } else if row.last_login_at.is_some() {
+            format!("Signed in {}", visit.relative(row.last_login_at).text())
+        } else if expiry.is_empty() {
+            String::new()
+        } else {
+            format!("Tokens expire: {expiry}")
+        };
+        let finding = if row.findings.is_empty() {
+            Cell::text("")
+        } else {
+            Cell::State(Badge::new(Tone::Warn, "Review"), row.findings.join(", "))
+        };
+
+        let texts = [role, row.cluster.clone(), row.through.clone(), source_text(row), activity];
+        let cells = texts.iter().map(|text| Cell::text(text)).chain([finding]).collect();
+        Row { name: or_dash(&row.principal), cells }
+    };
+    Section {
+        title: "Roles at the clusters",
+        columns: vec![
+            column("Principal"),
+            column("Role"),
+            column("Cluster"),
+            optional("Through"),
+            optional("Given by"),
+            optional("State"),
+            optional("Finding"),
+        ],
+        rows: rows.iter().map(row).collect(),
+        empty: "No cluster reports such a role.".to_owned(),
+        ..Section::default()
+    }
+}
+
+fn gaps(first: &ListAccessResponse) -> Section {
+    let row = |gap: &AccessGap| {
+        cluster_row(
+            &gap.cluster,
+            Cell::Text(format!("{} ({})", sentence(&gap.detail), gap_name(gap))),
+        )
+    };
+    let rows: Vec<Row> = first.gaps.iter().take(GAPS_SHOWN_MAX).map(row).collect();
+    Section {
+        title: "Clusters that the report lacks",
+        columns: vec![column("Cluster"), column("Reason"), column("Action")],
+        summary: listed(rows.len(), first.incomplete),
+        rows,
+        ..Section::default()
+    }
+}
+
+/// The first roles of these principals, for the pages about one person.
+pub(super) async fn section(visit: &Visit, principals: Vec<String>) -> Result<Section, Status> {
+    if !super::may(visit, "ListAccess") {
+        return Ok(Section::needs_role("Roles at the clusters", "accessViewer"));
+    }
+    let first_principal = principals.first().cloned().unwrap_or_default();
+    let request = ListAccessRequest { principals, page_size: PAGE_SIZE, ..Default::default() };
+    let found = api(visit).list_access(request).await?.into_inner();
+
+    let mut section = roles(visit, &found.rows);
+    section.summary = summary(visit, &found);
+    if let Some(text) = incomplete_text(&found) {
+        section.summary = sentence(&text);
+        section.empty.extend([" ", &section.summary]);
+    }
+    if !found.next_page_token.is_empty() {
+        section.next_url = Some(url(PATH, &[("principal", &first_principal)]));
+    }
+    Ok(section)
+}
+
+pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
+    let start = (api(visit), Some(request(visit)));
+    let pages = stream::try_unfold(start, |(mut api, request)| async move {
+        let Some(request) = request else { return Ok::<_, Status>(None) };
+        let page = api.list_access(request.clone()).await?.into_inner();
+
+        let mut text = if request.page_token.is_empty() { csv_start(&page) } else { String::new() };
+        text.extend(page.rows.iter().map(csv_line));
+        let page_token = page.next_page_token;
+        let next = (!page_token.is_empty()).then_some(ListAccessRequest { page_token, ..request });
+        Ok(Some((text, (api, next))))
+    });
+    download::csv("access.csv", String::new(), pages.fuse().boxed_local()).await
+}
+
+pub(in crate::console) async fn refresh(visit: &Visit) -> Outcome {
+    Form::new(visit, "Read the clusters again", muster("fleet access --all --refresh"), PATH)
+        .effect("Each agent reads the roles of its cluster now, and not only every hour.")
+        .run("Read again", async {
+            api(visit).refresh_access(RefreshAccessRequest::default()).await?;
+            Ok("The agents are reading their clusters. Load this page again in a moment."
+                .to_owned())
+        })
+        .await
+}

@@ -1,0 +1,88 @@
+//! `muster fleet access --all`: what the clusters really have, and what the report lacks.
+
+use super::administrator::Administrator;
+use crate::support::pachd_state::Binding;
+use crate::support::wait;
+
+const CSV: &str = "fleet access --all --refresh -o csv";
+
+/// The lines of a principal, without the times.
+fn lines_of(csv: &str, principal: &str) -> Vec<String> {
+    let own = csv.lines().filter(|line| line.starts_with(&format!("{principal},")));
+    let without_time = |cell| if str::ends_with(cell, 'Z') { "TIME" } else { cell };
+    own.map(|line| line.split(',').map(without_time).collect::<Vec<_>>().join(",")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roles_that_were_given_by_hand_appear_and_disappear() {
+    let admin = Administrator::start().await;
+    let (pachd, _agent) = admin.manage("a", 11, "--tier production").await;
+    admin.ok("fleet policy set admins --all --principal group:ops --role clusterAdmin --yes");
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    pachd.sign_in("ann@x.example", &["ops"]);
+    pachd.state().bindings.insert("default/images".to_owned(), Binding::new());
+    pachd.set_roles("default/images", "user:ann@x.example", &["repoOwner"]);
+    pachd.set_roles("", "group:=nobody", &["clusterAdmin"]);
+    let token = pachd.state().issue_token("robot:ci");
+    admin.ok("fleet access --all --refresh");
+
+    let lock = admin.run("auth lock ANN@x.example");
+    assert!(lock.err.contains("repoOwner on repo default/images in a"), "{lock:?}");
+    let csv = admin.ok(CSV);
+    assert_eq!(
+        lines_of(&csv, "user:ann@x.example"),
+        [
+            "user:ann@x.example,clusterAdmin,a,cluster,group:ops,policy,admins,,TIME,,locked-user",
+            "user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user",
+        ]
+    );
+    assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry"]);
+    assert!(!csv.contains(&token));
+    assert!(admin.ok("fleet access ann@x.example").contains("repo default/images"));
+
+    let findings =
+        admin.json("fleet access --all --findings --role CLUSTERADMIN --tier production");
+    let principals = findings["rows"].as_array().unwrap().iter().map(|row| &row["principal"]);
+    assert_eq!(principals.collect::<Vec<_>>(), ["group:=nobody", "user:ann@x.example"]);
+    admin.fails("fleet access --all --role clusterAdmn", 2, "clusterAdmin");
+    admin.fails("fleet access --all --cluster a,b", 1, "no cluster b");
+
+    pachd.set_roles("default/images", "user:ann@x.example", &[]);
+    pachd.state().tokens.remove(&token);
+    let csv = admin.ok(CSV);
+    assert!(!csv.contains("images") && !csv.contains("robot:ci"), "{csv}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_auditor_reads_the_report_and_learns_what_it_lacks() {
+    let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
+    let (pachd, mut agent) = admin.manage("a", 12, "").await;
+    admin.ok("license add-cluster --id plain --address grpc://plain.example:30650");
+    for number in 0..12_000 {
+        pachd.set_roles("default", &format!("user:{number}@x.example"), &["repoReader"]);
+    }
+
+    admin.with_roles("fleetViewer", || admin.fails("fleet access --all", 1, "accessViewer"));
+    admin.with_roles("accessViewer", || {
+        let report = admin.run(CSV);
+        assert_eq!(report.code, 7);
+        assert!(report.out.contains(",,plain,,,,,,,,incomplete (unmanaged): it has no agent"));
+        assert_eq!(report.out.matches(",repoReader,").count(), 12_000, "{}", report.err);
+
+        for allowed in ["fleet access --all --managed", "user list", "directory list", "audit list"]
+        {
+            admin.ok(allowed);
+        }
+        admin.fails("auth lock ann@x.example", 1, "not authorized");
+    });
+
+    for number in 12_000..40_000 {
+        pachd.set_roles("default", &format!("user:{number}@x.example"), &["repoReader"]);
+    }
+    let gap = "fleet access --all --cluster a --role debugger";
+    assert_eq!(admin.json(&format!("{gap} --refresh"))["gaps"][0]["kind"], "partial");
+    agent.kill();
+    wait::until("a stale report", || {
+        admin.run(gap).err.find("a (stale): its agent does not report")
+    });
+}

@@ -1,0 +1,129 @@
+//! What the reports on access cost. `docs/internals/performance.md` has the command and the figures.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use muster_proto::v1::agent_client::AgentClient;
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::{
+    AccessFacts, EnrollRequest, PrincipalRoles, ResourceBinding, SubmitAccessRequest,
+};
+use prost::Message as _;
+
+use crate::support::cli::Cli;
+use crate::support::client::Client;
+use crate::support::replicas::Replicas;
+
+const CLUSTERS: u32 = 300;
+const PRINCIPALS_PER_REPO: u32 = 4;
+const REPOS_PER_PART: usize = 150;
+
+fn parts(bindings: u32) -> Vec<Vec<u8>> {
+    let repo = |repo: u32| {
+        let entry = |user: u32| PrincipalRoles {
+            principal: format!("user:first.last{}@company.example", (repo + user * 97) % 500),
+            direct: vec!["repoWriter".to_owned()],
+            by_agent: Vec::new(),
+        };
+        let entries = (0..PRINCIPALS_PER_REPO).map(entry).collect();
+        ResourceBinding {
+            project: "research".to_owned(),
+            repo: format!("data-set-{repo}"),
+            entries,
+        }
+    };
+    let repos: Vec<_> = (0..bindings / PRINCIPALS_PER_REPO).map(repo).collect();
+    let part = |repos: &[_]| AccessFacts { bindings: repos.to_vec(), ..AccessFacts::default() };
+    repos.chunks(REPOS_PER_PART).map(|repos| part(repos).encode_to_vec()).collect()
+}
+
+/// How long `work` takes, and the 99th percentile of the heartbeats meanwhile.
+async fn beside_heartbeats(client: Client, work: impl Future<Output = ()>) -> String {
+    let is_done = Arc::new(AtomicBool::new(false));
+    let stop = Arc::clone(&is_done);
+    let heartbeats = tokio::spawn(async move {
+        let mut latencies = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            let started = Instant::now();
+            client.heartbeat("c0", "pachd", "2.11.6").await.unwrap();
+            latencies.push(started.elapsed());
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        latencies.sort();
+        latencies[latencies.len() * 99 / 100]
+    });
+
+    let started = Instant::now();
+    work.await;
+    let time = started.elapsed();
+    is_done.store(true, Ordering::Relaxed);
+    format!("{time:.1?}, p99 of heartbeats {:.1?}", heartbeats.await.unwrap())
+}
+
+fn memory_mib(replicas: &mut Replicas) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", replicas.process(0).id())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("RssAnon")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10
+}
+
+async fn submit(client: &Client, id: String, parts: &[Vec<u8>]) {
+    let mut agent = AgentClient::new(client.channel.clone());
+    for (index, facts) in (0..).zip(parts) {
+        let request = SubmitAccessRequest {
+            id: id.clone(),
+            secret: "agent".to_owned(),
+            digest: 1,
+            index,
+            is_last: usize::try_from(index + 1) == Ok(parts.len()),
+            facts: facts.clone(),
+        };
+        // As an agent does.
+        while agent.submit_access(request.clone()).await.is_err() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a benchmark"]
+async fn cost_of_the_reports_on_access() {
+    for bindings in [200, 2000] {
+        let (mut replicas, client) = Replicas::start_licensed(3).await;
+        let ids = || (0..CLUSTERS).map(|number| format!("c{number}"));
+        for id in ids() {
+            let request = EnrollRequest {
+                address: format!("grpc://{id}.example:30650"),
+                id,
+                agent_secret: "agent".to_owned(),
+                cluster_secret: "pachd".to_owned(),
+                ..EnrollRequest::default()
+            };
+            ManagementClient::new(client.channel.clone()).enroll(request).await.unwrap();
+        }
+        let parts = parts(bindings);
+        let memory_before = memory_mib(&mut replicas);
+        let measure = async |work| beside_heartbeats(replicas.client(0), work).await;
+
+        let idle: futures::future::LocalBoxFuture<'_, ()> =
+            Box::pin(tokio::time::sleep(Duration::from_secs(5)));
+        let idle = measure(idle).await;
+        let uploads = futures::future::join_all(ids().map(|id| submit(&client, id, &parts)));
+        let upload = measure(Box::pin(async { drop(uploads.await) })).await;
+        let cli = Cli::connected(&replicas.pachd_address(0));
+        let print = move || {
+            let csv = cli.run(&["fleet", "access", "--all", "--text=.example", "-o", "csv"]).out;
+            assert_eq!(u32::try_from(csv.matches("repoWriter").count()), Ok(CLUSTERS * bindings));
+        };
+        let report =
+            measure(Box::pin(async { tokio::task::spawn_blocking(print).await.unwrap() })).await;
+
+        let log_kib = parts.concat().len() * ids().count() / 1024;
+        let memory = memory_mib(&mut replicas).saturating_sub(memory_before);
+        eprintln!(
+            "{CLUSTERS} clusters with {bindings} bindings: log {log_kib} KiB, memory +{memory} MiB"
+        );
+        eprintln!("idle: {idle}\nall agents send: {upload}\nCSV: {report}");
+    }
+}
