@@ -38,6 +38,7 @@ use muster_actors::context::connector_states::ConnectorStates;
 use muster_actors::context::console_sessions::LocalSessions;
 use muster_actors::context::mailbox::Mailbox;
 use muster_actors::directory::DirectoryActor;
+use muster_actors::directory::reported::ReportedCache;
 use muster_actors::heartbeat::{HeartbeatActor, Heartbeats};
 use muster_actors::identity::IdentityActor;
 use muster_actors::license::LicenseActor;
@@ -231,6 +232,7 @@ async fn start(
         reader,
         limits: live.limits.clone(),
         connector_states: ConnectorStates::new(resources.connectors.clone()),
+        reported: ReportedCache::default(),
         connectors: resources.connectors,
         local_sessions: LocalSessions::default(),
         login_port: login_address.map(|address| address.port()),

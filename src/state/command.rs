@@ -254,6 +254,8 @@ commands![
     AnnounceCa,
     SubmitAccess,
     RefreshAccess,
+    AddReportedUsers,
+    ReviewDirectory,
     LockUser,
     UnlockUser,
     ReleaseFromLock,

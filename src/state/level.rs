@@ -97,6 +97,9 @@ pub enum Feature {
     SuspendedTokens,
     /// Agents report who has access to their clusters, and the role `accessViewer` can be bound.
     AccessReports,
+    /// Directories follow users without an account, new addresses and lagging servers. The brake holds
+    /// each reason by itself, and a group ends at all accounts of a person.
+    DirectoryCoverage,
 }
 
 impl Feature {
@@ -140,7 +143,8 @@ impl Feature {
             | Self::AgentSettings
             | Self::AnnouncedCa
             | Self::SuspendedTokens
-            | Self::AccessReports => 6,
+            | Self::AccessReports
+            | Self::DirectoryCoverage => 6,
         }
     }
 }

@@ -397,6 +397,14 @@ pub const FORGOTTEN_ACCOUNTS_MAX: usize = 100;
 /// The default lifetime of a user's token in pachd.
 pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
 
+/// Reasons whose hold is recorded. The brake holds further ones only while they are a mass removal.
+pub const HELD_REASONS_MAX: usize = 200;
+/// Users whom one command gives an account.
+pub const REPORTED_USERS_PER_COMMAND_MAX: usize = 100;
+/// Accounts whose address one command changes.
+pub const ENTRY_CHANGES_PER_COMMAND_MAX: usize = 100;
+/// Addresses that a directory's status names.
+pub const SAMPLED_ACCOUNTS_MAX: usize = 20;
 /// Findings about accounts in one command.
 pub const FINDINGS_PER_COMMAND_MAX: usize = 1000;
 /// Accounts that one command marks as removed from their directory. Locking each one searches all

@@ -3,6 +3,10 @@
 use muster_proto::v1::{Directory, Removals};
 use prost_types::Timestamp;
 
+/// The effect of a change that turns the removal of leavers off.
+pub const STOPS_FOLLOWING: &str =
+    "without followDirectory or scimToken, leavers keep their access from now on";
+
 /// Writes a time in the style of the caller.
 pub type TimeFormat<'a> = &'a dyn Fn(Timestamp) -> String;
 
@@ -12,7 +16,8 @@ pub enum DirectoryState {
     Failing,
     /// There was no check or request yet.
     Waiting,
-    Unmatched,
+    /// It has gaps that are only advice.
+    Incomplete,
     Followed,
 }
 
@@ -20,12 +25,12 @@ impl DirectoryState {
     pub fn of(directory: &Directory) -> DirectoryState {
         if total(directory.held.as_ref()) > 0 {
             DirectoryState::Held
-        } else if !directory.error.is_empty() {
+        } else if !directory.error.is_empty() || directory.gaps.iter().any(|gap| gap.is_incident) {
             DirectoryState::Failing
         } else if last_contact(directory).is_none() {
             DirectoryState::Waiting
-        } else if directory.unmatched_total > 0 {
-            DirectoryState::Unmatched
+        } else if !directory.gaps.is_empty() || directory.unmatched_total > 0 {
+            DirectoryState::Incomplete
         } else {
             DirectoryState::Followed
         }
@@ -36,7 +41,7 @@ impl DirectoryState {
             DirectoryState::Held => "held",
             DirectoryState::Failing => "failing",
             DirectoryState::Waiting => "waiting",
-            DirectoryState::Unmatched => "incomplete",
+            DirectoryState::Incomplete => "incomplete",
             DirectoryState::Followed => "ok",
         }
     }
@@ -82,10 +87,27 @@ pub fn fields(directory: &Directory, format: TimeFormat<'_>) -> Vec<(&'static st
         ]);
     } else {
         fields.extend([
+            ("server", directory.server.clone()),
             ("users checked", time(directory.users_checked_at)),
             ("groups checked", time(directory.groups_checked_at)),
             ("error", directory.error.clone()),
         ]);
     }
     fields
+}
+
+/// Reduces `held` and `held_version` to one reason. Returns false if the brake does not hold that reason.
+pub fn keep_only_reason(directory: &mut Directory, name: &str) -> bool {
+    let Some(reason) = directory.held_reasons.iter().find(|reason| reason.name == name) else {
+        return false;
+    };
+
+    let held = directory.held.get_or_insert_default();
+    held.total = reason.users;
+    held.listed.retain(|removal| removal.reason_names.iter().any(|other| other == name));
+    for removal in &mut held.listed {
+        removal.reason.clone_from(&reason.text);
+    }
+    directory.held_version.clone_from(&reason.version);
+    true
 }

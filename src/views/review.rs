@@ -77,6 +77,10 @@ pub fn csv_start(first: &ListAccessResponse) -> String {
         "tokens_expire",
         "findings",
     ]);
+    if first.clusters == 0 {
+        let findings = vec!["no cluster matches".to_owned()];
+        text.push_str(&csv_line(&AccessRow { findings, ..Default::default() }));
+    }
     for gap in &first.gaps {
         let finding = format!("incomplete ({}): {}", gap_name(gap), gap.detail);
         let cluster = gap.cluster.clone();

@@ -15,6 +15,8 @@ pub fn account_state(account: &UserAccount) -> &'static str {
         "locked"
     } else if account.connector_deleted {
         "connector deleted"
+    } else if account.pending_removal.as_ref().is_some_and(|removal| removal.locks) {
+        "removal pending"
     } else {
         "active"
     }
@@ -75,6 +77,14 @@ pub fn fields(user: &DescribeUserResponse, format: TimeFormat<'_>) -> Vec<(&'sta
                 "last removal",
                 format!("{}, {time}: {}", account.connector, removal.reason),
             ));
+        }
+        if let Some(removal) = &account.pending_removal {
+            let command = format!("muster directory describe {}", quote(&account.connector));
+            fields.push(("pending removal", format!("{}; see {command}", removal.reason)));
+        }
+        if account.is_reported {
+            let text = format!("{}, without a login through Muster", account.connector);
+            fields.push(("reported by a cluster", text));
         }
         if let Some(time) = account.directory_checked_at {
             fields.push(("directory checked", format!("{}, {}", account.connector, format(time))));

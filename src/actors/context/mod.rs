@@ -30,6 +30,7 @@ use self::mailbox::Mailbox;
 use crate::audit::Auditor;
 use crate::backup::BackupActor;
 use crate::directory::DirectoryActor;
+use crate::directory::reported::ReportedCache;
 use crate::heartbeat::Heartbeats;
 use crate::identity::IdentityActor;
 use crate::license::LicenseActor;
@@ -64,6 +65,7 @@ pub struct ServerContext {
     pub limits: RateLimits,
     pub connectors: ConnectorOptions,
     pub connector_states: ConnectorStates,
+    pub reported: ReportedCache,
     pub local_sessions: LocalSessions,
     /// `None` if the login pages are not served.
     pub login_port: Option<u16>,

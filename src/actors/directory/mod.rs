@@ -7,7 +7,9 @@
 //! A *leaver* is a user whom the directory no longer admits. The *brake* holds a mass removal of
 //! leavers until an operator has decided about it.
 
+pub mod gaps;
 mod problems;
+pub mod reported;
 mod round;
 pub mod survey;
 
@@ -17,8 +19,12 @@ use std::time::Duration;
 use actix::fut::ActorFutureExt as _;
 use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
 use muster_identity::connectors::Connector;
-use muster_log::{self as log, Internal, RemoveAccess};
+use muster_log::{self as log, Internal, RemoveAccess, ReviewDirectory};
 use muster_replica::CallError;
+use muster_state::directory::brake::{Brake, Review};
+use muster_state::directory::coverage::{Gap, Protocol};
+use muster_state::directory::reason::{Reason, Reasons};
+use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
 use muster_state::{State, limits};
 use tokio::time::Instant;
@@ -32,6 +38,10 @@ use crate::context::mailbox::{On, ReplicaActor};
 const ROUND_INTERVAL: Duration = Duration::from_secs(20);
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+const MATCH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A command ends with the item that exceeds this size.
+const COMMAND_BYTES_TARGET: usize = 256 << 10;
 
 pub struct DirectoryActor {
     server: &'static ServerContext,
@@ -49,6 +59,29 @@ enum Schedule {
 pub struct FollowedConnector {
     pub record: log::Connector,
     pub connector: Connector,
+}
+
+impl FollowedConnector {
+    fn protocol(&self) -> Protocol {
+        if self.connector.directory().is_polled {
+            Protocol::Ldap
+        } else {
+            Protocol::Scim(self.connector.group_names())
+        }
+    }
+
+    pub fn review(&self, server: &ServerContext, state: &State) -> Review {
+        let percent_max = self.connector.directory().removal_percent_max;
+        let reported = server.reported.get(state);
+        let brake = Brake { percent_max, reported: &reported, now: server.now() };
+        state.review_removals(&self.record.id, brake)
+    }
+
+    /// It visits all accounts and all users of clusters.
+    pub fn gaps(&self, server: &ServerContext, state: &State) -> Vec<Gap> {
+        let reported = server.reported.get(state);
+        state.directory_gaps(&self.record.id, &self.protocol(), &reported, server.now())
+    }
 }
 
 impl ServerContext {
@@ -78,6 +111,10 @@ struct StartRounds;
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 struct RemoveDue;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct MatchScimUsers;
 
 impl DirectoryActor {
     pub fn new(server: &'static ServerContext) -> DirectoryActor {
@@ -125,6 +162,7 @@ impl ReplicaActor for DirectoryActor {
             server.directory.every(TICK_INTERVAL, On::Leader, StartRounds, server, context);
         }
         server.directory.every(TICK_INTERVAL, On::Leader, RemoveDue, server, context);
+        server.directory.every(MATCH_INTERVAL, On::Leader, MatchScimUsers, server, context);
         server.directory.every(
             REPORT_INTERVAL,
             On::AllReplicas,
@@ -162,18 +200,67 @@ impl Handler<RemoveDue> for DirectoryActor {
     }
 }
 
+impl Handler<MatchScimUsers> for DirectoryActor {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: MatchScimUsers, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        Box::pin(async move {
+            if let Err(error) = reported::match_scim_users(server).await {
+                tracing::warn!(%error, "cannot follow the users of clusters, will retry");
+            }
+        })
+    }
+}
+
 async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
     let state = server.reader.local();
-    for FollowedConnector { record, connector } in server.followed_connectors(&state) {
-        let review = state.review_removals(&record.id, connector.directory().removal_percent_max);
+    if !state.has(Feature::Directories) {
+        return Ok(());
+    }
+
+    for record in state.identity().connectors().iter() {
+        let Some(connector) = server.open_connector(record) else { continue };
+        let is_followed = connector.directory().is_followed();
+        let followed = FollowedConnector { record: record.clone(), connector };
+        let review = if is_followed { followed.review(server, &state) } else { Review::default() };
+
         for user_ids in review.due.chunks(limits::REMOVALS_PER_COMMAND_MAX) {
             let command = RemoveAccess {
                 connector_id: record.id.clone(),
                 user_ids: user_ids.to_vec(),
                 reviewed_index: state.index(),
+                held: held_among(&state, &record.id, user_ids, &review.held_reasons),
             };
+            server.proposer().execute(own_call(Internal::AuthServer), command).await?;
+        }
+
+        let held = review.held_reasons.iter().take(limits::HELD_REASONS_MAX);
+        let command = ReviewDirectory {
+            connector_id: record.id.clone(),
+            connector_version: record.version,
+            is_followed,
+            held: held.map(Reason::to_message).collect(),
+        };
+        if state.has(Feature::DirectoryCoverage) && state.is_new_review(&command) {
             server.proposer().execute(own_call(Internal::AuthServer), command).await?;
         }
     }
     Ok(())
+}
+
+/// The held reasons that the pending removals of these accounts have.
+fn held_among(
+    state: &State,
+    connector: &str,
+    user_ids: &[String],
+    held: &Reasons,
+) -> Vec<log::RemovalReason> {
+    if !state.has(Feature::DirectoryCoverage) {
+        return Vec::new();
+    }
+    let findings =
+        user_ids.iter().map(|user_id| state.pending_finding(AccountRef { connector, user_id }));
+    let pending: Reasons = findings.flat_map(|finding| Reason::all_of(&finding)).collect();
+    pending.intersection(held).map(Reason::to_message).collect()
 }

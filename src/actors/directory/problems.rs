@@ -8,7 +8,9 @@ use muster_log::DirectoryStatus;
 use muster_monitoring::gauges::replaced_series::{self, Source};
 use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_state::State;
+use muster_state::directory::coverage::Gap;
 
+use super::gaps::{problem_of, wording};
 use super::{DirectoryActor, FollowedConnector};
 use crate::context::ServerContext;
 
@@ -26,7 +28,7 @@ impl Handler<ReportDirectories> for DirectoryActor {
         let state = self.server.reader.local();
         let followed = self.server.followed_connectors(&state).into_iter();
         let reports: Vec<Report> =
-            followed.map(|it| Report::new(self.server, &state, it)).collect();
+            followed.map(|it| Report::new(self.server, &state, &it)).collect();
 
         self.server.replica.report(Check::Directories, reports.iter().flat_map(Report::problems));
         replaced_series::replace(Source::Directories, || {
@@ -44,21 +46,19 @@ struct Report {
     status: DirectoryStatus,
     /// The number of removals that wait for the decision of an operator.
     held: usize,
+    faults: Vec<Gap>,
 }
 
 impl Report {
-    fn new(server: &ServerContext, state: &State, followed: FollowedConnector) -> Report {
-        let FollowedConnector { record, connector } = followed;
-        let settings = connector.directory();
+    fn new(server: &ServerContext, state: &State, followed: &FollowedConnector) -> Report {
+        let record = &followed.record;
         Report {
-            is_polled: settings.is_polled,
-            fails_here: server
-                .connector_states
-                .result(&record)
-                .is_some_and(|it| it.error.is_some()),
-            status: state.directory(&record.id).map(|it| it.status.clone()).unwrap_or_default(),
-            held: state.review_removals(&record.id, settings.removal_percent_max).held.len(),
-            connector: record.id,
+            connector: record.id.clone(),
+            is_polled: followed.connector.directory().is_polled,
+            fails_here: server.connector_states.result(record).is_some_and(|it| it.error.is_some()),
+            status: state.directory_status(&record.id),
+            held: followed.review(server, state).held.len(),
+            faults: state.directory_faults(&record.id, &followed.protocol(), server.now()),
         }
     }
 
@@ -79,6 +79,14 @@ impl Report {
                     "connector {id}: the checks of its directory fail, so leavers keep their \
                      access: see the cause with muster directory describe {id}"
                 )
+            }));
+        }
+
+        for gap in &self.faults {
+            let Some(kind) = problem_of(gap.kind) else { continue };
+            let text = wording(gap).text;
+            problems.push(Problem::about(kind, &self.connector, |id| {
+                format!("connector {id}: {text} See muster directory describe {id}")
             }));
         }
 

@@ -4,21 +4,22 @@
 //! The module `survey` explains *finding* and *news*. A round only records findings; the actor
 //! removes access later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use muster_identity::connectors::ConnectorError;
 use muster_identity::connectors::directory::Question;
-use muster_log::{Absence, Account, Finding, Internal, RecordFindings, RoundResult};
+use muster_log::{Absence, Account, AccountSample, Finding, Internal, RecordFindings, RoundResult};
 use muster_replica::CallError;
 use muster_state::directory::brake::ALWAYS_ALLOWED;
 use muster_state::directory::findings::{ends_access, is_certain};
+use muster_state::level::Feature;
 use muster_state::{LogTime, State, limits};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
-use super::FollowedConnector;
 use super::survey::{GROUP_STEP, Survey};
+use super::{COMMAND_BYTES_TARGET, FollowedConnector, reported};
 use crate::context::ServerContext;
 use crate::own_call;
 
@@ -26,9 +27,6 @@ use crate::own_call;
 /// change.
 const GROUP_LISTS_PER_ROUND: usize = 2000;
 const GROUP_TIME_PER_ROUND: Duration = Duration::from_secs(12);
-
-/// A command ends with the finding that exceeds this size.
-const COMMAND_BYTES_TARGET: usize = 256 << 10;
 
 /// How far the rounds have got with the groups of all accounts.
 #[derive(Clone, Default)]
@@ -54,6 +52,8 @@ pub(super) struct Round {
     second_look_delay: Duration,
     progress: GroupProgress,
     result: RoundResult,
+    /// The user IDs of the accounts whose findings wait, because the server may lag.
+    doubted: BTreeSet<String>,
 }
 
 impl Round {
@@ -64,11 +64,19 @@ impl Round {
         progress: GroupProgress,
     ) -> Round {
         let second_look_delay = interval / 4;
-        Round { server, followed, second_look_delay, progress, result: RoundResult::default() }
+        Round {
+            server,
+            followed,
+            second_look_delay,
+            progress,
+            result: RoundResult::default(),
+            doubted: BTreeSet::new(),
+        }
     }
 
     pub(super) async fn run(mut self) -> GroupProgress {
         let started = Instant::now();
+        let asked_at = self.server.now();
         if let Err(error) = self.check_all().await {
             self.result.error = error.to_string();
         }
@@ -82,7 +90,8 @@ impl Round {
             self.server.connector_states.note_failed_login(id);
         }
 
-        let summary = RecordFindings { result: Some(self.result.clone()), ..self.command() };
+        let result = Some(self.result.clone());
+        let summary = RecordFindings { result, asked_us: asked_at.0, ..self.command() };
         if let Err(error) = self.propose(summary).await {
             tracing::debug!(id, %error, "cannot record the check of the directory");
         }
@@ -91,15 +100,51 @@ impl Round {
 
     async fn check_all(&mut self) -> Result<(), RoundError> {
         self.check_users().await?;
-        self.check_groups().await
+        self.check_groups().await?;
+        self.find_reported_users().await?;
+
+        if !self.doubted.is_empty() && self.result.error.is_empty() {
+            let server = self.result.server.clone().unwrap_or_default().name;
+            self.result.error = format!(
+                "the changes of {} account(s) wait, because the server {server} may lag behind the \
+                 one that answered before",
+                self.doubted.len()
+            );
+        }
+        Ok(())
+    }
+
+    /// The next round checks the new accounts.
+    async fn find_reported_users(&self) -> Result<(), RoundError> {
+        let state = self.server.reader.local();
+        let id = &self.followed.record.id;
+        let candidates = reported::candidates(self.server, &state, id);
+        let survey = survey(&self.followed, &state, self.server.now());
+        let found = survey.find_reported(candidates).await?;
+        Ok(reported::add_accounts(self.server, id, found).await?)
     }
 
     async fn check_users(&mut self) -> Result<(), RoundError> {
         let asked_at = self.server.now();
         let state = self.server.reader.local();
-        let survey = survey(&self.followed, &state);
+        let survey = survey(&self.followed, &state, asked_at);
 
-        let mut findings = survey.ask(&survey.accounts(), Question::Users).await?.findings;
+        let mut answers = survey.ask(&survey.accounts(), Question::Users).await?;
+        if state.has(Feature::DirectoryCoverage) {
+            let total = u64::try_from(answers.unreadable.len()).unwrap_or(u64::MAX);
+            answers.unreadable.truncate(limits::SAMPLED_ACCOUNTS_MAX);
+            self.result.unreadable = Some(AccountSample { total, addresses: answers.unreadable });
+            self.result.server = answers.server;
+        }
+        self.doubted.extend(answers.doubted.into_iter().map(|finding| finding.user_id));
+
+        for changes in answers.entry_changes.chunks(limits::ENTRY_CHANGES_PER_COMMAND_MAX) {
+            let entry_changes = changes.to_vec();
+            self.propose(RecordFindings { entry_changes, asked_us: asked_at.0, ..self.command() })
+                .await?;
+        }
+
+        let mut findings = answers.findings;
         findings.retain(|finding| survey.is_news(finding));
         self.confirm_and_record(&survey, findings, Question::Users, asked_at).await?;
         self.result.users_checked_us = asked_at.0;
@@ -109,7 +154,7 @@ impl Round {
     async fn check_groups(&mut self) -> Result<(), RoundError> {
         let asked_at = self.server.now();
         let state = self.server.reader.local();
-        let survey = survey(&self.followed, &state);
+        let survey = survey(&self.followed, &state, asked_at);
         let accounts = survey.accounts_with_groups();
         // The accounts are ordered by ID.
         let done = accounts.partition_point(|account| account.id <= self.progress.last_done_id);
@@ -119,6 +164,7 @@ impl Round {
 
         let reading = read_groups(&survey, &accounts, done).await?;
         self.confirm_and_record(&survey, reading.news, Question::Groups, asked_at).await?;
+        self.doubted.extend(reading.doubted.into_iter().map(|finding| finding.user_id));
 
         if let Some(error) = reading.error {
             self.result.error = format!("cannot read the groups of some users: {error}");
@@ -189,13 +235,14 @@ impl Round {
     }
 }
 
-fn survey<'a>(followed: &'a FollowedConnector, state: &'a State) -> Survey<'a> {
-    Survey { state, id: &followed.record.id, connector: &followed.connector }
+fn survey<'a>(followed: &'a FollowedConnector, state: &'a State, now: LogTime) -> Survey<'a> {
+    Survey { state, id: &followed.record.id, connector: &followed.connector, now }
 }
 
 #[derive(Default)]
 struct GroupReading {
     news: Vec<Finding>,
+    doubted: Vec<Finding>,
     error: Option<ConnectorError>,
     /// The ID of the last account that was read, unless that is the last one of all.
     stopped_after: Option<String>,
@@ -211,6 +258,7 @@ impl GroupReading {
         // Users who have vanished meanwhile are left to the next round, which asks about all users.
         answers.findings.retain(|it| it.absence() != Absence::NotFound && survey.is_news(it));
         self.news.extend(answers.findings);
+        self.doubted.extend(answers.doubted);
         if answers.error.is_some() {
             self.error = answers.error;
         }

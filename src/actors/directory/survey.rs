@@ -6,13 +6,19 @@
 //! finding is *news* if recording it would change the state.
 
 use futures::future::try_join_all;
-use muster_identity::connectors::directory::{KnownAccount, Question, Standing};
+use muster_identity::connectors::directory::{
+    EntryFacts, KnownAccount, Question, Standing, Standings,
+};
 use muster_identity::connectors::{Connector, ConnectorError};
-use muster_log::{Absence, Account, Finding};
-use muster_state::State;
-use muster_state::directory::findings::{absence_of, ends_access, is_absent};
+use muster_log::{Absence, Account, DirectoryServer, EntryChange, Finding, ReportedUser};
+use muster_state::directory::findings::{absence_of, ends_access, is_absent, is_certain};
+use muster_state::directory::lag::Trust;
+use muster_state::directory::reported::reported_id;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
+use muster_state::level::Feature;
+use muster_state::{LogTime, State};
+use muster_text::case;
 use tokio::time::{Instant, timeout_at};
 
 const PARALLEL_CONNECTIONS: usize = 4;
@@ -28,12 +34,20 @@ pub struct Survey<'a> {
     /// The ID of the connector.
     pub id: &'a str,
     pub connector: &'a Connector,
+    pub now: LogTime,
 }
 
 #[derive(Default)]
 pub(super) struct Answers {
     /// One for each account about which the directory has said enough.
     pub(super) findings: Vec<Finding>,
+    /// News that may only show that the server lags.
+    pub(super) doubted: Vec<Finding>,
+    pub(super) entry_changes: Vec<EntryChange>,
+    /// The addresses of the accounts whose entries hide whether they are disabled.
+    pub(super) unreadable: Vec<String>,
+    /// The last one that has answered.
+    pub(super) server: Option<DirectoryServer>,
     /// Why an account was skipped.
     pub(super) error: Option<ConnectorError>,
 }
@@ -42,6 +56,8 @@ pub(super) struct Answers {
 #[derive(Default)]
 pub struct Preview {
     pub findings: Vec<Finding>,
+    /// The number of accounts whose entries hide whether they are disabled.
+    pub unreadable: usize,
     /// Why there may be further findings.
     pub error: Option<ConnectorError>,
 }
@@ -71,27 +87,116 @@ impl<'a> Survey<'a> {
         accounts: &[&Account],
         question: Question,
     ) -> Result<Answers, ConnectorError> {
+        let known: Vec<_> = accounts.iter().copied().map(known_account).collect();
+        let status = self.state.directory_status(self.id);
+        let mut accounts = accounts.iter();
+
+        let mut answers = Answers::default();
+        for Standings { server, accounts: standings } in self.look_up(&known, question).await? {
+            let trust = Trust::new(status.clone(), &server, self.now);
+            for ((standing, entry), account) in standings.into_iter().zip(accounts.by_ref()) {
+                self.add_entry(&mut answers, account, &standing, &entry, &trust);
+                match self.finding(account, standing) {
+                    Ok(Some(finding)) if self.doubts(account, &finding, &entry, &trust) => {
+                        answers.doubted.push(finding);
+                    }
+                    Ok(finding) => answers.findings.extend(finding),
+                    Err(error) => answers.error = Some(error),
+                }
+            }
+            answers.server = Some(server);
+        }
+        Ok(answers)
+    }
+
+    /// The answers of each connection, in the order of the accounts.
+    async fn look_up(
+        &self,
+        accounts: &[KnownAccount],
+        question: Question,
+    ) -> Result<Vec<Standings>, ConnectorError> {
         let per_connection = match question {
             Question::Users => USERS_PER_CONNECTION,
             Question::Groups => GROUP_LISTS_PER_CONNECTION,
         };
 
-        let mut answers = Answers::default();
+        let mut all = Vec::new();
         for step in accounts.chunks(PARALLEL_CONNECTIONS * per_connection) {
-            let mut lookups = Vec::new();
-            for chunk in step.chunks(per_connection) {
-                let known = chunk.iter().copied().map(known_account).collect();
-                lookups.push(self.connector.look_up(known, question));
-            }
-            let standings = try_join_all(lookups).await?;
-            for (account, standing) in step.iter().zip(standings.into_iter().flatten()) {
-                self.add_answer(&mut answers, account, standing);
-            }
+            let chunks = step.chunks(per_connection);
+            let lookups = chunks.map(|chunk| self.connector.look_up(chunk.to_vec(), question));
+            all.extend(try_join_all(lookups).await?);
         }
-        Ok(answers)
+        Ok(all)
     }
 
-    fn add_answer(&self, answers: &mut Answers, account: &Account, standing: Standing) {
+    /// Those of the users whom the directory admits, or has disabled.
+    pub(super) async fn find_reported(
+        &self,
+        mut users: Vec<ReportedUser>,
+    ) -> Result<Vec<ReportedUser>, ConnectorError> {
+        // Most are not found in any round, and the first question costs far less.
+        for question in [Question::Users, Question::Groups] {
+            let known = |user: &ReportedUser| KnownAccount {
+                user_id: reported_id(&user.address),
+                email: user.address.clone(),
+                other_names: Vec::new(),
+            };
+            let known: Vec<_> = users.iter().map(known).collect();
+            let answers = self.look_up(&known, question).await?;
+            let mut answers = answers.iter().flat_map(|standings| &standings.accounts);
+            users.retain(|_| {
+                answers.next().is_some_and(|(standing, entry)| can_follow(standing, entry))
+            });
+        }
+        Ok(users)
+    }
+
+    fn doubts(
+        &self,
+        account: &Account,
+        finding: &Finding,
+        entry: &EntryFacts,
+        trust: &Trust,
+    ) -> bool {
+        self.state.has(Feature::DirectoryCoverage)
+            && self.is_news(finding)
+            && trust.doubts(account, finding, entry.changed)
+    }
+
+    /// Notes what the entry of a present user says about the account itself.
+    fn add_entry(
+        &self,
+        answers: &mut Answers,
+        account: &Account,
+        standing: &Standing,
+        entry: &EntryFacts,
+        trust: &Trust,
+    ) {
+        let Standing::Present { email, .. } = standing else { return };
+        if !self.state.has(Feature::DirectoryCoverage) {
+            return;
+        }
+        if entry.hides_state {
+            answers.unreadable.push(email.clone());
+        }
+
+        let user_id = AccountRef::of_row(account).user_id;
+        let entry_id = entry.stable_id.clone().filter(|id| id != user_id).unwrap_or_default();
+        let has_moved = current_address(account).is_some_and(|it| !case::is_same(&it.email, email));
+        let is_changed = has_moved || entry_id != account.entry_id;
+        if is_changed && !trust.may_lack(LogTime(account.gained_us)) {
+            let change =
+                EntryChange { user_id: user_id.to_owned(), address: email.clone(), entry_id };
+            answers.entry_changes.push(change);
+        }
+    }
+
+    /// None if the answer says too little.
+    fn finding(
+        &self,
+        account: &Account,
+        standing: Standing,
+    ) -> Result<Option<Finding>, ConnectorError> {
         let stored = self.stored_finding(account);
         let mut finding = Finding { user_id: stored.user_id.clone(), ..Finding::default() };
         match standing {
@@ -103,16 +208,13 @@ impl<'a> Survey<'a> {
             // This answer says nothing about groups, so it must not undo a finding about them.
             Standing::Present { groups: None, .. } => {
                 if stored.absence() == Absence::NoAllowedGroup && self.connector.admits_by_group() {
-                    return;
+                    return Ok(None);
                 }
                 finding.lost_groups = stored.lost_groups;
             }
-            Standing::Unknown(error) => {
-                answers.error = Some(error);
-                return;
-            }
+            Standing::Unknown(error) => return Err(error),
         }
-        answers.findings.push(finding);
+        Ok(Some(finding))
     }
 
     /// The finding that the state has for an account, whether its removal is pending or done.
@@ -145,14 +247,16 @@ impl<'a> Survey<'a> {
 
     async fn fill_preview(&self, preview: &mut Preview) -> Result<(), ConnectorError> {
         let mut accounts = self.accounts();
-        accounts.retain(|account| !is_absent(account));
+        accounts.retain(|account| !is_absent(account) && !account.is_reported);
         let users = self.ask(&accounts, Question::Users).await?;
-        preview.findings = users.findings;
+        preview.findings = [users.findings, users.doubted].concat();
+        preview.unreadable = users.unreadable.len();
         preview.findings.retain(|finding| finding.absence() != Absence::None);
 
         for step in accounts.chunks(GROUP_STEP) {
             let answers = self.ask(step, Question::Groups).await?;
-            preview.findings.extend(answers.findings.into_iter().filter(is_loss_of_groups));
+            let findings = answers.findings.into_iter().chain(answers.doubted);
+            preview.findings.extend(findings.filter(is_loss_of_groups));
             if answers.error.is_some() {
                 preview.error = answers.error;
             }
@@ -165,10 +269,22 @@ fn is_loss_of_groups(finding: &Finding) -> bool {
     ends_access(finding) && matches!(finding.absence(), Absence::None | Absence::NoAllowedGroup)
 }
 
+/// An entry that hides its state may be a mere contact with the address.
+fn can_follow(standing: &Standing, entry: &EntryFacts) -> bool {
+    match standing {
+        Standing::Present { .. } => !entry.hides_state,
+        Standing::Absent(absence) => {
+            is_certain(&Finding { absence: (*absence).into(), ..Finding::default() })
+        }
+        Standing::Unknown(_) => false,
+    }
+}
+
 fn known_account(account: &Account) -> KnownAccount {
+    let own_id = AccountRef::of_row(account).user_id;
     KnownAccount {
         other_names: account.other_names.clone(),
-        user_id: AccountRef::of_row(account).user_id.to_owned(),
+        user_id: if account.entry_id.is_empty() { own_id } else { &account.entry_id }.to_owned(),
         email: current_address(account).map(|address| address.email.clone()).unwrap_or_default(),
     }
 }

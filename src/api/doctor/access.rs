@@ -1,5 +1,6 @@
 //! Checks of who can use Muster and its clusters.
 
+use muster_actors::directory::gaps::{problem_of, wording};
 use muster_config::Config;
 use muster_log::OidcConfig;
 use muster_proto::v1::DoctorFinding;
@@ -117,6 +118,20 @@ fn outdated_redirect(login: &OidcConfig, config: &Config) -> Option<DoctorFindin
             quote(&format!("{wanted}/authorization-code/callback"))
         ),
     ))
+}
+
+/// The other gaps open incidents, which the check `problems` lists.
+pub(super) fn directories(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    for followed in server.followed_connectors(state) {
+        let id = &followed.record.id;
+        let command = format!("muster directory describe {}", quote(id));
+        for gap in followed.gaps(server, state).iter().filter(|it| problem_of(it.kind).is_none()) {
+            let gap = wording(gap);
+            findings.push(advice(&format!("Directory {id}: {}", gap.text), gap.remedy, &command));
+        }
+    }
+    findings
 }
 
 pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {

@@ -7,6 +7,7 @@ mod availability;
 
 use std::collections::BTreeMap;
 
+use muster_actors::context::ServerContext;
 use muster_config::Config;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
 use muster_replica::health::PublicAddress;
@@ -22,6 +23,7 @@ const FINDINGS_MAX: usize = 20;
 
 /// All that the checks look at.
 struct Facts {
+    server: &'static ServerContext,
     config: &'static Config,
     state: State,
     now: LogTime,
@@ -47,6 +49,7 @@ const CHECKS: &[Check] = &[
     Check { name: "administrators", goal: "Somebody besides root is an administrator", find: access::administrators },
     Check { name: "agents", goal: "Every enrolled cluster has an agent", find: access::agents },
     Check { name: "enrollments", goal: "No agent is known to lack a token for enrolling again", find: access::enrollments },
+    Check { name: "directories", goal: "No followed directory is known to miss a leaver", find: access::directories },
     Check { name: "voters", goal: "The group has at least three voters", find: availability::voters },
     Check { name: "zones", goal: "The voters are not known to share one zone", find: availability::zones },
     Check { name: "bundles", goal: "No host has another bundle than the others", find: availability::bundles },
@@ -72,6 +75,7 @@ pub(crate) async fn examine(
 
     let single_addresses = availability::single_addresses(&state, &group).await;
     let facts = Facts {
+        server,
         config: &server.config,
         state,
         now,

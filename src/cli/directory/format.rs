@@ -1,6 +1,9 @@
 //! Directories and their removals, as text and as JSON.
 
-use muster_proto::v1::{Directory, ListDirectoriesResponse, Removal, Removals};
+use muster_proto::v1::{
+    Directory, DirectoryGap, HeldReason, ListDirectoriesResponse, Removal, Removals,
+};
+use muster_text::escape::escape_line;
 use muster_views::directory::{DirectoryState, fields, last_contact, protocol, total};
 use muster_views::shell::quote;
 use prost_types::Timestamp;
@@ -41,23 +44,54 @@ pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> Str
     if removed.total > 0 {
         parts.push(format!("Removed:\n{}", removals_table(Some(&removed), now)));
     }
-    if !directory.unmatched.is_empty() {
-        let rows: Vec<_> = directory.unmatched.iter().map(|address| [address.clone()]).collect();
-        parts.push(format!(
-            "These accounts match no active SCIM user. Provision them, or lock those who have left:\n{}",
-            table(["ADDRESS"], &rows)
-        ));
+    parts.extend(directory.gaps.iter().map(gap_text));
+    // A server of release 0.5.0 sends no gaps.
+    if directory.gaps.is_empty() && !directory.unmatched.is_empty() {
+        parts.push(gap_text(&DirectoryGap {
+            text: "These accounts match no active SCIM user.".to_owned(),
+            subjects: directory.unmatched.clone(),
+            ..DirectoryGap::default()
+        }));
     }
     if total(directory.held.as_ref()) > 0 {
         parts.push(format!("Held by the brake:\n{}", removals_table(directory.held.as_ref(), now)));
-        parts.push(format!(
-            "If this is a mistake, repair the directory or the connector. Otherwise run:\n  \
-             muster directory approve {} --held {}\n",
-            quote(&directory.connector),
-            directory.held_version
-        ));
+        parts.push(decision_text(directory));
     }
     parts.join("\n")
+}
+
+fn gap_text(gap: &DirectoryGap) -> String {
+    let mut text = format!("Not covered: {} {}\n", gap.text, gap.remedy);
+    for subject in &gap.subjects {
+        text.extend(["  ", &escape_line(subject), "\n"]);
+    }
+    let listed_count = u64::try_from(gap.subjects.len()).unwrap_or(u64::MAX);
+    if gap.total > listed_count {
+        text.extend(["  and ", &(gap.total - listed_count).to_string(), " more\n"]);
+    }
+    text
+}
+
+/// The summary of what the brake holds, and the commands that decide about it.
+fn decision_text(directory: &Directory) -> String {
+    let row = |it: &HeldReason| [it.name.clone(), it.users.to_string(), it.text.clone()];
+    let rows: Vec<_> = directory.held_reasons.iter().map(row).collect();
+    let mut text = String::new();
+    if !rows.is_empty() {
+        text = table(["REASON", "USERS", "MEANING"], &rows) + "\n";
+    }
+
+    let approve = format!("muster directory approve {}", quote(&directory.connector));
+    text.push_str("If this is a mistake, repair the directory or the connector. Otherwise run:\n");
+    text.extend(["  ", &approve, " --held ", &directory.held_version, "\n"]);
+    if rows.len() > 1 {
+        text.extend([
+            "To approve one reason and leave the others:\n  ",
+            &approve,
+            " --reason REASON\n",
+        ]);
+    }
+    text
 }
 
 fn listed(removals: Option<&Removals>) -> &[Removal] {
@@ -100,6 +134,21 @@ pub(crate) fn removals_json(removals: Option<&Removals>) -> Value {
     json!({ "total": total(removals), "listed": items })
 }
 
+fn gap_json(gap: &DirectoryGap) -> Value {
+    json!({
+        "kind": gap.kind,
+        "incident": gap.is_incident,
+        "text": gap.text,
+        "remedy": gap.remedy,
+        "total": gap.total,
+        "listed": gap.subjects,
+    })
+}
+
+fn reason_json(reason: &HeldReason) -> Value {
+    json!({ "name": reason.name, "text": reason.text, "users": reason.users, "version": reason.version })
+}
+
 pub(super) fn directory_json(directory: &Directory) -> Value {
     json!({
         "connector": directory.connector,
@@ -117,6 +166,9 @@ pub(super) fn directory_json(directory: &Directory) -> Value {
         "unmatched": { "total": directory.unmatched_total, "listed": directory.unmatched },
         "held": removals_json(directory.held.as_ref()),
         "held_version": directory.held_version,
+        "held_reasons": directory.held_reasons.iter().map(reason_json).collect::<Value>(),
+        "gaps": directory.gaps.iter().map(gap_json).collect::<Value>(),
+        "server": directory.server,
         "removed": removals_json(directory.removed.as_ref()),
     })
 }

@@ -5,7 +5,8 @@ pub(crate) mod format;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use muster_proto::v1::{DecideRemovalsRequest, ListDirectoriesRequest, ListDirectoriesResponse};
-use muster_views::directory::{total, uses_scim};
+use muster_views::directory::{keep_only_reason, total, uses_scim};
+use muster_views::shell::quote;
 use serde_json::{Value, json};
 
 use crate::arguments::confirm::ConfirmOptions;
@@ -19,7 +20,7 @@ use crate::output::{self, Failure};
 pub(crate) enum Directory {
     /// List the connectors that follow a directory.
     List(Remote),
-    /// Print the last check, the removals, and the accounts that SCIM would miss.
+    /// Print the last check, the removals, and whose access the directory would not end.
     Describe(Describe),
     /// Carry out the removals that the brake holds. The brake stays on.
     Approve(Decide),
@@ -44,6 +45,9 @@ pub(crate) struct Decide {
     /// Fail unless the held removals are those for which `describe` has printed this value.
     #[arg(long, value_name = "VERSION")]
     held: Option<String>,
+    /// Decide only about this reason, such as `not-found` or `group:staff`. The others stay held.
+    #[arg(long, value_name = "REASON", value_parser = NonEmptyStringValueParser::new())]
+    reason: Option<String>,
     #[command(flatten)]
     options: ConfirmOptions,
 }
@@ -96,7 +100,19 @@ impl Decide {
         let options = &self.options;
         let server = options.remote.connect_for_plan(invocation).await?;
         let mut found = fetch(&server, &self.connector).await?;
-        let directory = found.directories.pop().unwrap_or_default();
+        let mut directory = found.directories.pop().unwrap_or_default();
+        let mut seen_version = self.held.clone();
+        if let Some(reason) = &self.reason {
+            // `describe` prints the version of all reasons, which covers each of them.
+            seen_version.take_if(|version| *version == directory.held_version);
+            if !keep_only_reason(&mut directory, reason) {
+                let describe = format!("muster directory describe {}", quote(&self.connector));
+                return Err(
+                    Failure::new("the brake holds no removal with this reason").hint(describe)
+                );
+            }
+        }
+
         let count = total(directory.held.as_ref());
         if count == 0 {
             return Err(Failure::new("the brake of this connector holds no removal"));
@@ -123,7 +139,8 @@ impl Decide {
             options.confirm(&question, &shown, async { Ok(()) }, |()| true).await?;
             let request = DecideRemovalsRequest {
                 connector: self.connector.clone(),
-                version: self.held.clone().unwrap_or(directory.held_version),
+                version: seen_version.unwrap_or(directory.held_version),
+                reason: self.reason.clone().unwrap_or_default(),
                 approve: decision == Decision::Approve,
             };
             let done = server.call(server.management().decide_removals(request)).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use muster_proto::v1::{
-    AccessGap, AccessGapKind, AccessRow, ListAccessRequest, ListAccessResponse,
+    AccessGap, AccessGapKind, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
     RefreshAccessRequest,
 };
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
@@ -71,6 +71,12 @@ pub(super) async fn print(
         response.map_err(|status| fleet_failure(server, "cannot get the report from", &status))
     };
     let mut page = fetch(&request).await?;
+    // An empty export for a mistyped filter would look like good news.
+    let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
+    if page.clusters == 0 && is_filtered {
+        return Err(Failure::new("no cluster matches the filter").hint("muster fleet list"));
+    }
+
     let first = ListAccessResponse { rows: Vec::new(), ..page.clone() };
     let mut text = match format {
         ReviewFormat::Table => String::new(),
@@ -136,11 +142,16 @@ fn table_text(rows: &[[String; 9]], first: &ListAccessResponse) -> String {
     ];
     let mut text =
         if rows.is_empty() { "no role matches\n".to_owned() } else { table(header, rows) };
-    if let Some(oldest) = &first.oldest_read_at {
-        let age = ago(Some(oldest), first.time.as_ref());
-        text.extend(["\nThe oldest of the clusters' reports was read ", &age, ".\n"]);
+    if let Some(age) = age_text(first) {
+        text.extend(["\n", &age, "\n"]);
     }
     text
+}
+
+/// None if no cluster has reported.
+fn age_text(first: &ListAccessResponse) -> Option<String> {
+    let age = ago(Some(first.oldest_read_at.as_ref()?), first.time.as_ref());
+    Some(format!("The oldest of the clusters' reports was read {age}."))
 }
 
 fn table_row(row: &AccessRow, now: Option<&Timestamp>) -> [String; 9] {
@@ -260,6 +271,9 @@ impl ReportedRoles {
         } else {
             table(["REPORTED ROLE", "ON", "CLUSTER", "BOUND TO", "GIVEN BY"], &rows)
         };
+        if let Some(age) = age_text(all) {
+            text.extend([&age, "\n"]);
+        }
         if let Some(incomplete) = incomplete_text(all) {
             text.extend([&incomplete, ": muster fleet access --all names them\n"]);
         }
@@ -280,7 +294,7 @@ impl ReportedRoles {
 
         let is_own = |row: &&AccessRow| !row.role.is_empty() && row.principal != ALL_CLUSTER_USERS;
         let own: Vec<&AccessRow> = all.rows.iter().filter(is_own).collect();
-        if own.is_empty() {
+        if own.is_empty() && all.oldest_read_at.is_none() {
             return;
         }
         output::write_stderr_line(&format!("{} role(s) that {whose}:", own.len()));
@@ -290,9 +304,13 @@ impl ReportedRoles {
                 "  {role} on {resource} in {cluster}, bound to {holder} by {source}"
             ));
         }
-        if own.len() > ROLES_SHOWN_MAX || all.incomplete > 0 {
-            output::write_stderr_line("  this list is not complete: see muster fleet access USER");
-        }
+
+        let is_complete = own.len() <= ROLES_SHOWN_MAX && all.incomplete == 0;
+        let age = ago(all.oldest_read_at.as_ref(), all.time.as_ref());
+        let extent = if is_complete { "" } else { " is not complete, and" };
+        output::write_stderr_line(&format!(
+            "  this list{extent} was read up to {age}: see muster fleet access --refresh USER"
+        ));
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) fn account_json(account: &UserAccount) -> Value {
         "state": account_state(account),
         "lock": account.lock,
         "last_removal": account.last_removal.as_ref().map(removal_json),
+        "pending_removal": account.pending_removal.as_ref().map(removal_json),
+        "reported": account.is_reported,
         "directory_checked_at": time_json(account.directory_checked_at.as_ref()),
     })
 }

@@ -16,6 +16,8 @@ pub(super) struct ConfigObject<'a> {
     /// Path of the object, for error messages: empty, or with a dot at the end.
     path: String,
     remaining: Vec<(&'a str, &'a Value)>,
+    /// The keys that have no value.
+    nulls: Vec<&'a str>,
     /// Shared with all nested objects.
     warnings: Rc<RefCell<Vec<String>>>,
 }
@@ -54,8 +56,14 @@ impl<'a> ConfigObject<'a> {
         warnings: Rc<RefCell<Vec<String>>>,
     ) -> ConfigObject<'a> {
         let members = object.into_iter().flatten().map(|(key, value)| (key.as_str(), value));
-        let remaining = members.filter(|(_, value)| !value.is_null()).collect();
-        ConfigObject { path, remaining, warnings }
+        let (nulls, remaining): (Vec<_>, _) = members.partition(|(_, value)| value.is_null());
+        let nulls = nulls.into_iter().map(|(key, _)| key).collect();
+        ConfigObject { path, remaining, nulls, warnings }
+    }
+
+    /// Whether the key is present without a value, as after a template has lacked its variable.
+    pub(super) fn lacks_value(&self, key: &str) -> bool {
+        self.nulls.iter().any(|spelled| spelled.eq_ignore_ascii_case(key))
     }
 
     pub(super) fn warn(&self, warning: impl Into<String>) {
@@ -117,7 +125,7 @@ impl<'a> ConfigObject<'a> {
     }
 
     /// A number from 0 to 100. It may be a text, as in values from the environment.
-    pub(super) fn percent(&mut self, key: &str) -> Result<Option<u8>, ConnectorConfigError> {
+    pub(super) fn small_number(&mut self, key: &str) -> Result<Option<u8>, ConnectorConfigError> {
         let Some(value) = self.take(key) else { return Ok(None) };
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // The numbers of a protobuf message have a fraction.

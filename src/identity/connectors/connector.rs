@@ -7,7 +7,9 @@ use muster_state::identity::connector_type::ConnectorType;
 use serde_json::Value;
 
 use super::config_object::ConfigObject;
-use super::directory::{DirectorySettings, KnownAccount, Question, Standing};
+use muster_state::directory::scim::GroupNames;
+
+use super::directory::{DirectorySettings, KnownAccount, Question, Standings};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::interface::{
     AssertionConnector, CheckRequest, IdentitySource, LoginMethod, PasswordConnector,
@@ -249,10 +251,14 @@ impl Connector {
         &self,
         accounts: Vec<KnownAccount>,
         question: Question,
-    ) -> Result<Vec<Standing>, ConnectorError> {
+    ) -> Result<Standings, ConnectorError> {
         let directory = self.source().as_directory().ok_or_else(|| unsupported("LDAP"))?;
-        let standings = directory.look_up(accounts, question).await?;
-        Ok(standings.into_iter().map(|it| self.0.restrictions.apply_to_standing(it)).collect())
+        self.directory().wait_for_turn().await;
+        let mut standings = directory.look_up(accounts, question).await?;
+        for (standing, _) in &mut standings.accounts {
+            *standing = self.0.restrictions.apply_to_standing(standing.clone());
+        }
+        Ok(standings)
     }
 
     /// Whether users need one of the `allowedGroups`.
@@ -260,9 +266,10 @@ impl Connector {
         self.0.restrictions.needs_groups()
     }
 
-    /// All that a login adds to the name of a group at the identity provider.
-    pub fn group_affixes(&self) -> GroupAffixes {
-        self.0.restrictions.all_affixes()
+    /// How logins name the groups that SCIM sends.
+    pub fn group_names(&self) -> GroupNames {
+        let GroupAffixes { prefix, suffix } = self.0.restrictions.all_affixes();
+        GroupNames { prefix, suffix, login_names: self.directory().scim_groups.clone() }
     }
 
     fn source(&self) -> &dyn IdentitySource {

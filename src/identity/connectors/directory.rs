@@ -1,11 +1,16 @@
 //! How access follows the directory of a connector: the settings, and the questions to a directory.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
-use muster_log::Absence;
+use muster_log::{Absence, DirectoryServer};
+use muster_state::LogTime;
 use muster_state::identity::connector_type::ConnectorType;
 use muster_state::secret::{Digest, is_same, token_digest};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
 
-use super::config_object::ConfigObject;
+use super::config_object::{ConfigObject, check_required};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 
 const REMOVAL_PERCENT_DEFAULT: u8 = 20;
@@ -17,6 +22,11 @@ pub struct DirectorySettings {
     pub removal_percent_max: u8,
     /// There are several during a rotation.
     scim_tokens: Vec<Digest>,
+    /// The name of a SCIM group, and the name that logins give it.
+    pub(super) scim_groups: Vec<(String, String)>,
+    /// The least time between two connections of the rounds.
+    bind_interval: Duration,
+    next_bind: Mutex<Instant>,
 }
 
 impl DirectorySettings {
@@ -24,11 +34,22 @@ impl DirectorySettings {
         kind: ConnectorType,
         config: &mut ConfigObject<'_>,
     ) -> Result<DirectorySettings, ConnectorConfigError> {
-        let percent = config.percent("maxRemovalPercent")?;
+        let percent = config.small_number("maxRemovalPercent")?;
+        let binds_per_second = config.small_number("maxBindsPerSecond")?.unwrap_or_default();
+        for key in ["followDirectory", "scimToken"] {
+            if config.lacks_value(key) {
+                config.warn(format!("{key} has no value, so it removes no leavers"));
+            }
+        }
+
         let settings = DirectorySettings {
             is_polled: config.boolean("followDirectory")?.unwrap_or_default(),
             removal_percent_max: percent.unwrap_or(REMOVAL_PERCENT_DEFAULT),
             scim_tokens: scim_tokens(config)?,
+            scim_groups: scim_groups(config)?,
+            bind_interval: (Duration::from_secs(1).checked_div(binds_per_second.into()))
+                .unwrap_or_default(),
+            next_bind: Mutex::new(Instant::now()),
         };
 
         if settings.is_polled && kind != ConnectorType::Ldap {
@@ -56,6 +77,32 @@ impl DirectorySettings {
         let given = token_digest(token);
         self.scim_tokens.iter().any(|stored| is_same(stored, &given))
     }
+
+    /// Waits until `maxBindsPerSecond` allows another connection.
+    pub(super) async fn wait_for_turn(&self) {
+        let turn = {
+            let mut next_bind = self.next_bind.lock();
+            let turn = Instant::now().max(*next_bind);
+            *next_bind = turn + self.bind_interval;
+            turn
+        };
+        sleep_until(turn).await;
+    }
+}
+
+fn scim_groups(
+    config: &mut ConfigObject<'_>,
+) -> Result<Vec<(String, String)>, ConnectorConfigError> {
+    let mut pairs = Vec::new();
+    for mut group in config.objects("scimGroups")? {
+        let name = group.string("name")?;
+        let login_name = group.string("loginName")?;
+        check_required("scimGroups.name", &name)?;
+        check_required("scimGroups.loginName", &login_name)?;
+        group.warn_unknown_keys();
+        pairs.push((name, login_name));
+    }
+    Ok(pairs)
 }
 
 fn scim_tokens(config: &mut ConfigObject<'_>) -> Result<Vec<Digest>, ConnectorConfigError> {
@@ -103,13 +150,31 @@ pub enum Standing {
     Unknown(ConnectorError),
 }
 
+/// What the entry of an account tells besides its standing. The default stands for no entry.
+#[derive(Clone, Debug, Default)]
+pub struct EntryFacts {
+    /// Its ID, if `idAttr` is one that never changes.
+    pub stable_id: Option<String>,
+    /// When the server has last changed it.
+    pub changed: Option<LogTime>,
+    /// The search account cannot see whether it is disabled.
+    pub hides_state: bool,
+}
+
+/// The answers of one server, in the order of the accounts.
+#[derive(Clone, Debug)]
+pub struct Standings {
+    pub server: DirectoryServer,
+    pub accounts: Vec<(Standing, EntryFacts)>,
+}
+
 /// A directory that can be asked about users without their credentials.
 #[async_trait]
 pub(super) trait SearchableDirectory: Send + Sync {
-    /// One standing for each account, in their order. The caller applies the restrictions.
+    /// The caller applies the restrictions.
     async fn look_up(
         &self,
         accounts: Vec<KnownAccount>,
         question: Question,
-    ) -> Result<Vec<Standing>, ConnectorError>;
+    ) -> Result<Standings, ConnectorError>;
 }

@@ -56,7 +56,7 @@ pub enum ScimResponse {
     NoContent,
 }
 
-/// One request whose token is valid.
+/// One request. [`ScimSession::authenticate`] returns it only if its token is valid.
 pub struct ScimSession {
     server: &'static ServerContext,
     id: String,
@@ -80,18 +80,25 @@ impl ScimSession {
         let Some(connector) = server.open_connector(record) else {
             return Err(ScimError::new(503, "this replica cannot read the connector"));
         };
-        if !connector.directory().accepts_scim_token(token) {
+        let base_url = base_url(issuer, id);
+        let session =
+            ScimSession { server, id: id.to_owned(), connector, base_url, state, deadline };
+        let settings = session.connector.directory();
+        if !settings.accepts_scim_token(token) {
+            // A request without any token comes from a browser or a scanner, and not from a provider.
+            if settings.has_scim() && !token.is_empty() {
+                session.note_refusal().await;
+            }
             return Ok(None);
         }
 
-        if !state.has(Feature::Directories) {
+        if !session.state.has(Feature::Directories) {
             return Err(ScimError::new(503, "SCIM starts when all replicas run this release"));
         }
         if server.config.drill {
             return Err(ScimError::new(503, "this server is a drill"));
         }
-        let base_url = base_url(issuer, id);
-        Ok(Some(ScimSession { server, id: id.to_owned(), connector, base_url, state, deadline }))
+        Ok(Some(session))
     }
 
     pub async fn respond(mut self, request: ScimRequest<'_>) -> Result<ScimResponse, ScimError> {

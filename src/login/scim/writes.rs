@@ -9,6 +9,7 @@ use muster_identity::scim::{Draft, ScimError, parse_body};
 use muster_log::{ChangeScimResource, Internal, RejectionKind, ScimKind, ScimResource};
 use muster_replica::{Call, CallError};
 use muster_state::LogTime;
+use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{ScimResponse, ScimSession, current_state, failure};
@@ -123,19 +124,41 @@ impl ScimSession {
     }
 
     pub(super) async fn note_request(&self) {
-        let last = self.state.directory(&self.id).map_or(0, |it| it.status.scim_request_us);
-        if LogTime(last).plus_seconds(REQUEST_TIME_PRECISION_SECONDS) < self.server.now()
-            && let Err(error) = self.execute(ChangeScimResource::default()).await
-        {
+        let status = self.state.directory_status(&self.id);
+        let is_due = status.scim_refused_us > status.scim_request_us
+            || LogTime(status.scim_request_us).plus_seconds(REQUEST_TIME_PRECISION_SECONDS)
+                < self.server.now();
+        if is_due && let Err(error) = self.execute(ChangeScimResource::default()).await {
             tracing::debug!(%error, "cannot record the time of a SCIM request");
         }
     }
 
+    /// Anybody can send a wrong token, so only the first refusal after an accepted request is stored.
+    pub(super) async fn note_refusal(&self) {
+        let status = self.state.directory_status(&self.id);
+        if !self.state.has(Feature::DirectoryCoverage)
+            || status.scim_refused_us > status.scim_request_us
+        {
+            return;
+        }
+        let command = ChangeScimResource { is_refused: true, ..ChangeScimResource::default() };
+        if let Err(error) = self.execute(command).await {
+            tracing::debug!(%error, "cannot record the refusal of a SCIM request");
+        }
+    }
+
     async fn execute(&self, mut command: ChangeScimResource) -> Result<(), CallError> {
-        let affixes = self.connector.group_affixes();
+        let names = self.connector.group_names();
+        let stored = self.state.scim_table(&self.id).get(ScimKind::Group, command.id).cloned();
+        if command.kind() == ScimKind::Group && self.state.has(Feature::DirectoryCoverage) {
+            let sent = ScimResource { content: command.content.clone(), ..ScimResource::default() };
+            let versions = stored.iter().chain([&sent]);
+            command.login_names = versions.flat_map(|group| names.login_names_of(group)).collect();
+            command.login_names.dedup();
+        }
         command.connector_id.clone_from(&self.id);
-        command.group_prefix = affixes.prefix;
-        command.group_suffix = affixes.suffix;
+        command.group_prefix = names.prefix;
+        command.group_suffix = names.suffix;
 
         let server = self.server;
         let attempt = |deadline| {

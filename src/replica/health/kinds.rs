@@ -116,6 +116,12 @@ kinds! {
     RemovalsHeld: "removals_held", Ready, NONE, GroupCritical;
     /// The leader's last checks of a followed directory have failed.
     DirectoryFailing: "directory_failing", Ready, NONE, GroupWarning;
+    /// The last SCIM request had a wrong token. Anybody can cause that.
+    ScimRefused: "scim_refused", Ready, NONE, GroupWarning;
+    /// Entries of a followed directory do not show whether they are disabled.
+    AccountStateUnreadable: "account_state_unreadable", Ready, NONE, GroupCritical;
+    /// A limit has displaced accounts of a followed directory.
+    AccountsDisplaced: "accounts_displaced", Ready, NONE, GroupWarning;
     /// This replica could not follow a directory as the leader.
     DirectoryUnreachable: "directory_unreachable", Ready, FAILS_TASK, Notice;
     ReceiverUnreachable: "receiver_unreachable", Ready, FAILS_TASK, WarningUnlessAll;

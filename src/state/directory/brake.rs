@@ -1,16 +1,24 @@
 //! The brake holds a mass removal, which is more often a mistake than a mass departure.
+//!
+//! It holds [reasons](Reason), not accounts, so that a renamed group shields no leaver. A reason is held in
+//! three cases:
+//!
+//! 1. Its removals alone are a mass removal.
+//! 2. They are one together with those of the other reasons of its kind that are not held yet. Locks are
+//!    one kind, and lost groups are the other.
+//! 3. It was held before, and the directory has taken nothing back since, or is still doing so. The
+//!    repair of a mistake would otherwise release its last victims.
 
-use muster_log::{Absence, DecideRemovals, Finding, Rejection, RejectionKind, reply};
-use prost::Message as _;
-use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::findings::{ends_access, is_absent, is_certain};
-use crate::access::AccessRule;
-use crate::auth::principal::Principal;
-use crate::command::{DONE, ReplicatedCommand};
+use muster_log::{Absence, Finding, PendingRemoval};
+
+use super::findings::{is_absent, is_certain};
+use super::reason::{Reason, Reasons, part_of};
+use super::reported::Reported;
 use crate::identity::accounts::AccountRef;
 use crate::level::Feature;
-use crate::{LogTime, State, rejection};
+use crate::{LogTime, State};
 
 /// The percentage applies only above this many removals, so that people can leave a small team.
 pub const ALWAYS_ALLOWED: usize = 10;
@@ -18,146 +26,222 @@ pub const ALWAYS_ALLOWED: usize = 10;
 /// From this many accounts on, a search that finds none of them is taken for a wrong search.
 const WHOLE_TEAM_MIN: usize = 3;
 
-/// Removals count together if they are at most ten minutes apart.
-const WINDOW_US: u64 = 10 * 60 * 1_000_000;
+/// Removals count together if they are at most this far apart, and a repair ends after such a pause.
+const WINDOW_SECONDS: u64 = 10 * 60;
 
-const VERSION_BYTES: usize = 6;
+/// What a review needs besides the state.
+#[derive(Clone, Copy)]
+pub struct Brake<'a> {
+    /// From the connector's encrypted configuration. 100 turns the brake off.
+    pub percent_max: u8,
+    pub reported: &'a Reported,
+    pub now: LogTime,
+}
 
 /// The pending removals of a connector.
 #[derive(Debug, Default)]
 pub struct Review {
-    /// The user IDs of the accounts whose removals are to be carried out.
+    /// The user IDs of the accounts whose removals are to be carried out, except for their held part.
     pub due: Vec<String>,
     pub held: Vec<HeldRemoval>,
+    pub held_reasons: Reasons,
 }
 
 #[derive(Debug)]
 pub struct HeldRemoval {
+    /// Only the part that is held.
     pub finding: Finding,
     pub since: LogTime,
 }
 
-impl Review {
-    /// A digest of the held removals, so that a decision applies only to what the operator has
-    /// seen.
-    pub fn version(&self) -> String {
-        let mut hash = Sha256::new();
-        for removal in &self.held {
-            hash.update(removal.finding.encode_length_delimited_to_vec());
-        }
-        hex::encode(hash.finalize().get(..VERSION_BYTES).unwrap_or_default())
+/// The reasons of a removal that the brake may hold. A lock that is certain or approved ends all access,
+/// so nothing of its removal waits.
+pub(super) fn waiting_reasons(removal: &PendingRemoval, finding: &Finding) -> Reasons {
+    let approved: Reasons = removal.approved.iter().map(Reason::from_message).collect();
+    let is_lock_approved = approved.contains(&Reason::Absent(finding.absence()));
+    if removal.is_approved || is_lock_approved || is_certain(finding) {
+        return Reasons::new();
+    }
+    &Reason::all_of(finding) - &approved
+}
+
+/// The reasons of a removal that stay pending while the brake holds `held`.
+pub(super) fn kept_reasons(removal: &PendingRemoval, finding: &Finding, held: &Reasons) -> Reasons {
+    let absence = finding.absence();
+    if absence != Absence::None && !held.contains(&Reason::Absent(absence)) {
+        return Reasons::new();
+    }
+    &waiting_reasons(removal, finding) & held
+}
+
+/// An account that one reason affects.
+#[derive(Clone, Copy)]
+struct Affected<'a> {
+    user_id: &'a str,
+    /// When the removal was found if it is pending, and otherwise when it was carried out.
+    time: LogTime,
+    is_pending: bool,
+}
+
+/// The pending and the recent removals of a connector.
+struct Tally<'a> {
+    by_reason: BTreeMap<Reason, Vec<Affected<'a>>>,
+    /// The accounts that were present before the recent removals.
+    account_count: usize,
+    /// Those of them whose users have signed in.
+    login_count: usize,
+    percent_max: u8,
+}
+
+impl Tally<'_> {
+    /// Whether these reasons together affect more than [`ALWAYS_ALLOWED`] accounts, and more than the
+    /// limit.
+    fn is_mass_removal(&self, reasons: &[&Reason]) -> bool {
+        let affected = || reasons.iter().filter_map(|it| self.by_reason.get(it)).flatten();
+        // The window ends at the oldest pending removal, so that waiting does not release the brake.
+        let Some(oldest) = affected().filter(|it| it.is_pending).map(|it| it.time).min() else {
+            return false;
+        };
+
+        let counted =
+            affected().filter(|it| it.is_pending || it.time.plus_seconds(WINDOW_SECONDS) > oldest);
+        let count = counted.map(|it| it.user_id).collect::<BTreeSet<_>>().len();
+        count > ALWAYS_ALLOWED && count * 100 > self.account_count * usize::from(self.percent_max)
+    }
+
+    fn pending_count(&self, reason: &Reason) -> usize {
+        self.by_reason.get(reason).into_iter().flatten().filter(|it| it.is_pending).count()
+    }
+
+    fn misses_whole_team(&self, reason: &Reason) -> bool {
+        *reason == Reason::Absent(Absence::NotFound)
+            && self.login_count >= WHOLE_TEAM_MIN
+            && self.pending_count(reason) == self.login_count
     }
 }
 
 impl State {
-    /// Decides which pending removals are due, and which the brake holds. The limit `percent_max`
-    /// is in the connector's encrypted configuration, so the caller supplies it.
-    pub fn review_removals(&self, connector: &str, percent_max: u8) -> Review {
-        let mut review = self.sort_removals(connector);
-        if self.is_mass_removal(connector, &review.held, percent_max) {
-            return review;
-        }
-
-        // The findings of one round can take several commands. Until the last of these, a removal is
-        // neither held nor due, because it may be the beginning of a mass removal.
-        let released = std::mem::take(&mut review.held);
-        if self.directory(connector).is_some_and(|directory| !directory.status.expects_more) {
-            review.due.extend(released.into_iter().map(|removal| removal.finding.user_id));
-        }
-        review
-    }
-
-    /// Divides the pending removals as if the brake held. A removal is due even then if it is
-    /// approved, is certain, or no longer ends any access.
-    fn sort_removals(&self, connector: &str) -> Review {
+    /// Decides which pending removals are due, and which the brake holds.
+    pub fn review_removals(&self, connector: &str, brake: Brake<'_>) -> Review {
+        let Some(directory) = self.directory(connector) else { return Review::default() };
+        let held_reasons = self.reasons_to_hold(connector, brake);
         let mut review = Review::default();
-        let Some(directory) = self.directory(connector) else { return review };
+
         for (user_id, removal) in &directory.pending {
             let finding = self.pending_finding(AccountRef { connector, user_id });
-            if removal.is_approved || is_certain(&finding) || !ends_access(&finding) {
+            let all = Reason::all_of(&finding);
+            let mut kept = kept_reasons(removal, &finding, &held_reasons);
+            // Lower levels cannot carry out a part of a removal.
+            if !kept.is_empty() && !self.has(Feature::DirectoryCoverage) {
+                kept.clone_from(&all);
+            }
+
+            // The findings of one round can take several commands. Until the last of these, a removal
+            // is neither held nor due, because it may be the beginning of a mass removal.
+            let may_be_held_later =
+                directory.status.expects_more && waiting_reasons(removal, &finding) != kept;
+            if !may_be_held_later && (kept.is_empty() || kept != all) {
                 review.due.push(user_id.clone());
-            } else {
-                review.held.push(HeldRemoval { finding, since: LogTime(removal.since_us) });
+            }
+            if !kept.is_empty() {
+                let since = LogTime(removal.since_us);
+                review.held.push(HeldRemoval { finding: part_of(&finding, &kept), since });
+                review.held_reasons.extend(kept);
             }
         }
         review
     }
 
-    /// Whether the brake holds the `pending` removals. A limit of 100 percent turns the brake off.
-    /// Otherwise it holds in two cases:
-    ///
-    /// 1. The search has found none of the connector's accounts, see [`WHOLE_TEAM_MIN`].
-    /// 2. The pending and the recent removals together affect more than [`ALWAYS_ALLOWED`]
-    ///    accounts, and more than `percent_max` of all accounts.
-    fn is_mass_removal(&self, connector: &str, pending: &[HeldRemoval], percent_max: u8) -> bool {
-        let Some(oldest) = pending.iter().map(|removal| removal.since).min() else { return false };
-        if percent_max >= 100 {
-            return false;
+    fn reasons_to_hold(&self, connector: &str, brake: Brake<'_>) -> Reasons {
+        let Some(tally) = self.tally(connector, brake) else { return Reasons::new() };
+        let lasting = self.lasting_holds(connector, brake.now);
+
+        let mut held = Reasons::new();
+        let mut locks = Vec::new();
+        let mut groups = Vec::new();
+        for reason in tally.by_reason.keys() {
+            if lasting.contains(reason)
+                || tally.is_mass_removal(&[reason])
+                || tally.misses_whole_team(reason)
+            {
+                held.insert(reason.clone());
+            } else if matches!(reason, Reason::Absent(_)) {
+                locks.push(reason);
+            } else {
+                groups.push(reason);
+            }
         }
 
-        // The window ends at the oldest pending removal, so that waiting does not release the brake.
-        let approved_us =
-            self.directory(connector).map_or(0, |directory| directory.status.approved_us);
-        let window_start_us = oldest.0.saturating_sub(WINDOW_US).max(approved_us);
+        for kind in [locks, groups] {
+            if tally.is_mass_removal(&kind) {
+                held.extend(kind.into_iter().cloned());
+            }
+        }
+        held
+    }
+
+    /// The recorded holds, unless their repair has ended or the connector has changed.
+    fn lasting_holds(&self, connector: &str, now: LogTime) -> Reasons {
+        let status = self.directory_status(connector);
+        let version = self.identity.connectors.get(connector).map(|it| it.version);
+        if version != Some(status.reviewed_version) {
+            return Reasons::new();
+        }
+
+        let is_repair_over = LogTime(status.repaired_us).plus_seconds(WINDOW_SECONDS) < now;
+        let mut holds = status.holds;
+        holds.retain(|hold| status.repaired_us < hold.since_us || !is_repair_over);
+        holds.iter().filter_map(|hold| hold.reason.as_ref()).map(Reason::from_message).collect()
+    }
+
+    /// None if the brake is off, or has nothing to hold.
+    fn tally<'a>(&'a self, connector: &'a str, brake: Brake<'_>) -> Option<Tally<'a>> {
+        let directory = self.directory(connector)?;
+        let oldest = directory.pending.values().map(|it| LogTime(it.since_us)).min()?;
+        if brake.percent_max >= 100 {
+            return None;
+        }
+
+        let mut by_reason: BTreeMap<Reason, Vec<Affected<'_>>> = BTreeMap::new();
+        for (user_id, removal) in &directory.pending {
+            let finding = self.pending_finding(AccountRef { connector, user_id });
+            let affected = Affected { user_id, time: LogTime(removal.since_us), is_pending: true };
+            for reason in waiting_reasons(removal, &finding) {
+                by_reason.entry(reason).or_default().push(affected);
+            }
+        }
 
         let mut account_count = 0;
-        let mut affected_count = pending.len();
+        let mut login_count = 0;
         for account in self.accounts_at(connector) {
-            let last_removal = account.last_removal.as_ref();
-            let is_recent = last_removal.is_some_and(|removal| {
-                removal.counts_for_brake && removal.removed_us > window_start_us
+            let recent = account.last_removal.as_ref().filter(|removal| {
+                removal.counts_for_brake
+                    && removal.removed_us > directory.status.approved_us
+                    && LogTime(removal.removed_us).plus_seconds(WINDOW_SECONDS) > oldest
             });
-            // The percentage refers to the accounts that were present before the recent removals.
-            if is_recent || !is_absent(account) {
+            if recent.is_some() || !is_absent(account) {
                 account_count += 1;
+                login_count += usize::from(!account.is_reported);
             }
-            if is_recent && self.pending_removal(AccountRef::of_row(account)).is_none() {
-                affected_count += 1;
-            }
-        }
 
-        let not_found_count =
-            pending.iter().filter(|removal| removal.finding.absence() == Absence::NotFound).count();
-        if not_found_count == account_count && account_count >= WHOLE_TEAM_MIN {
-            return true;
-        }
-        affected_count > ALWAYS_ALLOWED
-            && affected_count * 100 > account_count * usize::from(percent_max)
-    }
-}
-
-impl ReplicatedCommand for DecideRemovals {
-    const ACCESS: AccessRule = muster_log::LockUser::ACCESS;
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("connector:{}", self.connector_id))
-    }
-
-    fn audited_change(&self, state: &State) -> Option<String> {
-        let verb = if self.approves { "approves" } else { "discards" };
-        Some(format!("{verb} {} removals", state.sort_removals(&self.connector_id).held.len()))
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        state.require(Feature::Directories)?;
-        let review = state.sort_removals(&self.connector_id);
-        if review.held.is_empty() || review.version() != self.version {
-            return Err(rejection::new(RejectionKind::RemovalsChanged));
-        }
-
-        let now = state.time;
-        let directory = state.directory_mut(&self.connector_id);
-        for HeldRemoval { finding, .. } in &review.held {
-            if !self.approves {
-                directory.pending.remove(&finding.user_id);
-            } else if let Some(removal) = directory.pending.get_mut(&finding.user_id) {
-                removal.is_approved = true;
+            let Some(removal) = recent else { continue };
+            let user_id = AccountRef::of_row(account).user_id;
+            let affected =
+                Affected { user_id, time: LogTime(removal.removed_us), is_pending: false };
+            for reason in removal.finding.iter().flat_map(Reason::all_of) {
+                by_reason.entry(reason).or_default().push(affected);
             }
         }
-        if self.approves {
-            directory.status.approved_us = now.0;
+
+        // The loss of a group without roles harms nobody. A cluster without a report may have roles for
+        // any group.
+        if !brake.reported.lacks_cluster {
+            let with_roles = self.groups_with_roles(brake.reported);
+            by_reason.retain(|reason, _| match reason {
+                Reason::Absent(_) => true,
+                Reason::LeftGroup(group) => with_roles.contains(group.as_str()),
+            });
         }
-        Ok(DONE)
+        Some(Tally { by_reason, account_count, login_count, percent_max: brake.percent_max })
     }
 }

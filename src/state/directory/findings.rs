@@ -1,10 +1,12 @@
 //! Turns what a directory says about an account into a pending removal, or into the user's return.
 
 use muster_log::{
-    Absence, Account, DirectoryStatus, Finding, PendingRemoval, RecordFindings, Rejection,
-    RoundResult, reply,
+    Absence, Account, AccountSample, DirectoryServer, DirectoryStatus, Finding, PendingRemoval,
+    RecordFindings, Rejection, RoundResult, reply,
 };
 
+use super::lag::note_server;
+use super::reason::Reason;
 use crate::access::AccessRule;
 use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
@@ -99,7 +101,11 @@ impl State {
             account.groups.iter().filter(|group| finding.lost_groups.contains(group));
         finding.lost_groups = removed_groups.cloned().collect();
 
-        if is_absent(account) || !ends_access(&finding) {
+        let is_void = is_absent(account) || !ends_access(&finding);
+        if !Reason::all_of(&self.pending_finding(key)).is_subset(&Reason::all_of(&finding)) {
+            self.note_repair(connector);
+        }
+        if is_void {
             self.directory_mut(connector).pending.remove(&user_id);
             return;
         }
@@ -121,6 +127,37 @@ impl State {
         }
         self.directory_mut(connector).pending.insert(user_id, removal);
     }
+
+    /// Runs when the directory takes a removal back.
+    pub(super) fn note_repair(&mut self, connector: &str) {
+        if self.directory(connector).is_some_and(|directory| !directory.status.holds.is_empty()) {
+            self.directory_mut(connector).status.repaired_us = self.time.0;
+        }
+    }
+
+    /// Keeps the groups in an account's pending removal, although the account is about to get claims of
+    /// this time. That is right if the claims were `requested` before the removal was found.
+    pub(crate) fn keep_lost_groups(&mut self, key: AccountRef<'_>, requested: LogTime) {
+        let now = self.time;
+        let is_newer = self.pending_removal(key).is_some_and(|it| it.found_us > requested.0);
+        if is_newer
+            && !self.pending_finding(key).lost_groups.is_empty()
+            && let Some(removal) = self.directory_mut(key.connector).pending.get_mut(key.user_id)
+        {
+            removal.found_us = now.0;
+        }
+    }
+
+    pub(super) fn require_connector_version(
+        &self,
+        id: &str,
+        version: i64,
+    ) -> Result<(), Rejection> {
+        if self.identity.connectors.require(id)?.version == version {
+            return Ok(());
+        }
+        Err(invalid("connector", "it has changed during the check"))
+    }
 }
 
 impl ReplicatedCommand for RecordFindings {
@@ -136,8 +173,12 @@ impl ReplicatedCommand for RecordFindings {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::Directories)?;
         let connector = self.connector_id.as_str();
-        if state.identity.connectors.require(connector)?.version != self.connector_version {
-            return Err(invalid("connector", "it has changed during the check"));
+        state.require_connector_version(connector, self.connector_version)?;
+        if !self.entry_changes.is_empty() {
+            state.require(Feature::DirectoryCoverage)?;
+        }
+        if self.entry_changes.len() > limits::ENTRY_CHANGES_PER_COMMAND_MAX {
+            return Err(rejection::too_many("entries", limits::ENTRY_CHANGES_PER_COMMAND_MAX));
         }
         if self.findings.len() > limits::FINDINGS_PER_COMMAND_MAX {
             return Err(rejection::too_many("findings", limits::FINDINGS_PER_COMMAND_MAX));
@@ -147,30 +188,59 @@ impl ReplicatedCommand for RecordFindings {
         let source = Source::Search { asked, connector_version: self.connector_version };
         for finding in &self.findings {
             let key = AccountRef { connector, user_id: &finding.user_id };
-            if state.stored_account(key).is_none_or(|account| has_news_since(account, asked)) {
+            let Some(account) = state.account_unchanged_since(key, asked) else { continue };
+            let lacks_evidence = finding.absence() != Absence::None && !is_certain(finding);
+            if account.is_reported && !is_absent(account) && lacks_evidence {
+                state.forget_reported_account(key);
                 continue;
             }
+
             if finding.absence() == Absence::None {
                 state.readmit(key);
             }
             state.set_pending(connector, finding.clone(), source);
         }
+        for change in &self.entry_changes {
+            let key = AccountRef { connector, user_id: &change.user_id };
+            if state.account_unchanged_since(key, asked).is_some() {
+                state.follow_entry(connector, change);
+            }
+        }
 
+        let has_coverage = state.has(Feature::DirectoryCoverage);
         let status = &mut state.directory_mut(connector).status;
         status.expects_more = self.has_more;
         if let Some(result) = &self.result {
             finish_round(status, result);
+            if has_coverage {
+                note_coverage(status, result, asked);
+            }
         }
         Ok(DONE)
     }
 }
 
-/// Whether a login or a removal has changed the account since the directory was `asked`, so that
-/// the answer may be outdated. Such a removal can come from the round of another leader.
-fn has_news_since(account: &Account, asked: LogTime) -> bool {
-    let login_us = current_address(account).map_or(0, |address| address.seen_us);
-    let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
-    login_us.max(removed_us) > asked.0
+impl State {
+    /// None if a login or a removal has changed the account since the directory was `asked`, so that the
+    /// answer may be outdated. Such a removal can come from the round of another leader.
+    fn account_unchanged_since(&self, key: AccountRef<'_>, asked: LogTime) -> Option<&Account> {
+        let account = self.stored_account(key)?;
+        let login_us = current_address(account).map_or(0, |address| address.seen_us);
+        let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
+        if login_us.max(removed_us) > asked.0 { None } else { Some(account) }
+    }
+}
+
+fn note_coverage(status: &mut DirectoryStatus, result: &RoundResult, asked: LogTime) {
+    if let Some(server) = &result.server {
+        let name = sanitized(&server.name, limits::NOTE_BYTES_MAX);
+        note_server(status, &DirectoryServer { name, is_first: server.is_first }, asked);
+    }
+    if let Some(sample) = &result.unreadable {
+        let addresses = sample.addresses.iter().take(limits::SAMPLED_ACCOUNTS_MAX);
+        let addresses = addresses.map(|it| sanitized(it, limits::PRINCIPAL_BYTES_MAX)).collect();
+        status.unreadable = Some(AccountSample { total: sample.total, addresses });
+    }
 }
 
 fn finish_round(status: &mut DirectoryStatus, result: &RoundResult) {

@@ -11,11 +11,20 @@
 //! either *due*, or *held* by the [`brake`] for an operator's decision.
 //!
 //! Only `RemoveAccess` ends access. The return of a user needs no review, and applies at once.
+//!
+//! Users whom only clusters know get an account first, see [`reported`]. [`coverage`] lists whose
+//! access would not end.
 
 pub mod brake;
+pub mod coverage;
+pub mod decisions;
+mod entries;
 pub mod findings;
+pub mod lag;
+pub mod reason;
 mod records;
 mod removal;
+pub mod reported;
 pub mod scim;
 
 use imbl::OrdMap;
@@ -53,6 +62,11 @@ impl Directories {
 impl State {
     pub fn directory(&self, connector: &str) -> Option<&Directory> {
         self.identity.directories.by_connector.get(connector)
+    }
+
+    /// The default if the connector's directory has never been followed.
+    pub fn directory_status(&self, connector: &str) -> DirectoryStatus {
+        self.directory(connector).map(|directory| directory.status.clone()).unwrap_or_default()
     }
 
     fn directory_mut(&mut self, connector: &str) -> &mut Directory {

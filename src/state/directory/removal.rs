@@ -3,16 +3,18 @@
 use muster_log::{Absence, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess, reply};
 use muster_text::escape::escape;
 
-use super::findings::{ends_access, is_absent, is_certain, reason};
+use super::brake::{kept_reasons, waiting_reasons};
+use super::findings::{ends_access, is_absent, reason};
+use super::reason::{Reason, Reasons, part_of};
 use crate::access::AccessRule;
 use crate::audit::command_records::{RecordPolicy, sanitized};
 use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::current_address;
+use crate::identity::addresses::{current_address, held_addresses};
 use crate::level::Feature;
 use crate::management::connector_locks::connector_principal;
-use crate::{State, limits, rejection};
+use crate::{LogTime, State, limits, rejection};
 
 impl ReplicatedCommand for RemoveAccess {
     const ACCESS: AccessRule = AccessRule::Internal;
@@ -30,6 +32,11 @@ impl ReplicatedCommand for RemoveAccess {
             return Err(rejection::too_many("removals", limits::REMOVALS_PER_COMMAND_MAX));
         }
 
+        if !self.held.is_empty() {
+            state.require(Feature::DirectoryCoverage)?;
+        }
+
+        let held: Reasons = self.held.iter().map(Reason::from_message).collect();
         for user_id in &self.user_ids {
             let key = AccountRef { connector: &self.connector_id, user_id };
             let Some(removal) = state.pending_removal(key) else { continue };
@@ -39,14 +46,23 @@ impl ReplicatedCommand for RemoveAccess {
             }
 
             let finding = state.pending_finding(key);
+            let kept = kept_reasons(removal, &finding, &held);
+            let due = part_of(&finding, &(&Reason::all_of(&finding) - &kept));
             let past_removal = PastRemoval {
-                counts_for_brake: !removal.is_approved && !is_certain(&finding),
-                finding: Some(finding.clone()),
+                counts_for_brake: !waiting_reasons(removal, &due).is_empty(),
+                finding: Some(due.clone()),
                 removed_us: state.time.0,
             };
-            state.directory_mut(key.connector).pending.remove(user_id);
-            if ends_access(&finding) {
-                state.carry_out_removal(key, &finding, past_removal);
+
+            let pending = &mut state.directory_mut(key.connector).pending;
+            if kept.is_empty() {
+                pending.remove(user_id);
+            } else if let Some(removal) = pending.get_mut(user_id) {
+                removal.finding = Some(part_of(&finding, &kept));
+                removal.approved.clear();
+            }
+            if ends_access(&due) {
+                state.carry_out_removal(key, &due, past_removal);
             }
         }
         Ok(DONE)
@@ -64,21 +80,52 @@ impl State {
     ) {
         let Some(mut account) = self.stored_account(key).cloned() else { return };
         account.last_removal = Some(past_removal);
-        if !finding.lost_groups.is_empty() {
-            account.groups.retain(|group| !finding.lost_groups.contains(group));
-            // Sessions and refresh tokens with older claims then take the groups of the account.
-            account.claimed_us = self.time.0;
-        }
-        self.identity.sign_ins.accounts.set(account);
+        self.identity.sign_ins.accounts.set(account.clone());
 
         let reason = reason(finding);
         self.audit_account(key, "RemoveAccess", &reason);
         if !finding.lost_groups.is_empty() {
-            self.derive_groups(key, &finding.lost_groups.iter().cloned().collect());
+            // To a cluster, a person has one list of groups, whichever connector has given it.
+            let mut accounts = vec![key.to_id()];
+            if self.has(Feature::DirectoryCoverage) {
+                accounts = self.linked_accounts(vec![&account]);
+            }
+            for id in &accounts {
+                self.take_groups(AccountRef::of_id(id), &finding.lost_groups);
+            }
         }
         if finding.absence() != Absence::None {
             self.lock_for_connector(key, &reason);
         }
+    }
+
+    fn take_groups(&mut self, key: AccountRef<'_>, groups: &[String]) {
+        let Some(mut account) = self.stored_account(key).cloned() else { return };
+        let had_any = account.groups.iter().any(|group| groups.contains(group));
+        if !had_any && self.has(Feature::DirectoryCoverage) {
+            return;
+        }
+
+        account.groups.retain(|group| !groups.contains(group));
+        if account.is_reported {
+            for address in held_addresses(&account) {
+                let name = format!("{USER_PREFIX}{}", address.email);
+                self.sign_out_of_clusters(&name, self.time, "the directory has taken a group");
+            }
+            self.identity.sign_ins.accounts.set(account);
+            return;
+        }
+
+        if self.has(Feature::DirectoryCoverage) {
+            self.keep_lost_groups(key, LogTime::NEVER);
+            // If the group returns, the next login must ask the identity provider for it.
+            self.expire_sessions_of(&account);
+            account.groups_removed_us = self.time.0;
+        }
+        // Sessions and refresh tokens with older claims then take the groups of the account.
+        account.claimed_us = self.time.0;
+        self.identity.sign_ins.accounts.set(account);
+        self.derive_groups(key, &groups.iter().cloned().collect());
     }
 
     /// Runs when the directory has the user of an account. A removed user can then sign in again,
@@ -89,6 +136,10 @@ impl State {
         {
             let mut account = account.clone();
             account.last_removal = None;
+            if self.has(Feature::DirectoryCoverage) {
+                account.gained_us = self.time.0;
+            }
+            self.note_repair(key.connector);
             self.identity.sign_ins.accounts.set(account);
             self.audit_account(key, "ReadmitUser", "back in the directory");
         }

@@ -117,7 +117,7 @@ impl State {
 
     /// A copy of the stored account, or a new account, with its expiry counted from now. The caller
     /// must store the result to change anything.
-    pub(super) fn account_or_new(&self, key: AccountRef<'_>) -> Account {
+    pub(crate) fn account_or_new(&self, key: AccountRef<'_>) -> Account {
         let id = key.text();
         let known = self.identity.sign_ins.accounts.get(&id, self.time).cloned();
         let ends_us = self.time.plus_seconds(limits::ACCOUNT_SECONDS).0;
@@ -182,6 +182,7 @@ impl State {
         let connector = self.identity.connectors.get(&grant.connector_id);
         let version = connector.map_or(0, |connector| connector.version);
         let Some(person) = &mut grant.person else { return };
+        let requested = LogTime(person.claimed_us);
 
         if has_groups && account.claimed_us > person.claimed_us {
             source = reconcile_groups(person, source, &account, version);
@@ -193,6 +194,9 @@ impl State {
             account.is_refused = false;
         }
         if is_from_provider && has_groups {
+            if self.has(Feature::DirectoryCoverage) {
+                self.keep_lost_groups(AccountRef::of_row(&account), requested);
+            }
             account.groups.clone_from(&person.groups);
             account.asserted_us = person.asserted_us;
             account.claimed_us = self.time.0;
@@ -232,6 +236,21 @@ impl State {
             removed_groups.remove(group);
         }
 
+        let mut displaced = Vec::new();
+        if self.has(Feature::DirectoryCoverage) {
+            if before.is_none_or(|before| has_gained(before, &account)) {
+                account.gained_us = self.time.0;
+            }
+            if before.is_none() {
+                let rows = self.identity.sign_ins.accounts.displaceable(&account);
+                displaced.extend(rows.into_iter().cloned());
+            }
+            let connector = AccountRef::of_row(&account).connector;
+            for address in &account.addresses {
+                self.replace_reported_account(connector, &address.email);
+            }
+        }
+
         note_first_uses(&mut account);
         self.identity.sign_ins.accounts.set(account.clone());
         for address in &account.addresses {
@@ -240,8 +259,27 @@ impl State {
         self.note_login(&account);
         self.link_to_scim_user(&account);
         self.derive_groups(AccountRef::of_row(&account), &removed_groups);
-        self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX);
+
+        displaced.extend(self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX));
+        if self.has(Feature::DirectoryCoverage) {
+            for account in &displaced {
+                self.note_displaced(account);
+            }
+        }
     }
+
+    pub(crate) fn expire_sessions_of(&mut self, account: &Account) {
+        let emails = account.addresses.iter().map(|address| &address.email);
+        expire_sessions(self, AccountRef::of_row(account), emails);
+    }
+}
+
+fn has_gained(before: &Account, after: &Account) -> bool {
+    let address = |account| current_address(account).map(|address| &address.email);
+    let earlier_groups: BTreeSet<&String> = before.groups.iter().collect();
+    address(before) != address(after)
+        || (is_absent(before) && !is_absent(after))
+        || after.groups.iter().any(|group| !earlier_groups.contains(group))
 }
 
 /// Corrects the groups of `person`, whose claims were requested before the account's last update.
@@ -250,7 +288,8 @@ impl State {
 /// A group that the identity provider has removed must not come back:
 ///
 /// 1. Two SAML assertions are ordered by the provider's own clock, because a browser can hold an
-///    assertion back. A later assertion stays as it is, and an earlier one counts as stored.
+///    assertion back. A later assertion stays as it is, unless a directory has removed groups
+///    since its login began. An earlier one counts as stored.
 /// 2. Other claims from the provider may be older or newer than the account, and another version
 ///    of the connector may have other restrictions. Then only the common groups remain.
 /// 3. Otherwise, the stored claims get the groups of the account.
@@ -262,10 +301,11 @@ fn reconcile_groups(
 ) -> ClaimsSource {
     let are_both_assertions = person.asserted_us > 0 && account.asserted_us > 0;
     if source == ClaimsSource::Provider && are_both_assertions {
+        let began_after_removal = person.claimed_us >= account.groups_removed_us;
         match person.asserted_us.cmp(&account.asserted_us) {
-            Ordering::Greater => return ClaimsSource::Provider,
+            Ordering::Greater if began_after_removal => return ClaimsSource::Provider,
             Ordering::Less => source = ClaimsSource::Stored,
-            Ordering::Equal => {}
+            Ordering::Greater | Ordering::Equal => {}
         }
     }
 

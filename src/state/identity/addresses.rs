@@ -15,7 +15,7 @@ use super::accounts::AccountRef;
 use crate::auth::principal::USER_PREFIX;
 use crate::{LogTime, State, limits};
 
-/// The address of the last login.
+/// The address of the last login, or the one that the directory has given the user since.
 pub fn current_address(account: &Account) -> Option<&AccountAddress> {
     account.addresses.iter().max_by_key(|address| address.seen_us)
 }
@@ -26,7 +26,7 @@ pub(crate) fn held_addresses(account: &Account) -> impl Iterator<Item = &Account
 }
 
 /// Records a login of the account with this spelling of an address.
-pub(super) fn add_address(account: &mut Account, email: &str, is_verified: bool, now: LogTime) {
+pub(crate) fn add_address(account: &mut Account, email: &str, is_verified: bool, now: LogTime) {
     let mut address = AccountAddress {
         email: email.to_owned(),
         is_verified,
@@ -132,7 +132,7 @@ impl State {
     /// If an address has a new owner, ends the tokens that the earlier owner has under that
     /// address. These tokens would have the new owner's roles, and no lock of the earlier owner
     /// would end them.
-    pub(super) fn hand_over_address(&mut self, email: &str) {
+    pub(crate) fn hand_over_address(&mut self, email: &str) {
         let Some(last_use) = self.take_from_earlier_holders(email) else { return };
         let tokens_expire = LogTime(last_use.seen_us).plus_seconds(limits::CLUSTER_SESSION_SECONDS);
         if self.time > tokens_expire {

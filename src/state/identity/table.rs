@@ -75,16 +75,22 @@ impl<R: Row> Table<R> {
         keys.filter_map(|(_, id)| self.rows.get(id)).map(Arc::as_ref).collect()
     }
 
-    /// Deletes the rows that expire first until the table has at most `bytes_max`. One call deletes
-    /// a limited number of rows, so the table can stay larger for a while.
-    pub(super) fn shrink_to(&mut self, bytes_max: usize) {
-        for _ in 0..limits::DELETED_PER_ENTRY_MAX {
-            if self.bytes <= bytes_max {
-                return;
-            }
-            let Some((_, id)) = self.by_expiry.get_min().cloned() else { return };
-            self.remove(&id);
+    /// Deletes the rows that expire first until the table has at most `bytes_max`, and returns them. One
+    /// call deletes a limited number of rows, so the table can stay larger for a while.
+    pub(super) fn shrink_to(&mut self, bytes_max: usize) -> Vec<R> {
+        let mut deleted = Vec::new();
+        while self.bytes > bytes_max
+            && deleted.len() < limits::DELETED_PER_ENTRY_MAX
+            && let Some((_, id)) = self.by_expiry.get_min().cloned()
+            && let Some(row) = self.remove(&id)
+        {
+            deleted.push(Arc::unwrap_or_clone(row));
         }
+        deleted
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn len(&self) -> usize {

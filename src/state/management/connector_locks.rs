@@ -22,6 +22,7 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::identity::end_access::Scope;
 use crate::identity::user::User;
+use crate::level::Feature;
 use crate::{State, limits};
 
 /// The connector as the author of locks, events and audit records.
@@ -118,9 +119,33 @@ impl State {
             if lock.connector_id.is_empty() || self.is_absent_elsewhere(lock, account.connector) {
                 continue;
             }
+            // The lock stays for the other account, and yields the address at this one's next login.
+            if self.has(Feature::DirectoryCoverage) && self.has_absent_account(lock) {
+                let mut rest = lock.clone();
+                rest.accounts.retain(|id| AccountRef::of_id(id) != account);
+                self.management.locks.set(rest);
+                continue;
+            }
+
             let author = connector_principal(account.connector);
             self.record_change(FleetEventKind::UserUnlocked, &lock.user, &author);
             self.end_lock(lock.clone());
+        }
+    }
+
+    fn has_absent_account(&self, lock: &UserLock) -> bool {
+        lock.accounts
+            .iter()
+            .any(|id| self.stored_account(AccountRef::of_id(id)).is_some_and(is_absent))
+    }
+
+    /// Runs when the directory has given an account another address. A lock of the account then covers
+    /// that address, too.
+    pub(crate) fn add_addresses_to_lock(&mut self, account: AccountRef<'_>) {
+        let lock = self.management.locks.of_account(account).next().cloned();
+        if let Some(lock) = lock {
+            let person = self.user_with(vec![account.to_id()], []);
+            self.enforce_lock(lock, person);
         }
     }
 

@@ -93,29 +93,49 @@ impl Company {
         }
     }
 
-    /// Creates or replaces the user at Muster's SCIM endpoint.
+    /// Creates or replaces the user at Muster's SCIM endpoint, and returns its ID there.
     pub(super) async fn provision(
         &self,
         employee: Employee,
         employment: Employment,
-    ) -> Result<(), Failure> {
-        let client = Browser::new()?;
+    ) -> Result<String, Failure> {
         let email = employee.email();
-        let users = format!("{}/scim/{CONNECTOR}/Users", self.issuer);
-        let search = format!("{users}?filter=userName eq \"{email}\"");
-        let found = client.call(Method::GET, &search, &self.scim_token, None).await?;
-
-        let (method, url) = match found.pointer("/Resources/0/id").and_then(Value::as_str) {
-            Some(id) => (Method::PUT, format!("{users}/{id}")),
-            None => (Method::POST, users),
-        };
         let user = json!({
             "schemas": ["urn:ietf:params:scim:schemas:core:2.0:User"],
             "userName": email,
             "emails": [{"value": email, "primary": true}],
             "active": employment == Employment::Active,
         });
-        client.call(method, &url, &self.scim_token, Some(user)).await.map(drop)
+        self.send("Users", &format!("userName eq \"{email}\""), user).await
+    }
+
+    /// Provisions all employees, and their group.
+    pub(super) async fn provision_all(&self) -> Result<(), Failure> {
+        let mut members = Vec::new();
+        for employee in Employee::ALL {
+            members.push(json!({"value": self.provision(employee, Employment::Active).await?}));
+        }
+        let group = json!({
+            "schemas": ["urn:ietf:params:scim:schemas:core:2.0:Group"],
+            "displayName": RESEARCH,
+            "members": members,
+        });
+        self.send("Groups", &format!("displayName eq \"{RESEARCH}\""), group).await.map(drop)
+    }
+
+    /// Replaces the resource that `filter` finds, or else creates it. Returns its ID.
+    async fn send(&self, endpoint: &str, filter: &str, resource: Value) -> Result<String, Failure> {
+        let client = Browser::new()?;
+        let all = format!("{}/scim/{CONNECTOR}/{endpoint}", self.issuer);
+        let search = format!("{all}?filter={filter}");
+        let found = client.call(Method::GET, &search, &self.scim_token, None).await?;
+
+        let (method, url) = match found.pointer("/Resources/0/id").and_then(Value::as_str) {
+            Some(id) => (Method::PUT, format!("{all}/{id}")),
+            None => (Method::POST, all),
+        };
+        let stored = client.call(method, &url, &self.scim_token, Some(resource)).await?;
+        Ok(stored.get("id").and_then(Value::as_str).unwrap_or_default().to_owned())
     }
 }
 

@@ -140,9 +140,7 @@ impl ManagementDemo {
             set_connector(IdentityClient::new(channel), self.company.connector()).await
         })
         .await?;
-        for employee in Employee::ALL {
-            self.company.provision(employee, Employment::Active).await?;
-        }
+        self.company.provision_all().await?;
 
         // The user of the demo may have locked her by hand.
         retry_on_replicas("end an earlier lock", None, self.channels.clone(), async |channel| {

@@ -17,10 +17,13 @@ pub const LAYOUT: &str = "layout";
 const REPLICA_STATUS: &str = "muster replica status";
 
 /// Failures of other systems. The replicas are healthy then, and scripts that wait for them go on.
-pub(super) const OUTSIDE: [(&str, &str); 6] = [
+pub(super) const OUTSIDE: [(&str, &str); 9] = [
     ("connector_failing", "muster idp list-connector"),
     ("removals_held", "muster directory list"),
     ("directory_failing", "muster directory list"),
+    ("scim_refused", "muster directory list"),
+    ("account_state_unreadable", "muster directory list"),
+    ("accounts_displaced", "muster directory list"),
     ("public_address_failing", "muster doctor"),
     ("public_certificate_invalid", "muster doctor"),
     (PUBLIC_CERTIFICATE_EXPIRY, "muster doctor"),

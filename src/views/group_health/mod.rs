@@ -20,9 +20,12 @@ const LAG_MAX: u64 = 10_000;
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 
 /// Problems that concern the whole group, and are listed without the name of a replica.
-const OF_GROUP: [&str; 10] = [
+const OF_GROUP: [&str; 13] = [
     "removals_held",
     "directory_failing",
+    "scim_refused",
+    "account_state_unreadable",
+    "accounts_displaced",
     "unregistered",
     "backups_failing",
     "time_behind",

@@ -108,6 +108,9 @@ async fn the_next_leader_finishes_a_round() {
     assert!(admin.ok(&["audit", "list"]).contains("user:u1@example.com: no longer found"));
 
     company.ldap.set_attribute("u0", "pwdAccountLockedTime", "");
+    company.ldap.set_attribute("u0", "mail", "married@example.com");
+    let finds_new_address = || admin.run(&["user", "describe", "married@example.com"]).code == 0;
+    wait::until("the new address", || finds_new_address().then_some(()));
     wait_removed(&admin, "co", &[nested, deleted]);
     assert!(company.signs_in("u0").await);
 }
@@ -129,7 +132,9 @@ async fn a_mass_removal_is_previewed_held_and_approved() {
     assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
 
     assert!(admin.fails(&["directory", "approve", "co", "--held=0", "--yes"]).contains("changed"));
-    assert!(admin.ok(&["directory", "approve", "co", "--yes"]).contains("u10@example.com"));
+    let approve = |reason| ["directory", "approve", "co", "--yes", "--reason", reason];
+    assert!(admin.fails(&approve("deleted")).contains("no removal with this reason"));
+    assert!(admin.ok(&approve("not-found")).contains("u10@example.com"));
     wait::until("the locks", || (describe(&admin, "co")["removed"]["total"] == 11).then_some(()));
     assert!(company.signs_in("ann").await);
 }

@@ -72,9 +72,11 @@ impl IdentityService {
         warnings.extend(report.warnings.iter().map(|it| format!("connector {id}: {it}")));
 
         let mut response = response(report);
+        response.stops_following = self.stops_following(stored, &checked);
         let works = response.steps.iter().all(|step| step.error.is_empty());
         if request.find_removals && works && checked.connector.can_look_up() {
-            let survey = Survey { state: &state, id, connector: &checked.connector };
+            let survey =
+                Survey { state: &state, id, connector: &checked.connector, now: self.server.now() };
             response.removals = Box::pin(self.find_removals(&survey, &call, &mut warnings)).await;
         }
         Ok(with_warnings(response, warnings))
@@ -93,6 +95,13 @@ impl IdentityService {
         let now = Instant::now();
         let time = (call.deadline - now) * 3 / 4;
         let preview = survey.preview(now + time.min(PREVIEW_TIME_MAX)).await;
+        if preview.unreadable > 0 {
+            warnings.push(format!(
+                "connector {id}: the search account cannot read userAccountControl of {} user(s), \
+                 so disabling them would end no access",
+                preview.unreadable
+            ));
+        }
         if let Some(error) = preview.error {
             warnings.insert(0, format!("connector {id}: not all accounts were checked: {error}"));
             if preview.findings.is_empty() {
@@ -130,5 +139,5 @@ fn response(report: CheckReport) -> CheckConnectorResponse {
         error: step.error.map(|error| error.to_string()).unwrap_or_default(),
     });
     let user = report.user.map(|user| User { email: user.email, groups: user.groups });
-    CheckConnectorResponse { steps: steps.collect(), user, removals: None }
+    CheckConnectorResponse { steps: steps.collect(), user, ..CheckConnectorResponse::default() }
 }

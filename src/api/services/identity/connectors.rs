@@ -13,6 +13,7 @@ use muster_pachyderm::identity_v2::{
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
+use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -64,7 +65,22 @@ impl IdentityService {
 
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, UpdateConnector { connector }).await?;
-        Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings(&state, &checked)))
+
+        let mut warnings = warnings(&state, &checked);
+        if self.stops_following(Some(current), &checked) {
+            warnings.insert(0, format!("connector {id}: {STOPS_FOLLOWING}"));
+        }
+        Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings))
+    }
+
+    pub(super) fn stops_following(
+        &self,
+        stored: Option<&Connector>,
+        new: &CheckedConnector,
+    ) -> bool {
+        let stored = stored.and_then(|record| self.server.open_connector(record));
+        stored.is_some_and(|connector| connector.directory().is_followed())
+            && !new.connector.directory().is_followed()
     }
 
     pub(super) async fn list_connectors(

@@ -1,31 +1,39 @@
 //! The directories that Muster follows, and the removals that their brakes hold.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
+use muster_actors::context::ServerContext;
 use muster_actors::directory::FollowedConnector;
+use muster_actors::directory::gaps::{problem_of, wording};
 use muster_identity::issuer::Issuer;
 use muster_log::{Absence, Account, DecideRemovals, Finding, ScimKind};
 use muster_login::scim;
 use muster_proto::v1::{
-    DecideRemovalsRequest, DecideRemovalsResponse, Directory, ListDirectoriesRequest,
-    ListDirectoriesResponse, Removal, Removals,
+    DecideRemovalsRequest, DecideRemovalsResponse, Directory, DirectoryGap, HeldReason,
+    ListDirectoriesRequest, ListDirectoriesResponse, Removal, Removals,
 };
 use muster_replica::Call;
-use muster_state::directory::findings::{is_absent, reason};
-use muster_state::directory::scim::content_of;
+use muster_state::directory::brake::Review;
+use muster_state::directory::coverage::{Gap, GapKind};
+use muster_state::directory::decisions::version;
+use muster_state::directory::findings::{ends_access, is_absent, reason};
+use muster_state::directory::reason::{Reason, part_of};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
+use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
 
-use super::require_level;
 use super::users::count;
-use super::{ManagementService, View};
-use muster_state::level::Feature;
+use super::{ManagementService, View, require_level};
 
+/// Together these keep a response below 4 MiB.
 const LIST_BYTES_MAX: usize = 1 << 20;
+const SUBJECTS_BYTES_MAX: usize = 256 << 10;
 const UNMATCHED_MAX: usize = 10_000;
+const REASONS_MAX: usize = 1000;
 
 pub(super) async fn list(
     service: &ManagementService,
@@ -45,8 +53,10 @@ pub(super) async fn list(
         ));
     }
 
+    let server = service.server;
     let work = move |view: &View<'_>| {
-        let mut directories: Vec<_> = followed.iter().map(|it| directory(view, it)).collect();
+        let mut directories: Vec<_> =
+            followed.iter().map(|it| directory(server, view, it)).collect();
         if !is_one {
             directories.iter_mut().for_each(drop_lists);
         }
@@ -57,69 +67,108 @@ pub(super) async fn list(
 
 fn drop_lists(directory: &mut Directory) {
     directory.unmatched.clear();
+    directory.held_reasons.clear();
+    for gap in &mut directory.gaps {
+        gap.subjects.clear();
+    }
     for removals in directory.held.iter_mut().chain(&mut directory.removed) {
         removals.listed.clear();
     }
 }
 
-fn directory(view: &View<'_>, followed: &FollowedConnector) -> Directory {
+fn directory(server: &ServerContext, view: &View<'_>, followed: &FollowedConnector) -> Directory {
     let id = &followed.record.id;
     let settings = followed.connector.directory();
     let accounts: Vec<&Account> = view.search.scan(view.state.accounts_at(id)).collect();
-    let present: Vec<&Account> = accounts.iter().copied().filter(|it| !is_absent(it)).collect();
+    let gaps = followed.gaps(server, view.state);
 
-    let review = view.state.review_removals(id, settings.removal_percent_max);
+    let review = followed.review(server, view.state);
     let held =
         review.held.iter().filter_map(|it| removal_at(view.state, id, &it.finding, it.since));
+    let held_version = version(review.held.iter().map(|removal| &removal.finding));
     let mut removed: Vec<Removal> = accounts.iter().copied().filter_map(last_removal).collect();
     removed.sort_by_key(|removal| Reverse(removal.time.map(|time| time.seconds)));
 
     let source = if settings.is_polled {
         ldap_facts(view.state, id)
     } else {
-        scim_facts(view.state, id, &present)
+        scim_facts(view.state, id, &gaps)
     };
     Directory {
         connector: id.clone(),
-        accounts: count(present.iter()),
+        accounts: count(accounts.iter().filter(|account| !is_absent(account))),
         max_removal_percent: settings.removal_percent_max.into(),
         held: Some(limited(held)),
-        held_version: if review.held.is_empty() { String::new() } else { review.version() },
+        held_version: if review.held.is_empty() { String::new() } else { held_version },
+        held_reasons: held_reasons(&review),
         removed: Some(limited(removed)),
+        gaps: gaps.into_iter().map(gap_message).collect(),
         ..source
     }
 }
 
+fn held_reasons(review: &Review) -> Vec<HeldReason> {
+    let mut by_reason: BTreeMap<Reason, Vec<Finding>> = BTreeMap::new();
+    for removal in &review.held {
+        for reason in Reason::all_of(&removal.finding) {
+            let part = part_of(&removal.finding, &[reason.clone()].into());
+            by_reason.entry(reason).or_default().push(part);
+        }
+    }
+
+    let summary = |(held, parts): (Reason, Vec<Finding>)| HeldReason {
+        name: held.name(),
+        text: parts.first().map(reason).unwrap_or_default(),
+        users: count(parts.iter()),
+        version: version(&parts),
+    };
+    let mut reasons: Vec<HeldReason> = by_reason.into_iter().map(summary).collect();
+    reasons.sort_by_key(|reason| Reverse(reason.users));
+    reasons.truncate(REASONS_MAX);
+    reasons
+}
+
+fn gap_message(mut gap: Gap) -> DirectoryGap {
+    let wording = wording(&gap);
+    let mut bytes = 0;
+    gap.subjects.retain(|subject| {
+        bytes += subject.len();
+        bytes <= SUBJECTS_BYTES_MAX
+    });
+    DirectoryGap {
+        kind: wording.name.to_owned(),
+        is_incident: problem_of(gap.kind).is_some(),
+        text: wording.text,
+        remedy: wording.remedy.to_owned(),
+        total: gap.total,
+        subjects: gap.subjects,
+    }
+}
+
 fn ldap_facts(state: &State, id: &str) -> Directory {
-    let status = state.directory(id).map(|it| it.status.clone()).unwrap_or_default();
+    let status = state.directory_status(id);
     Directory {
         users_checked_at: LogTime(status.users_checked_us).to_proto(),
         groups_checked_at: LogTime(status.groups_checked_us).to_proto(),
         error: status.error,
+        server: status.server.unwrap_or_default().name,
         ..Directory::default()
     }
 }
 
-fn scim_facts(state: &State, id: &str, present: &[&Account]) -> Directory {
+fn scim_facts(state: &State, id: &str, gaps: &[Gap]) -> Directory {
     let table = state.scim_table(id);
     let issuer = state.identity().config().and_then(|config| Issuer::new(&config.issuer));
-    let mut unmatched = present.to_vec();
-    unmatched.retain(|account| {
-        let key = AccountRef::of_row(account);
-        table.user_of_account(key.user_id).is_none_or(|user| content_of(user).is_inactive)
-            && state.pending_finding(key).absence() == Absence::None
-            && !state.management().locks().is_account_locked(key)
-    });
+    let unmatched = gaps.iter().find(|gap| gap.kind == GapKind::UnmatchedAccounts);
+    let addresses = unmatched.iter().flat_map(|gap| &gap.subjects);
 
     Directory {
         scim_url: issuer.map_or_else(|| format!("ISSUER/scim/{id}"), |it| scim::base_url(&it, id)),
-        last_request_at: state
-            .directory(id)
-            .and_then(|it| LogTime(it.status.scim_request_us).to_proto()),
+        last_request_at: LogTime(state.directory_status(id).scim_request_us).to_proto(),
         scim_users: count(table.all(ScimKind::User)),
         scim_groups: count(table.all(ScimKind::Group)),
-        unmatched_total: count(unmatched.iter()),
-        unmatched: unmatched.into_iter().take(UNMATCHED_MAX).map(address_of).collect(),
+        unmatched_total: unmatched.map_or(0, |gap| gap.total),
+        unmatched: addresses.take(UNMATCHED_MAX).cloned().collect(),
         ..Directory::default()
     }
 }
@@ -135,6 +184,7 @@ fn removal(account: &Account, finding: &Finding, time: LogTime) -> Removal {
         reason: reason(finding),
         locks: finding.absence() != Absence::None,
         time: time.to_proto(),
+        reason_names: Reason::all_of(finding).iter().map(Reason::name).collect(),
     }
 }
 
@@ -151,6 +201,11 @@ pub(crate) fn removal_at(
 pub(super) fn last_removal(account: &Account) -> Option<Removal> {
     let past = account.last_removal.as_ref()?;
     Some(removal(account, past.finding.as_ref()?, LogTime(past.removed_us)))
+}
+
+pub(super) fn pending_removal(state: &State, account: &Account) -> Option<Removal> {
+    let finding = state.pending_finding(AccountRef::of_row(account));
+    if ends_access(&finding) { Some(removal(account, &finding, LogTime::NEVER)) } else { None }
 }
 
 pub(crate) fn limited(all: impl IntoIterator<Item = Removal>) -> Removals {
@@ -173,7 +228,15 @@ pub(super) async fn decide(
     request: DecideRemovalsRequest,
 ) -> Result<DecideRemovalsResponse, Status> {
     require_level(&state, Feature::People)?;
+    let mut reason = None;
+    if !request.reason.is_empty() {
+        require_level(&state, Feature::DirectoryCoverage)?;
+        let named = Reason::named(&request.reason);
+        reason = Some(named.ok_or_else(|| Status::invalid_argument("there is no such reason"))?);
+    }
+
     let command = DecideRemovals {
+        reason: reason.as_ref().map(Reason::to_message),
         connector_id: request.connector,
         version: request.version,
         approves: request.approve,

@@ -43,15 +43,19 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
     let status = state.directory(key.connector).map(|directory| &directory.status);
     let checked_us = status.map_or(0, |it| it.users_checked_us.min(it.groups_checked_us));
 
+    let last_login = LogTime(current.seen_us.max(account.cluster_login_us));
+
     UserAccount {
         last_removal: directories::last_removal(account),
+        pending_removal: directories::pending_removal(state, account),
+        is_reported: account.is_reported,
         directory_checked_at: LogTime(checked_us).to_proto(),
         connector: key.connector.to_owned(),
         user_id: key.user_id.to_owned(),
         earlier_addresses: earlier.map(|address| address.email.clone()).collect(),
         other_names: account.other_names.clone(),
         groups: account.groups.clone(),
-        last_login_at: LogTime(current.seen_us.max(account.cluster_login_us)).to_proto(),
+        last_login_at: if account.is_reported { None } else { last_login.to_proto() },
         address: current.email,
         lock: lock.map(|lock| lock.user.clone()).unwrap_or_default(),
         connector_deleted: state.identity().connectors().get(key.connector).is_none(),

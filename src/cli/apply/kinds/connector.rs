@@ -10,6 +10,7 @@ use muster_pachyderm::identity_v2::{
 use muster_proto::v1::{CheckConnectorRequest, ListSessionsRequest};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_state::limits;
+use muster_views::directory::STOPS_FOLLOWING;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -98,8 +99,11 @@ impl Kind for Connector {
 
         if !change.fields.is_empty() {
             let server = context.server;
-            let steps = server.call(server.provider().check_connector(check)).await?.steps;
-            let failed = steps.into_iter().filter(|step| !step.error.is_empty());
+            let checked = server.call(server.provider().check_connector(check)).await?;
+            if checked.stops_following {
+                change.notes.push(STOPS_FOLLOWING.to_owned());
+            }
+            let failed = checked.steps.into_iter().filter(|step| !step.error.is_empty());
             change.notes.extend(
                 failed.map(|step| format!("check failed: {}: {}", step.action, step.error)),
             );

@@ -3,14 +3,19 @@
 //! restrict the account. Times are microseconds since the Unix epoch.
 
 use muster_log::Absence;
+use muster_state::LogTime;
 use time::{Date, Month, UtcOffset};
 
 use super::super::{ConnectorError, ConnectorIdentity};
 use super::entry::LdapEntry;
 
 /// Most of them are operational attributes, which servers return only if they are requested.
-pub(super) const ATTRIBUTES: [&str; 15] = [
+pub(super) const ATTRIBUTES: [&str; 19] = [
+    "objectGUID",
     "userAccountControl",
+    "msDS-UserAccountDisabled",
+    "msDS-UserPasswordExpired",
+    "modifyTimestamp",
     "msDS-User-Account-Control-Computed",
     "accountExpires",
     "lockoutTime",
@@ -69,9 +74,25 @@ pub(super) fn absence(user: &LdapEntry, now: u64) -> Absence {
     if is_expired(user, now) { Absence::Expired } else { Absence::None }
 }
 
+/// Every user of Active Directory has `userAccountControl`, so only a permission can hide it. Its
+/// Lightweight Directory Services have other attributes instead.
+pub(super) fn hides_state(user: &LdapEntry) -> bool {
+    let has = |attribute| user.value(attribute).is_some();
+    has("objectGUID") && !has("userAccountControl") && !has("msDS-UserPasswordExpired")
+}
+
+pub(super) fn changed(user: &LdapEntry) -> Option<LogTime> {
+    generalized_time(user, "modifyTimestamp").map(LogTime)
+}
+
+fn is_true(user: &LdapEntry, attribute: &str) -> bool {
+    user.value(attribute).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
 fn is_disabled(user: &LdapEntry, now: u64) -> bool {
     number(user, "userAccountControl").is_some_and(|flags| flags & DISABLED != 0)
-        || user.value("nsAccountLock").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        || is_true(user, "nsAccountLock")
+        || is_true(user, "msDS-UserAccountDisabled")
         || generalized_time(user, "pwdStartTime").is_some_and(|start| now < start)
 }
 

@@ -25,6 +25,9 @@ const SAMPLE_SIZE: usize = 100;
 /// Between two checks of one connector that read many entries. Health probes repeat the check.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_hours(24);
 
+const HIDDEN_STATE: &str = "the search account cannot read userAccountControl of this user, so \
+                            disabling the user would end no access";
+
 /// A successful check of the searches and of unique names.
 #[derive(Clone)]
 pub(super) struct FullCheck {
@@ -97,7 +100,7 @@ async fn run_checks(
     match subject {
         Subject::User(login) => {
             let action = format!("find the user {login} in {users_dn}");
-            let found = load_user(connection, settings, login, restrictions).await;
+            let found = load_user(connection, settings, login, restrictions, report).await;
             report.user = report.record(action, found);
             return Some(());
         }
@@ -262,12 +265,16 @@ async fn load_user(
     settings: &LdapSettings,
     login: String,
     restrictions: &Restrictions,
+    report: &mut CheckReport,
 ) -> Result<ConnectorIdentity, ConnectorError> {
     const UNKNOWN: ConnectorError = ConnectorError::Denied("no entry has this login name");
     if !is_valid_credential(&login) {
         return Err(UNKNOWN);
     }
     let entry = find_user(&mut connection, settings, &login).await?.ok_or(UNKNOWN)?;
+    if account::hides_state(&entry) {
+        report.warnings.push(HIDDEN_STATE.to_owned());
+    }
     account::check_usable(&entry, settings.clock.now().0)?;
     let requirements = LoginRequirements { groups: true, ..LoginRequirements::default() };
     let identity = load_identity(connection, settings, &entry, login, requirements).await?;

@@ -3,14 +3,15 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use muster_base::net::outbound::DnsCache;
+use muster_log::DirectoryServer;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use url::Url;
 
 use super::super::config_object::check_required;
@@ -21,14 +22,23 @@ use super::transport;
 
 /// After this time the next attempt starts, while the earlier ones continue.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_secs(1);
+/// Logins avoid a first server that has failed for this time. Then one of them tries it again.
+const FIRST_SERVER_PAUSE: Duration = Duration::from_secs(30);
 /// If all others hang, the last server must still be tried within the time of a refresh.
 const SERVERS_MAX: usize = 6;
 
 pub(super) struct Servers {
     /// Not empty.
     pub(super) list: Vec<Server>,
-    /// Index of the server that is tried first.
-    working: AtomicUsize,
+    working: Mutex<Working>,
+}
+
+/// The server that has answered last.
+#[derive(Clone, Copy)]
+struct Working {
+    index: usize,
+    /// When the first server was last tried.
+    first_tried: Instant,
 }
 
 pub(super) struct Server {
@@ -68,11 +78,23 @@ impl Servers {
             return Err(invalid_setting(format!("host must have at most {SERVERS_MAX} servers")));
         }
         let list = hosts.iter().map(|host| Server::parse(host, default_port));
-        Ok(Servers { list: list.collect::<Result<_, _>>()?, working: AtomicUsize::new(0) })
+        let working = Mutex::new(Working { index: 0, first_tried: Instant::now() });
+        Ok(Servers { list: list.collect::<Result<_, _>>()?, working })
+    }
+
+    /// The index of the server with which a login starts. The others may lag behind the first one, so
+    /// logins return to it.
+    fn start_of_login(&self) -> usize {
+        let mut working = self.working.lock();
+        if working.index != 0 && working.first_tried.elapsed() < FIRST_SERVER_PAUSE {
+            return working.index;
+        }
+        working.first_tried = Instant::now();
+        0
     }
 
     fn remember(&self, index: usize) {
-        let previous = self.working.swap(index, Ordering::Relaxed);
+        let previous = std::mem::replace(&mut self.working.lock().index, index);
         if previous != index
             && let (Some(previous), Some(server)) = (self.list.get(previous), self.list.get(index))
         {
@@ -85,17 +107,50 @@ impl Servers {
     }
 }
 
-/// A connection to the first server that works, bound for searches.
+/// A connection to a server that works, bound for searches. A person waits for it.
 pub(super) async fn connect(settings: &LdapSettings) -> Result<LdapConnection, ConnectorError> {
+    let start = settings.servers.start_of_login();
+    connect_from(settings, start).await.map(|(_, connection)| connection)
+}
+
+/// A connection to the earliest server that works, even if finding it takes a few seconds.
+pub(super) async fn connect_in_order(
+    settings: &LdapSettings,
+) -> Result<(DirectoryServer, LdapConnection), ConnectorError> {
+    connect_from(settings, 0).await
+}
+
+async fn connect_from(
+    settings: &LdapSettings,
+    start: usize,
+) -> Result<(DirectoryServer, LdapConnection), ConnectorError> {
     let servers = &settings.servers;
     let mut attempts = Vec::new();
     for (index, server) in servers.list.iter().enumerate() {
-        attempts.push(async move { Ok((index, server.connect(settings).await?)) }.boxed());
+        attempts.push(
+            async move { Ok((index, server, server.connect_to_any(settings).await?)) }.boxed(),
+        );
     }
-    attempts.rotate_left(servers.working.load(Ordering::Relaxed));
-    let (index, connection) = first_success(attempts).await.map_err(|it| it.error().clone())?;
+    attempts.rotate_left(start);
+    let (index, server, reached) =
+        first_success(attempts).await.map_err(|it| it.error().clone())?;
     servers.remember(index);
-    Ok(connection)
+
+    // A name with several addresses, such as that of a domain, stands for several servers.
+    let name = if reached.has_alternatives {
+        format!("{server} at {}", reached.address)
+    } else {
+        server.to_string()
+    };
+    let is_first = index == 0 && !reached.has_alternatives;
+    Ok((DirectoryServer { name, is_first }, reached.connection))
+}
+
+struct Reached {
+    connection: LdapConnection,
+    address: IpAddr,
+    /// The host has further addresses of the same IP version.
+    has_alternatives: bool,
 }
 
 impl Server {
@@ -118,13 +173,17 @@ impl Server {
 
     /// A connection to the first address that works, bound for searches.
     pub(super) async fn connect(&self, settings: &LdapSettings) -> Result<LdapConnection, Failure> {
+        self.connect_to_any(settings).await.map(|reached| reached.connection)
+    }
+
+    async fn connect_to_any(&self, settings: &LdapSettings) -> Result<Reached, Failure> {
         // Without a timeout: if a name server does not respond, trying the next one takes seconds.
         let found = self.addresses.resolve(&self.host).await;
         let mut found = found.map_err(|error| Failure::Connect(transport::lookup_error(&error)))?;
         let working = *self.working.lock();
         found.sort_by_key(|address| Some(*address) != working);
         let mut attempts = Vec::new();
-        for address in found {
+        for address in found.iter().copied() {
             let attempt = async move {
                 let opened = LdapConnection::open(settings, self, address).await;
                 let mut connection = opened.map_err(Failure::Connect)?;
@@ -135,7 +194,10 @@ impl Server {
         }
         let (address, connection) = first_success(attempts).await?;
         *self.working.lock() = Some(address);
-        Ok(connection)
+
+        let is_alternative =
+            |other: &IpAddr| *other != address && other.is_ipv4() == address.is_ipv4();
+        Ok(Reached { connection, address, has_alternatives: found.iter().any(is_alternative) })
     }
 }
 

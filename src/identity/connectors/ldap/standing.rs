@@ -9,7 +9,9 @@ use ldap3::ldap_escape;
 use muster_log::Absence;
 use muster_text::case;
 
-use super::super::directory::{KnownAccount, Question, SearchableDirectory, Standing};
+use super::super::directory::{
+    EntryFacts, KnownAccount, Question, SearchableDirectory, Standing, Standings,
+};
 use super::super::error::ConnectorError;
 use super::active_directory::{SID, escape_bytes};
 use super::connection::{ENTRY_GONE, LdapConnection};
@@ -37,19 +39,19 @@ impl SearchableDirectory for LdapConnector {
         &self,
         accounts: Vec<KnownAccount>,
         question: Question,
-    ) -> Result<Vec<Standing>, ConnectorError> {
+    ) -> Result<Standings, ConnectorError> {
         let settings = Arc::clone(&self.settings);
         run_with_timeout(async move {
             let groups = match question {
                 Question::Users => None,
                 Question::Groups => settings.groups.as_ref(),
             };
-            let connection = servers::connect(&settings).await?;
+            let (server, connection) = servers::connect_in_order(&settings).await?;
             let mut lookup = Lookup { connection, settings: &settings, groups };
 
             let standings = lookup.run(&accounts).await;
             lookup.connection.close().await;
-            standings
+            Ok(Standings { server, accounts: standings? })
         })
         .await
     }
@@ -62,14 +64,17 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    async fn run(&mut self, accounts: &[KnownAccount]) -> Result<Vec<Standing>, ConnectorError> {
+    async fn run(
+        &mut self,
+        accounts: &[KnownAccount],
+    ) -> Result<Vec<(Standing, EntryFacts)>, ConnectorError> {
         let mut standings = Vec::new();
         for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
             let entries = self.find_entries(some).await?;
             for account in some {
                 let mut standing = self.standing(account, &entries).await?;
                 // Moving or deleting a user is routine work, and must not fail the round.
-                if standing == Standing::Unknown(ENTRY_GONE) {
+                if standing.0 == Standing::Unknown(ENTRY_GONE) {
                     let current = self.find_entries(slice::from_ref(account)).await?;
                     standing = self.standing(account, &current).await?;
                 }
@@ -78,11 +83,11 @@ impl Lookup<'_> {
         }
 
         // A search without the permission to read succeeds, and finds nothing.
-        if standings.iter().all(|standing| *standing == Standing::Absent(Absence::NotFound)) {
+        if standings.iter().all(|(standing, _)| *standing == Standing::Absent(Absence::NotFound)) {
             self.check_sees_users().await?;
         }
         if let Some(groups) = self.groups
-            && !standings.iter().any(shows_memberships)
+            && !standings.iter().any(|(standing, _)| shows_memberships(standing))
         {
             self.check_sees_members(groups).await?;
         }
@@ -133,16 +138,34 @@ impl Lookup<'_> {
         &mut self,
         account: &KnownAccount,
         entries: &[LdapEntry],
-    ) -> Result<Standing, ConnectorError> {
+    ) -> Result<(Standing, EntryFacts), ConnectorError> {
         let users = &self.settings.users;
         let now = self.settings.clock.now().0;
         let own = entries_of(users, account, entries);
-        let Some(entry) = own.iter().find(|entry| account::absence(entry, now) == Absence::None)
-        else {
-            let absence = own.first().map_or(Absence::NotFound, |it| account::absence(it, now));
-            return Ok(Standing::Absent(absence));
+        let enabled = own.iter().find(|entry| account::absence(entry, now) == Absence::None);
+        let Some(entry) = enabled.or(own.first()) else {
+            return Ok((Standing::Absent(Absence::NotFound), EntryFacts::default()));
         };
 
+        let id = entry.value(&users.id_attribute).filter(|_| has_stable_ids(users));
+        let facts = EntryFacts {
+            stable_id: id.map(str::to_owned),
+            changed: account::changed(entry),
+            hides_state: account::hides_state(entry),
+        };
+        let absence = account::absence(entry, now);
+        if absence != Absence::None {
+            return Ok((Standing::Absent(absence), facts));
+        }
+        Ok((self.present(account, entry).await?, facts))
+    }
+
+    async fn present(
+        &mut self,
+        account: &KnownAccount,
+        entry: &LdapEntry,
+    ) -> Result<Standing, ConnectorError> {
+        let users = &self.settings.users;
         let email = users.address(entry).unwrap_or_else(|| account.email.clone());
         let Some(search) = self.groups else {
             return Ok(Standing::Present { email, groups: None });
@@ -215,8 +238,7 @@ fn has_changed_id(users: &UserSearch, account: &KnownAccount, entry: &LdapEntry)
     if !users.address(entry).is_some_and(|address| case::is_same(&address, &account.email)) {
         return false;
     }
-    let is_stable = STABLE_IDS.iter().any(|id| users.id_attribute.eq_ignore_ascii_case(id));
-    if !is_stable || account.other_names.is_empty() {
+    if !has_stable_ids(users) || account.other_names.is_empty() {
         return true;
     }
 
@@ -225,6 +247,10 @@ fn has_changed_id(users: &UserSearch, account: &KnownAccount, entry: &LdapEntry)
     names.any(|name| {
         account.other_names.iter().chain([&account.email]).any(|known| case::is_same(known, name))
     })
+}
+
+fn has_stable_ids(users: &UserSearch) -> bool {
+    STABLE_IDS.iter().any(|id| users.id_attribute.eq_ignore_ascii_case(id))
 }
 
 fn id_condition(attribute: &str, id: &str) -> String {

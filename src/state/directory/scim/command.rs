@@ -29,6 +29,11 @@ impl ReplicatedCommand for ChangeScimResource {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::Directories)?;
         state.identity.connectors.require(&self.connector_id)?;
+        if self.is_refused {
+            state.require(Feature::DirectoryCoverage)?;
+            state.directory_mut(&self.connector_id).status.scim_refused_us = state.time.0;
+            return Ok(DONE);
+        }
         let stored = check(self, &state.scim_table(&self.connector_id))?;
 
         state.directory_mut(&self.connector_id).status.scim_request_us = state.time.0;

@@ -158,6 +158,13 @@ impl State {
         }
     }
 
+    /// Whether a SCIM user of this connector has the address.
+    pub fn has_scim_user(&self, connector: &str, email: &str) -> bool {
+        let table = self.scim_table(connector);
+        let keys = [ScimKey::name(email), ScimKey::email(email)];
+        keys.into_iter().any(|key| table.find(ScimKind::User, key).next().is_some())
+    }
+
     /// Whether this is the first login of a deactivated user. No lock refuses such a user, who had
     /// no account that could be locked.
     pub(crate) fn is_first_login_of_leaver(&self, grant: &Grant) -> bool {

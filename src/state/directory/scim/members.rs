@@ -7,36 +7,30 @@ use std::collections::BTreeSet;
 use muster_log::{ChangeScimResource, MemberChanges, ScimKind, ScimResource};
 use muster_text::case;
 
-use super::{ScimTable, content_of};
+use super::names::current_names;
+use super::{GroupNames, ScimTable};
 use crate::State;
 use crate::directory::findings::Source;
 use crate::identity::accounts::AccountRef;
+use crate::level::Feature;
 
 pub(super) struct GroupChange<'a> {
     command: &'a ChangeScimResource,
+    names: GroupNames,
     /// All names under which an account may have the group, case-folded.
     claims: BTreeSet<String>,
 }
 
-/// The names of a group as a login gives them, case-folded.
-fn as_claims<'a>(
-    command: &ChangeScimResource,
-    names: impl IntoIterator<Item = &'a String>,
-) -> BTreeSet<String> {
-    let ChangeScimResource { group_prefix, group_suffix, .. } = command;
-    let names = names.into_iter().filter(|name| !name.is_empty());
-    names.map(|name| case::fold(&format!("{group_prefix}{name}{group_suffix}"))).collect()
-}
-
-fn current_names(group: &ScimResource) -> [&String; 2] {
-    let content = content_of(group);
-    [&content.name, &content.external_id]
-}
-
 impl<'a> GroupChange<'a> {
     pub(super) fn new(command: &'a ChangeScimResource, group: &ScimResource) -> GroupChange<'a> {
-        let names = current_names(group).into_iter().chain(&group.earlier_names);
-        GroupChange { command, claims: as_claims(command, names) }
+        let names = GroupNames {
+            prefix: command.group_prefix.clone(),
+            suffix: command.group_suffix.clone(),
+            login_names: Vec::new(),
+        };
+        let mut claims = names.claims_of(group);
+        claims.extend(command.login_names.iter().map(|name| case::fold(name)));
+        GroupChange { command, names, claims }
     }
 
     /// Removes and adds members. An ID that belongs to no user is ignored, because it names a
@@ -60,6 +54,9 @@ impl<'a> GroupChange<'a> {
             if !before.is_member(group, user.id) {
                 state.directory_mut(connector).scim.add_member(group, user.id);
                 self.cancel_removal(state, user);
+                if state.has(Feature::DirectoryCoverage) {
+                    self.expire_outdated_sessions(state, user);
+                }
             }
         }
     }
@@ -85,7 +82,20 @@ impl<'a> GroupChange<'a> {
     fn claims_to_remove(&self, table: &ScimTable, user: &ScimResource) -> BTreeSet<String> {
         let other_groups = table.groups_of(user.id).filter(|id| *id != self.command.id);
         let other_groups = other_groups.filter_map(|id| table.get(ScimKind::Group, id));
-        &self.claims - &as_claims(self.command, other_groups.flat_map(current_names))
+        &self.claims - &self.names.with_affixes(other_groups.flat_map(current_names))
+    }
+
+    /// A browser session answers logins without the identity provider, and so would withhold the group.
+    fn expire_outdated_sessions(&self, state: &mut State, user: &ScimResource) {
+        let connector = &self.command.connector_id;
+        for user_id in &user.accounts {
+            let Some(account) = state.stored_account(AccountRef { connector, user_id }) else {
+                continue;
+            };
+            if !account.groups.iter().any(|group| self.claims.contains(&case::fold(group))) {
+                state.expire_sessions_of(&account.clone());
+            }
+        }
     }
 
     /// Takes this group out of the user's pending removals, because the provider has added the user

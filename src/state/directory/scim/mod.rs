@@ -4,6 +4,7 @@
 mod command;
 mod links;
 mod members;
+mod names;
 
 use std::sync::Arc;
 
@@ -11,6 +12,8 @@ use imbl::{OrdMap, OrdSet};
 use muster_log::{ScimContent, ScimKind, ScimMembership, ScimResource};
 use muster_text::case;
 use prost::Message as _;
+
+pub use self::names::GroupNames;
 
 /// A value by which resources are found.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

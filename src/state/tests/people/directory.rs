@@ -3,17 +3,22 @@
 use std::ops::Range;
 
 use muster_log::command::Kind;
-use muster_log::{Absence, DecideRemovals, Finding, RecordFindings, RemoveAccess};
-use muster_state::directory::brake::Review;
+use muster_log::{
+    Absence, DecideRemovals, EntryChange, Finding, RecordFindings, RemoveAccess, ReviewDirectory,
+};
+use muster_state::directory::brake::{Brake, Review};
+use muster_state::directory::decisions::version;
+use muster_state::directory::reason::Reason;
+use muster_state::directory::reported::Reported;
 use muster_state::{State, level};
 
 use super::site::{Login, Site};
 
-fn finding(id: &str, absence: Absence) -> Finding {
+pub(super) fn finding(id: &str, absence: Absence) -> Finding {
     Finding { user_id: format!("id-of-{id}"), absence: absence.into(), ..Finding::default() }
 }
 
-fn many(numbers: Range<u32>, absence: Absence) -> Vec<Finding> {
+pub(super) fn many(numbers: Range<u32>, absence: Absence) -> Vec<Finding> {
     numbers.map(|number| finding(&format!("u{number}"), absence)).collect()
 }
 
@@ -25,7 +30,7 @@ impl Site {
         (site, tokens)
     }
 
-    fn findings(&self, findings: Vec<Finding>) -> RecordFindings {
+    pub(super) fn findings(&self, findings: Vec<Finding>) -> RecordFindings {
         RecordFindings {
             connector_id: "ldap".to_owned(),
             connector_version: self.state().identity().connectors().get("ldap").unwrap().version,
@@ -35,32 +40,62 @@ impl Site {
         }
     }
 
-    fn find(&mut self, findings: Vec<Finding>) {
+    pub(super) fn find(&mut self, findings: Vec<Finding>) {
         assert_eq!(self.apply(Kind::RecordFindings(self.findings(findings))), "done");
         self.remove_due();
     }
 
+    pub(super) fn review_with(&self, percent_max: u8) -> Review {
+        let brake = Brake { percent_max, reported: &Reported::default(), now: self.state().time() };
+        self.state().review_removals("ldap", brake)
+    }
+
     pub(super) fn review(&self) -> Review {
-        self.state().review_removals("ldap", 20)
+        self.review_with(20)
+    }
+
+    pub(super) fn held_version(&self) -> String {
+        version(self.review().held.iter().map(|removal| &removal.finding))
     }
 
     /// Does what the leader does, and checks that a snapshot would lose nothing.
     pub(super) fn remove_due(&mut self) {
         let loaded = State::from_records(self.state().records()).unwrap();
         assert_eq!(loaded.digest(), self.state().digest());
+        let review = self.review();
+        let held: Vec<_> = review.held_reasons.iter().map(Reason::to_message).collect();
         let command = RemoveAccess {
             connector_id: "ldap".to_owned(),
-            user_ids: loaded.review_removals("ldap", 20).due,
+            user_ids: review.due,
             reviewed_index: self.state().index(),
+            held: held.clone(),
         };
         assert_eq!(self.apply(Kind::RemoveAccess(command)), "done");
+
+        let review = ReviewDirectory { held, ..self.empty_review() };
+        if self.state().is_new_review(&review) {
+            assert_eq!(self.apply(Kind::ReviewDirectory(review)), "done");
+        }
+    }
+
+    pub(super) fn empty_review(&self) -> ReviewDirectory {
+        let RecordFindings { connector_id, connector_version, .. } = self.findings(Vec::new());
+        ReviewDirectory { connector_id, connector_version, is_followed: true, held: Vec::new() }
     }
 
     pub(super) fn decide(&mut self, version: String, approves: bool) -> String {
-        let decision = DecideRemovals { connector_id: "ldap".to_owned(), version, approves };
+        let connector_id = "ldap".to_owned();
+        let decision = DecideRemovals { connector_id, version, approves, reason: None };
         let reply = self.apply(Kind::DecideRemovals(decision));
         self.remove_due();
         reply
+    }
+
+    fn move_entry(&mut self, id: &str, address: &str) {
+        let user_id = format!("id-of-{id}");
+        let change = EntryChange { user_id, address: address.to_owned(), entry_id: String::new() };
+        let command = RecordFindings { entry_changes: vec![change], ..self.findings(Vec::new()) };
+        assert_eq!(self.apply(Kind::RecordFindings(command)), "done");
     }
 
     pub(super) fn count_valid(&self, tokens: &[String]) -> usize {
@@ -139,37 +174,6 @@ fn the_address_of_a_leaver_goes_to_its_next_owner_in_the_same_directory_only() {
 }
 
 #[test]
-fn the_brake_holds_until_exactly_that_removal_is_approved() {
-    let (mut site, tokens) = Site::with_users(18);
-    site.find(many(0..6, Absence::NotFound));
-    site.find(many(6..12, Absence::NotFound));
-    let seen = site.review().version();
-    site.replica.now += 3600;
-    site.find(vec![finding("u12", Absence::NotFound), finding("u13", Absence::Expired)]);
-    assert_eq!(site.count_valid(&tokens), 11);
-    assert_eq!(site.state().review_removals("ldap", 80).due.len(), 7);
-
-    assert_eq!(site.decide(seen, true), "rejected: REMOVALS_CHANGED");
-    assert_eq!(site.decide(site.review().version(), true), "done");
-    site.find(many(14..15, Absence::NotFound));
-    assert_eq!(site.count_valid(&tokens), 3);
-}
-
-#[test]
-fn a_search_that_misses_a_whole_team_removes_nobody() {
-    let (mut site, tokens) = Site::with_users(3);
-    let first = RecordFindings { has_more: true, ..site.findings(many(0..1, Absence::NotFound)) };
-    site.apply(Kind::RecordFindings(first));
-    site.remove_due();
-    site.find(many(1..3, Absence::NotFound));
-    assert_eq!(site.review().held.len(), 3);
-
-    site.find(many(0..3, Absence::None));
-    assert!(site.review().held.is_empty());
-    assert_eq!(site.count_valid(&tokens), 3);
-}
-
-#[test]
 fn findings_of_earlier_settings_are_dropped() {
     let (mut site, tokens) = Site::with_users(2);
     let outdated = site.findings(many(0..1, Absence::NotFound));
@@ -186,4 +190,68 @@ fn findings_of_earlier_settings_are_dropped() {
 
     let too_many = RemoveAccess { user_ids: vec![String::new(); 100], ..RemoveAccess::default() };
     assert!(site.apply(Kind::RemoveAccess(too_many)).contains("TOO_MANY"));
+}
+
+#[test]
+fn a_lost_group_ends_whichever_connector_the_person_has_used_last() {
+    let mut site = Site::new(level::NEWEST);
+    let login = Login { groups: &["a".to_owned(), "b".to_owned()], ..Login::ldap("ann", "ann@x") };
+    let first = site.enter(login).unwrap();
+    let second = site.enter(Login { connector: "other", ..login }).unwrap();
+    let colleague = site.enter(Login { connector: "other", id: "bob", email: "bob@x", ..login });
+
+    site.find(vec![Finding { lost_groups: vec!["a".to_owned()], ..finding("ann", Absence::None) }]);
+    assert_eq!(site.groups_of(&first).unwrap(), ["b"]);
+    assert_eq!(site.groups_of(&second).unwrap(), ["b"]);
+    assert_eq!(site.groups_of(&colleague.unwrap()).unwrap(), ["a", "b"]);
+}
+
+#[test]
+fn locks_use_the_address_that_the_directory_has_now() {
+    let (mut site, tokens) = Site::with_users(4);
+    site.run("user-lock user:early@x");
+    for (id, address) in [("u0", "married@x"), ("u1", "early@x"), ("u2", "moved@x")] {
+        site.move_entry(id, address);
+    }
+    assert_eq!(site.groups_of(&tokens[1]), None);
+    assert_eq!(site.count_valid(&tokens), 3);
+
+    site.run("user-lock user:married@x");
+    assert_eq!(site.groups_of(&tokens[0]), None);
+
+    let elsewhere =
+        site.enter(Login { connector: "other", ..Login::ldap("u2", "moved@x") }).unwrap();
+    site.find(many(2..3, Absence::Disabled));
+    assert_eq!(site.groups_of(&elsewhere), None);
+    assert_eq!(site.count_valid(&tokens), 1);
+}
+
+#[test]
+fn the_return_of_one_account_does_not_end_the_lock_of_another() {
+    let mut site = Site::new(level::NEWEST);
+    let gone = Login::ldap("u0", "shared@x");
+    let back = Login::ldap("u1", "shared@x");
+    site.enter(gone).unwrap();
+    site.enter(back).unwrap();
+    site.find(many(0..2, Absence::Disabled));
+
+    site.find(many(1..2, Absence::None));
+    assert_eq!(site.enter(gone), None);
+    assert!(site.enter(back).or_else(|| site.enter(back)).is_some());
+    assert_eq!(site.enter(gone), None);
+}
+
+#[test]
+fn turning_the_removal_off_is_recorded_once() {
+    let (mut site, _) = Site::with_users(1);
+    site.remove_due();
+    let stop = ReviewDirectory { is_followed: false, ..site.empty_review() };
+    let outdated = ReviewDirectory { connector_version: 99, ..stop.clone() };
+    assert_ne!(site.apply(Kind::ReviewDirectory(outdated)), "done");
+
+    site.apply(Kind::ReviewDirectory(stop.clone()));
+    assert!(!site.state().is_new_review(&stop));
+    site.apply(Kind::ReviewDirectory(stop));
+    let records = site.state().audit().iter();
+    assert_eq!(records.filter(|record| record.rpc == "StopFollowingDirectory").count(), 1);
 }

@@ -1,6 +1,9 @@
 //! A lock ends the access of one person, and of nobody else.
 
+mod brake;
+mod coverage;
 mod directory;
+mod directory_model;
 mod model;
 mod scim;
 mod site;

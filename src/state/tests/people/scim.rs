@@ -6,16 +6,16 @@ use muster_state::level;
 
 use super::site::{Login, Site};
 
-fn active(name: &str) -> ScimContent {
+pub(super) fn active(name: &str) -> ScimContent {
     ScimContent { name: name.to_owned(), ..ScimContent::default() }
 }
 
-fn inactive(name: &str) -> ScimContent {
+pub(super) fn inactive(name: &str) -> ScimContent {
     ScimContent { is_inactive: true, ..active(name) }
 }
 
 impl Site {
-    fn send(&mut self, mut command: ChangeScimResource) -> String {
+    pub(super) fn send(&mut self, mut command: ChangeScimResource) -> String {
         let table = self.state().scim_table("ldap");
         command.connector_id = "ldap".to_owned();
         command.revision = table.get(command.kind(), command.id).map_or(0, |it| it.revision);
@@ -24,11 +24,11 @@ impl Site {
         reply
     }
 
-    fn put_user(&mut self, id: u64, content: ScimContent) -> String {
+    pub(super) fn put_user(&mut self, id: u64, content: ScimContent) -> String {
         self.send(ChangeScimResource { id, content: Some(content), ..Default::default() })
     }
 
-    fn put_group(&mut self, name: &str, added: Vec<u64>) {
+    pub(super) fn put_group(&mut self, name: &str, added: Vec<u64>) {
         let reply = self.send(ChangeScimResource {
             id: 100,
             kind: ScimKind::Group.into(),
@@ -108,7 +108,7 @@ fn the_brake_stops_a_stream_of_deactivations() {
     site.put_user(13, active("u12"));
     assert_eq!(site.review().held.len(), 2);
 
-    assert_eq!(site.decide(site.review().version(), false), "done");
+    assert_eq!(site.decide(site.held_version(), false), "done");
     assert!(site.review().held.is_empty());
     assert_eq!(site.count_valid(&tokens), 3);
 }

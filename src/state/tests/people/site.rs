@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_log::command::Kind;
 use muster_log::{AccountId, Command, Grant, IssueCode, Person, RecordRefusal};
 use muster_state::State;
+use muster_state::directory::reported::Reported;
 use muster_state::secret;
-use muster_types::v1::SyncRevisions;
+use muster_types::v1::{AccessFacts, ClusterMember, SyncRevisions};
 
 use crate::grants::prepared_replica;
 use crate::{ScriptReplica, command, format_reply, token_digest};
@@ -147,6 +148,37 @@ impl Site {
         self.cluster_groups.insert(name.clone(), groups.clone());
         self.run(&format!("user {name} token={token} claim={} as=internal", groups.join(",")));
         Some(token)
+    }
+
+    /// A token that the cluster has issued before its enrollment.
+    pub(super) fn enter_without_muster(&mut self, email: &str, groups: &[String]) -> String {
+        let token = format!("token-of-{email}");
+        let name = format!("user:{email}");
+        self.cluster_tokens.insert(token.clone(), name.clone());
+        self.cluster_groups.insert(name, groups.iter().map(|it| format!("group:{it}")).collect());
+        token
+    }
+
+    /// What the agent would report, if all groups had roles.
+    pub(super) fn reported(&self) -> Reported {
+        let members = self.cluster_groups.iter().map(|(principal, groups)| ClusterMember {
+            principal: principal.clone(),
+            groups: groups.clone(),
+        });
+        Reported::of_cluster(&AccessFacts { members: members.collect(), ..AccessFacts::default() })
+    }
+
+    /// Muster goes back to a backup, and an operator ends the locks that it has lost.
+    pub(super) fn restore(&mut self, backup: State) {
+        self.replica.state = backup;
+        self.revoked.clear();
+        self.run("restore-state");
+        self.run("confirm-restore");
+    }
+
+    pub(super) fn groups_at_cluster(&self, token: &str) -> Option<Vec<String>> {
+        let groups = &self.cluster_groups[self.cluster_tokens.get(token)?];
+        Some(groups.iter().map(|group| group.replace("group:", "")).collect())
     }
 
     /// The groups of a valid token, on which the cluster and Muster must agree.

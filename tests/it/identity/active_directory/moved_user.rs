@@ -38,7 +38,7 @@ async fn a_round_reads_the_groups_at_the_new_place() {
     let standings = connector(&start()).look_up(vec![ann], Question::Groups).await.unwrap();
 
     let groups = Some(vec!["staff".to_owned()]);
-    assert_eq!(standings, [Standing::Present { email: "ann".into(), groups }]);
+    assert_eq!(standings.accounts[0].0, Standing::Present { email: "ann".into(), groups });
 }
 
 #[tokio::test]

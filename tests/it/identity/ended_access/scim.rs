@@ -7,8 +7,8 @@ use super::accounts::{assert_refused, set_user, start};
 use super::site::Site;
 use crate::identity::ldap_directory::{describe, wait_removed};
 use crate::support::auth::who_am_i;
-use crate::support::http;
 use crate::support::provider::{Browser, claims, provider_url};
+use crate::support::{http, wait};
 
 const TOKENS: [&str; 2] =
     ["the token from before the rotation", "the token from after the rotation"];
@@ -24,7 +24,11 @@ impl Site {
 
     /// Each token is sent to another replica.
     fn scim(&self, token: usize, method: &str, path: &str, body: &Value) -> (u16, Value) {
-        let url = provider_url(&self.replicas, token + 1, &format!("/scim/company/{path}"));
+        let url = provider_url(
+            &self.replicas,
+            (token + 1) % self.replicas.len(),
+            &format!("/scim/company/{path}"),
+        );
         let url = Url::parse(&url).unwrap();
         let headers = [("authorization", &*format!("Bearer {}", TOKENS[token]))];
         let response = http::request_with_body(
@@ -49,6 +53,8 @@ async fn a_provider_takes_a_group_and_then_all_access() {
     let at_muster = site.exchange(&tokens).await.unwrap();
     assert_eq!(describe(&site.admin, "company")["unmatched"]["listed"], json!(["ann@example.com"]));
 
+    assert!(site.admin.run(&["doctor"]).out.contains("1 account(s) match no active SCIM user"));
+
     let user = json!({"userName": "ANN@example.com", "password": "never-stored"});
     let (_, user) = site.scim(0, "POST", "Users", &user);
     let group = json!({"displayName": "data", "members": [{"value": user["id"]}]});
@@ -62,7 +68,10 @@ async fn a_provider_takes_a_group_and_then_all_access() {
     let set_active =
         |value| json!({"Operations": [{"op": "Replace", "path": "active", "value": value}]});
     assert_eq!(site.scim(0, "PATCH", &user, &set_active("False")).0, 401);
+    let refused = describe(&site.admin, "company");
+    assert_eq!([&refused["state"], &refused["gaps"][0]["kind"]], ["failing", "scim_refused"]);
     assert_eq!(site.scim(1, "PATCH", &user, &set_active("False")).0, 200);
+    assert_eq!(describe(&site.admin, "company")["state"], "ok");
     wait_removed(&site.admin, "company", &["ann: deactivated through SCIM"]);
     assert!(!site.cluster_accepts(&tokens).await);
     who_am_i(&site.replicas.client(0), &at_muster).await.unwrap_err();
@@ -72,4 +81,39 @@ async fn a_provider_takes_a_group_and_then_all_access() {
     let tokens = site.log_in(&mut Browser::default()).await;
     assert_eq!(claims(&tokens["id_token"])["email"], "ann@example.com");
     assert!(!site.replicas.log_text(1).contains("never-stored"));
+
+    site.set_scim_tokens(&[]);
+    wait::until("the record", || site.admin.ok(&["audit", "list"]).find("StopFollowingDirectory"));
+}
+
+#[tokio::test]
+async fn a_group_with_another_name_ends_and_returns_in_the_same_browser() {
+    let (site, provider) = start(1).await;
+    let stored = site.admin.ok(&["idp", "get-connector", "company", "-o", "json"]);
+    let mut connector: Value = serde_json::from_str(&stored).unwrap();
+    connector["Version"] = (connector["Version"].as_i64().unwrap_or(0) + 1).into();
+    connector["Config"]["scimToken"] = TOKENS[0].into();
+    connector["Config"]["scimGroups"] = json!([{"name": "ops", "loginName": "/data/ops"}]);
+    site.admin.ok_with(&["idp", "update-connector"], &connector.to_string());
+
+    set_user(&provider, "ann", "ann@example.com", true);
+    provider.update(|state| state.claims["groups"] = json!(["/data/ops"]));
+    let mut browser = Browser::default();
+    site.log_in(&mut browser).await;
+    let (_, user) = site.scim(0, "POST", "Users", &json!({"userName": "ann@example.com"}));
+    let group = json!({"displayName": "ops", "members": [{"value": user["id"]}]});
+    let (_, stored) = site.scim(0, "POST", "Groups", &group);
+    let path = format!("Groups/{}", stored["id"].as_str().unwrap());
+
+    site.scim(0, "PUT", &path, &json!({"displayName": "ops", "members": []}));
+    wait_removed(&site.admin, "company", &["ann: removed from the group /data/ops"]);
+    provider.update(|state| state.claims["groups"] = json!(["other"]));
+    assert_eq!(claims(&site.log_in(&mut browser).await["id_token"])["groups"], json!(["other"]));
+
+    site.scim(0, "PUT", &path, &group);
+    provider.update(|state| state.claims["groups"] = json!(["/data/ops"]));
+    assert_eq!(
+        claims(&site.log_in(&mut browser).await["id_token"])["groups"],
+        json!(["/data/ops"])
+    );
 }

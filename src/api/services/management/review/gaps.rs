@@ -60,7 +60,7 @@ fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
     let report = management.access_reports().get(id);
     let Some(report) = report.filter(|report| report.digest() == reading.digest && is_answered)
     else {
-        return Some((Kind::Pending, "its agent is reading the cluster".to_owned()));
+        return Some((Kind::Pending, "its agent has not answered yet".to_owned()));
     };
 
     let omission = report.omission();

@@ -1,9 +1,11 @@
 //! The directories that Muster follows, whom they have removed, and what their brakes hold.
 
 use muster_proto::v1::{
-    DecideRemovalsRequest, Directory, ListDirectoriesRequest, Removal, Removals,
+    DecideRemovalsRequest, Directory, HeldReason, ListDirectoriesRequest, Removal, Removals,
 };
-use muster_views::directory::{DirectoryState, fields, last_contact, protocol, total};
+use muster_views::directory::{
+    DirectoryState, fields, keep_only_reason, last_contact, protocol, total,
+};
 use tonic::Status;
 
 use super::users::user_url;
@@ -25,7 +27,7 @@ fn badge(directory: &Directory) -> Badge {
         DirectoryState::Held => Badge::new(Tone::Bad, "Brake holds"),
         DirectoryState::Failing => Badge::new(Tone::Warn, "Failing"),
         DirectoryState::Waiting => Badge::new(Tone::Idle, "Waiting"),
-        DirectoryState::Unmatched => Badge::new(Tone::Warn, "Incomplete"),
+        DirectoryState::Incomplete => Badge::new(Tone::Warn, "Incomplete"),
         DirectoryState::Followed => Badge::new(Tone::Good, "Followed"),
     }
 }
@@ -88,12 +90,15 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
             "Approve",
             &url("/console/users/approve", &parameters),
         );
+        page.sections.push(held_reasons(&directory));
         page.sections.push(removals(visit, "Held", directory.held.as_ref()));
     }
-    if !directory.unmatched.is_empty() {
-        let text = "SCIM cannot remove the unmatched accounts. Provision them, or lock those who have left.";
-        page.banner(Tone::Warn, text.to_owned());
-        page.sections.push(unmatched(visit, &directory.unmatched));
+    for gap in &directory.gaps {
+        let tone = if gap.is_incident { Tone::Bad } else { Tone::Warn };
+        page.banner(tone, format!("{} {}", gap.text, gap.remedy));
+    }
+    if directory.gaps.iter().any(|gap| !gap.subjects.is_empty()) {
+        page.sections.push(not_covered(visit, &directory));
     }
     page.sections.push(removals(visit, "Removed", directory.removed.as_ref()));
     Ok(visit.show(&page))
@@ -117,37 +122,66 @@ fn removals(visit: &Visit, title: &'static str, removals: Option<&Removals>) -> 
     })
 }
 
-fn unmatched(visit: &Visit, addresses: &[String]) -> Section {
+fn held_reasons(directory: &Directory) -> Section {
+    let row = |reason: &HeldReason| {
+        let parameters = [
+            ("connector", directory.connector.as_str()),
+            ("reason", &reason.name),
+            ("held", &reason.version),
+        ];
+        Row {
+            name: reason.text.clone(),
+            cells: vec![
+                Cell::text(&reason.users.to_string()),
+                Cell::Action("Decide", url("/console/users/approve", &parameters)),
+            ],
+        }
+    };
+    Section {
+        title: "Reasons",
+        columns: vec![column("Reason"), column("Users"), column("Action")],
+        rows: directory.held_reasons.iter().map(row).collect(),
+        ..Section::default()
+    }
+}
+
+fn not_covered(visit: &Visit, directory: &Directory) -> Section {
     let section = Section {
-        title: "Unmatched accounts",
-        columns: vec![column("Address"), column("Action")],
+        title: "Not covered",
+        columns: vec![column("User or group"), column("Gap")],
         ..Section::default()
     };
-    let rows = addresses.iter().map(|address| (address.clone(), ()));
-    section.paged(visit, "after-unmatched", rows, |address, ()| {
-        vec![Cell::Action("Details", user_url(address))]
-    })
+    let rows =
+        directory.gaps.iter().flat_map(|gap| gap.subjects.iter().map(move |it| (it.clone(), gap)));
+    section.paged(visit, "after-gap", rows, |_, gap| vec![Cell::text(&gap.kind.replace('_', " "))])
 }
 
 pub(in crate::console) async fn approve(visit: &Visit) -> Outcome {
-    let directory = find(visit).await?;
+    let mut directory = find(visit).await?;
+    let reason = visit.get("reason");
+    if !reason.is_empty() && !keep_only_reason(&mut directory, reason) {
+        return Err(Status::not_found("the brake holds no removal with this reason"));
+    }
     let id = directory.connector.as_str();
     // The version comes from the page that showed the list, so that no user is removed unseen.
     let version = visit.get("held");
     let users = count(total(directory.held.as_ref()), "user");
 
-    let command = muster("directory approve").argument(id).flag("--held", version);
+    let command =
+        muster("directory approve").argument(id).flag("--reason", reason).flag("--held", version);
     Form::new(visit, "Approve the removals", command, &directory_url(id))
         .effect(format!(
             "{users} will be locked or lose groups, at Muster and at all managed clusters. The \
              brake stays on for further removals."
         ))
         .field(Field::hidden("held", version))
+        .field(Field::hidden("reason", reason))
         .confirm_name(id)
         .run("Approve", async {
             let request = DecideRemovalsRequest {
                 connector: id.to_owned(),
                 version: version.to_owned(),
+                reason: reason.to_owned(),
                 approve: true,
             };
             api(visit).decide_removals(request).await?;

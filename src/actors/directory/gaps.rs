@@ -1,0 +1,85 @@
+//! What people read about the gaps of a directory.
+
+use muster_replica::health::ProblemKind;
+use muster_state::directory::coverage::{Gap, GapKind, SILENT_DAYS};
+
+pub struct GapWording {
+    /// Programs read it.
+    pub name: &'static str,
+    pub text: String,
+    pub remedy: &'static str,
+}
+
+/// The problem that a gap causes; none if it is only advice.
+pub fn problem_of(kind: GapKind) -> Option<ProblemKind> {
+    match kind {
+        GapKind::ScimRefused => Some(ProblemKind::ScimRefused),
+        GapKind::StateUnreadable => Some(ProblemKind::AccountStateUnreadable),
+        GapKind::AccountsDisplaced => Some(ProblemKind::AccountsDisplaced),
+        GapKind::UnmatchedAccounts
+        | GapKind::UnknownUsers
+        | GapKind::UnknownMemberships
+        | GapKind::UnmatchedGroups
+        | GapKind::UnlistedMembers
+        | GapKind::ProviderSilent => None,
+    }
+}
+
+pub fn wording(gap: &Gap) -> GapWording {
+    let total = gap.total;
+    let of_problem = problem_of(gap.kind).map_or("", |kind| kind.wording().remedy);
+    let (name, text, remedy) = match gap.kind {
+        GapKind::ScimRefused => (
+            "scim_refused",
+            "The last SCIM request was refused, because its token is wrong.".to_owned(),
+            of_problem,
+        ),
+        GapKind::StateUnreadable => (
+            "state_unreadable",
+            "The search account cannot read userAccountControl, so disabling a user ends no access."
+                .to_owned(),
+            of_problem,
+        ),
+        GapKind::AccountsDisplaced => (
+            "accounts_displaced",
+            "The limit of accounts has displaced users who may still have tokens.".to_owned(),
+            of_problem,
+        ),
+        GapKind::UnmatchedAccounts => (
+            "unmatched_accounts",
+            format!("{total} account(s) match no active SCIM user."),
+            "Provision them, or lock those who have left.",
+        ),
+        GapKind::UnknownUsers => (
+            "unknown_users",
+            format!(
+                "{total} user(s) have signed in at a cluster but not through Muster, and match nobody in \
+                 the directory."
+            ),
+            "Lock those who have left. The others are followed once they sign in.",
+        ),
+        GapKind::UnknownMemberships => (
+            "unknown_memberships",
+            format!("Clusters have {total} membership(s) with roles that no known login has given."),
+            "They end at the user's next login to that cluster. A lock ends the user's tokens before.",
+        ),
+        GapKind::UnmatchedGroups => (
+            "unmatched_groups",
+            format!("{total} group(s) with roles match no SCIM group, so SCIM cannot end them."),
+            "Provision these groups. If SCIM names them differently, list both names in the \
+             connector's scimGroups.",
+        ),
+        GapKind::UnlistedMembers => (
+            "unlisted_members",
+            format!("{total} membership(s) with roles are not in their SCIM groups, so SCIM cannot end them."),
+            "Providers leave out the members of nested groups. Give the roles to groups with direct \
+             members.",
+        ),
+        GapKind::ProviderSilent => (
+            "provider_silent",
+            format!("No SCIM request has come for more than {SILENT_DAYS} days."),
+            "Check that the provisioning still runs, and test its connection at the provider.",
+        ),
+    };
+    GapWording { name, text, remedy }
+}

@@ -1,0 +1,220 @@
+//! Whose access a directory would not end. `muster directory describe`, the console, `doctor` and the
+//! incidents all show this one list.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_log::{Absence, Account, ScimKind, ScimResource};
+use muster_text::case;
+
+use super::findings::is_absent;
+use super::reported::Reported;
+use super::scim::{GroupNames, ScimTable, content_of};
+use crate::auth::principal::USER_PREFIX;
+use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::{current_address, held_addresses};
+use crate::{LogTime, State, limits};
+
+/// Some providers send only changes, and a small team may have none for weeks.
+pub const SILENT_DAYS: u64 = 30;
+
+/// For this time after a change of a user's groups, the report of a cluster may have the earlier ones.
+const REPORT_AGE_SECONDS_MAX: u64 = 65 * 60;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapKind {
+    /// The last SCIM request had a wrong token.
+    ScimRefused,
+    /// Entries do not show whether they are disabled.
+    StateUnreadable,
+    /// A limit has displaced accounts whose users may still have tokens.
+    AccountsDisplaced,
+    /// Accounts match no active SCIM user.
+    UnmatchedAccounts,
+    /// Clusters report users whom no connector and no directory knows.
+    UnknownUsers,
+    /// Clusters report users in groups that their accounts lack, as after a restore.
+    UnknownMemberships,
+    /// Logins give groups with roles that match no SCIM group.
+    UnmatchedGroups,
+    /// Logins give a group with roles to somebody whom its SCIM group does not list.
+    UnlistedMembers,
+    /// No SCIM request has come for [`SILENT_DAYS`].
+    ProviderSilent,
+}
+
+#[derive(Clone, Debug)]
+pub struct Gap {
+    pub kind: GapKind,
+    /// The number of people or groups that it concerns; 0 if it concerns the whole directory.
+    pub total: u64,
+    /// Their addresses or names, as far as they are known.
+    pub subjects: Vec<String>,
+}
+
+impl Gap {
+    fn of_directory(kind: GapKind) -> Gap {
+        Gap { kind, total: 0, subjects: Vec::new() }
+    }
+
+    fn about(kind: GapKind, subjects: impl IntoIterator<Item = String>) -> Option<Gap> {
+        let subjects: Vec<String> = subjects.into_iter().collect();
+        let total = u64::try_from(subjects.len()).unwrap_or(u64::MAX);
+        if total == 0 { None } else { Some(Gap { kind, total, subjects }) }
+    }
+}
+
+/// How a connector follows its directory.
+#[derive(Clone, Debug)]
+pub enum Protocol {
+    Ldap,
+    Scim(GroupNames),
+}
+
+impl State {
+    /// The gaps that break the coverage, and so open incidents. They cost little to find.
+    pub fn directory_faults(&self, connector: &str, protocol: &Protocol, now: LogTime) -> Vec<Gap> {
+        let status = self.directory_status(connector);
+        let mut gaps = Vec::new();
+        match protocol {
+            Protocol::Scim(_) if status.scim_refused_us > status.scim_request_us => {
+                gaps.push(Gap::of_directory(GapKind::ScimRefused));
+            }
+            Protocol::Scim(_) => {}
+            Protocol::Ldap => {
+                let unreadable = status.unreadable.filter(|sample| sample.total > 0);
+                gaps.extend(unreadable.map(|sample| Gap {
+                    kind: GapKind::StateUnreadable,
+                    total: sample.total,
+                    subjects: sample.addresses,
+                }));
+            }
+        }
+
+        let displaced = LogTime(status.displaced_us);
+        if displaced != LogTime::NEVER
+            && now < displaced.plus_seconds(limits::CLUSTER_SESSION_SECONDS)
+        {
+            gaps.push(Gap::of_directory(GapKind::AccountsDisplaced));
+        }
+        gaps
+    }
+
+    /// All gaps, the faults first.
+    pub fn directory_gaps(
+        &self,
+        connector: &str,
+        protocol: &Protocol,
+        reported: &Reported,
+        now: LogTime,
+    ) -> Vec<Gap> {
+        let mut gaps = self.directory_faults(connector, protocol, now);
+        let without_account = self.users_without_account(connector, reported).into_iter();
+        let unknown = without_account.map(|user| user.address).filter(|it| self.is_unknown(it));
+        gaps.extend(Gap::about(GapKind::UnknownUsers, unknown));
+        let memberships = self.unknown_memberships(connector, reported, now);
+        gaps.extend(Gap::about(GapKind::UnknownMemberships, memberships));
+
+        if let Protocol::Scim(names) = protocol {
+            gaps.extend(self.scim_gaps(connector, names, reported));
+            let last_request = LogTime(self.directory_status(connector).scim_request_us);
+            let silent_from = last_request.plus_seconds(SILENT_DAYS * 24 * 60 * 60);
+            if last_request != LogTime::NEVER && silent_from < now {
+                gaps.push(Gap::of_directory(GapKind::ProviderSilent));
+            }
+        }
+        gaps
+    }
+
+    /// A directory can take only those groups from an account that the account has.
+    fn unknown_memberships(
+        &self,
+        connector: &str,
+        reported: &Reported,
+        now: LogTime,
+    ) -> BTreeSet<String> {
+        let followed =
+            self.accounts_at(connector).filter(|it| !it.is_reported && self.keeps_access(it));
+        let mut memberships = BTreeSet::new();
+        for email in followed.flat_map(held_addresses).map(|address| &address.email) {
+            // The revision of a user is the time of the last change.
+            let records = self.management.users().spellings(&format!("{USER_PREFIX}{email}"));
+            let changed = LogTime(records.iter().map(|it| it.revision).max().unwrap_or(0));
+            if now < changed.plus_seconds(REPORT_AGE_SECONDS_MAX) {
+                continue;
+            }
+
+            let holders = self.holders_of(email);
+            for group in reported.groups_of(email) {
+                if !holders.iter().any(|holder| holder.account.groups.contains(group)) {
+                    memberships.insert(format!("{email} in {group}"));
+                }
+            }
+        }
+        memberships
+    }
+
+    fn scim_gaps(&self, connector: &str, names: &GroupNames, reported: &Reported) -> Vec<Gap> {
+        let table = self.scim_table(connector);
+        let with_roles = self.groups_with_roles(reported);
+        let mut groups_by_claim: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        for group in table.all(ScimKind::Group) {
+            for claim in names.claims_of(group) {
+                groups_by_claim.entry(claim).or_default().push(group.id);
+            }
+        }
+
+        let mut unmatched_accounts = Vec::new();
+        let mut unmatched_groups = BTreeSet::new();
+        let mut unlisted_members = Vec::new();
+        for account in self.accounts_at(connector).filter(|account| self.keeps_access(account)) {
+            let address = current_address(account).map_or("", |address| &address.email);
+            let Some(user) = active_user(&table, account) else {
+                unmatched_accounts.push(address.to_owned());
+                continue;
+            };
+
+            let leaving = self.pending_finding(AccountRef::of_row(account)).lost_groups;
+            for group in &account.groups {
+                if !with_roles.contains(group.as_str()) || leaving.contains(group) {
+                    continue;
+                }
+                match groups_by_claim.get(&case::fold(group)) {
+                    None => drop(unmatched_groups.insert(group.clone())),
+                    Some(ids) if ids.iter().any(|id| table.is_member(*id, user.id)) => {}
+                    Some(_) => unlisted_members.push(format!("{address} in {group}")),
+                }
+            }
+        }
+
+        let gaps = [
+            Gap::about(GapKind::UnmatchedAccounts, unmatched_accounts),
+            Gap::about(GapKind::UnmatchedGroups, unmatched_groups),
+            Gap::about(GapKind::UnlistedMembers, unlisted_members),
+        ];
+        gaps.into_iter().flatten().collect()
+    }
+
+    /// Whether the account is neither locked nor about to be.
+    fn keeps_access(&self, account: &Account) -> bool {
+        let key = AccountRef::of_row(account);
+        !is_absent(account)
+            && self.pending_finding(key).absence() == Absence::None
+            && !self.management.locks().is_account_locked(key)
+    }
+
+    /// Runs for an account that a limit has deleted.
+    pub(crate) fn note_displaced(&mut self, account: &Account) {
+        let connector = AccountRef::of_row(account).connector;
+        let seen_us = current_address(account).map_or(0, |address| address.seen_us);
+        let last_login = LogTime(seen_us.max(account.cluster_login_us));
+        let may_have_tokens = self.time < last_login.plus_seconds(limits::CLUSTER_SESSION_SECONDS);
+        if may_have_tokens && !is_absent(account) && self.directory(connector).is_some() {
+            self.directory_mut(connector).status.displaced_us = self.time.0;
+        }
+    }
+}
+
+fn active_user<'t>(table: &'t ScimTable, account: &Account) -> Option<&'t ScimResource> {
+    let user = table.user_of_account(AccountRef::of_row(account).user_id)?;
+    if content_of(user).is_inactive { None } else { Some(user) }
+}

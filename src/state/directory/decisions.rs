@@ -1,0 +1,172 @@
+//! What the leader and an operator decide about the removals that the brake holds.
+
+use muster_log::{
+    AuditRecord, DecideRemovals, Finding, Hold, Rejection, RejectionKind, ReviewDirectory, reply,
+};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+
+use super::brake::waiting_reasons;
+use super::findings::ends_access;
+use super::reason::{Reason, part_of};
+use crate::access::AccessRule;
+use crate::audit::command_records::{RecordPolicy, sanitized};
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::accounts::AccountRef;
+use crate::level::Feature;
+use crate::management::connector_locks::connector_principal;
+use crate::{State, limits, rejection};
+
+const VERSION_BYTES: usize = 6;
+
+/// A digest of held removals, so that a decision applies only to what the operator has seen.
+pub fn version<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> String {
+    let mut hash = Sha256::new();
+    for finding in findings {
+        hash.update(finding.encode_length_delimited_to_vec());
+    }
+    hex::encode(hash.finalize().get(..VERSION_BYTES).unwrap_or_default())
+}
+
+impl State {
+    /// The parts of the pending removals that a decision concerns. The state cannot know which of them the
+    /// brake holds, but the leader carries out all others within a second.
+    fn findings_to_decide(&self, decision: &DecideRemovals) -> Vec<Finding> {
+        let connector = decision.connector_id.as_str();
+        let only = decision.reason.as_ref().map(Reason::from_message);
+
+        let mut findings = Vec::new();
+        for (user_id, removal) in self.directory(connector).iter().flat_map(|it| &it.pending) {
+            let finding = self.pending_finding(AccountRef { connector, user_id });
+            let mut reasons = waiting_reasons(removal, &finding);
+            reasons.retain(|reason| only.as_ref().is_none_or(|only| only == reason));
+            if !reasons.is_empty() {
+                findings.push(part_of(&finding, &reasons));
+            }
+        }
+        findings
+    }
+
+    fn decide_about(&mut self, user_id: &str, decision: &DecideRemovals) {
+        let connector = decision.connector_id.as_str();
+        let finding = self.pending_finding(AccountRef { connector, user_id });
+        let pending = &mut self.directory_mut(connector).pending;
+        let Some(removal) = pending.get_mut(user_id) else { return };
+
+        match (&decision.reason, decision.approves) {
+            (None, true) => removal.is_approved = true,
+            (Some(reason), true) => removal.approved.push(reason.clone()),
+            (None, false) => drop(pending.remove(user_id)),
+            (Some(reason), false) => {
+                let mut others = Reason::all_of(&finding);
+                others.remove(&Reason::from_message(reason));
+                let rest = part_of(&finding, &others);
+                if ends_access(&rest) {
+                    removal.finding = Some(rest);
+                } else {
+                    pending.remove(user_id);
+                }
+            }
+        }
+    }
+}
+
+impl ReplicatedCommand for DecideRemovals {
+    const ACCESS: AccessRule = muster_log::LockUser::ACCESS;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("connector:{}", self.connector_id))
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let verb = if self.approves { "approves" } else { "discards" };
+        let text = format!("{verb} {} removals", state.findings_to_decide(self).len());
+        match &self.reason {
+            Some(reason) => Some(format!("{text} for {}", Reason::from_message(reason).name())),
+            None => Some(text),
+        }
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Directories)?;
+        if self.reason.is_some() {
+            state.require(Feature::DirectoryCoverage)?;
+        }
+        let findings = state.findings_to_decide(self);
+        if findings.is_empty() || version(&findings) != self.version {
+            return Err(rejection::new(RejectionKind::RemovalsChanged));
+        }
+
+        for finding in &findings {
+            state.decide_about(&finding.user_id, self);
+        }
+        if self.approves {
+            state.directory_mut(&self.connector_id).status.approved_us = state.time.0;
+        }
+        Ok(DONE)
+    }
+}
+
+impl State {
+    /// Whether the review would change the state.
+    pub fn is_new_review(&self, review: &ReviewDirectory) -> bool {
+        let status = self.directory_status(&review.connector_id);
+        let recorded = status.holds.iter().filter_map(|hold| hold.reason.as_ref());
+        let is_outdated = status.reviewed_version != review.connector_version;
+        status.is_followed != review.is_followed
+            || !recorded.eq(&review.held)
+            || (is_outdated && !review.held.is_empty())
+    }
+}
+
+impl ReplicatedCommand for ReviewDirectory {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// The brake must work when a disk is nearly full, and each connector has one review.
+    const GROWS_STATE: bool = false;
+
+    /// Only the end of the removals gets an audit record, whose principal is the connector.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::DirectoryCoverage)?;
+        state.require_connector_version(&self.connector_id, self.connector_version)?;
+        if self.held.len() > limits::HELD_REASONS_MAX {
+            return Err(rejection::too_many("reasons", limits::HELD_REASONS_MAX));
+        }
+
+        let now = state.time;
+        let status = &mut state.directory_mut(&self.connector_id).status;
+        let has_stopped = status.is_followed && !self.is_followed;
+        let earlier = std::mem::take(&mut status.holds);
+        for reason in &self.held {
+            let known = earlier.iter().find(|hold| hold.reason.as_ref() == Some(reason));
+            let since_us = known.map_or(now.0, |hold| hold.since_us);
+            status.holds.push(Hold { reason: Some(reason.clone()), since_us });
+        }
+        status.is_followed = self.is_followed;
+        status.reviewed_version = self.connector_version;
+
+        // A connector changes through the API or through the replicas' settings. Both end up here.
+        if has_stopped {
+            let author = connector_principal(&self.connector_id);
+            let resource = format!(
+                "{}: version {} has neither followDirectory nor scimToken, so leavers keep their access",
+                author.name(),
+                self.connector_version
+            );
+            let record = AuditRecord {
+                principal: author.name().to_owned(),
+                rpc: "StopFollowingDirectory".to_owned(),
+                resource: sanitized(&resource, limits::AUDIT_RESOURCE_BYTES_MAX),
+                count: 1,
+                ..AuditRecord::default()
+            };
+            state.audit.record_success(state.entry(), record, RecordPolicy::Always);
+        }
+        Ok(DONE)
+    }
+}

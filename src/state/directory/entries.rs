@@ -1,0 +1,53 @@
+//! Gives an account the address and the ID that its LDAP entry has now, without waiting for a login.
+
+use muster_log::{Account, EntryChange};
+use muster_text::case;
+
+use crate::State;
+use crate::auth::principal::USER_PREFIX;
+use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::{add_address, current_address};
+use crate::management::locks::check_user;
+use crate::{LogTime, limits};
+
+impl State {
+    pub(super) fn follow_entry(&mut self, connector: &str, change: &EntryChange) {
+        let key = AccountRef { connector, user_id: &change.user_id };
+        let Some(mut account) = self.stored_account(key).cloned() else { return };
+        let name = format!("{USER_PREFIX}{}", change.address);
+        if check_user(&name).is_err() || change.entry_id.len() > limits::TEXT_BYTES_MAX {
+            return;
+        }
+
+        account.entry_id.clone_from(&change.entry_id);
+        let has_moved = move_to(&mut account, &change.address, self.time);
+        self.identity.sign_ins.accounts.set(account);
+        if !has_moved {
+            return;
+        }
+
+        // The same follows from a login with this address.
+        self.hand_over_address(&change.address);
+        self.extend_lock(&name, key.to_id());
+        self.add_addresses_to_lock(key);
+    }
+}
+
+/// Makes `email` the current address, unless it is that already.
+fn move_to(account: &mut Account, email: &str, now: LogTime) -> bool {
+    let Some(current) = current_address(account) else { return false };
+    if case::is_same(&current.email, email) {
+        return false;
+    }
+
+    // The current address is the one that was seen last, and its time stands for the last login.
+    let last_login = LogTime(current.seen_us.saturating_add(1));
+    add_address(account, email, true, last_login);
+    for address in &mut account.addresses {
+        if address.email == email && address.first_seen_us == 0 {
+            address.first_seen_us = now.0;
+        }
+    }
+    account.gained_us = now.0;
+    true
+}

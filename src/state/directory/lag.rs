@@ -1,0 +1,82 @@
+//! A server of an LDAP directory may lag behind the one that answered before it. It would then seem to
+//! undo what Muster has learned recently: a leaver would return, and a newcomer would vanish.
+//!
+//! So after a *switch* to another server, a finding waits if it contradicts a recent *fact*, which is a
+//! removal or a gain of the account. It waits until the first server is back, or until the fact is so old
+//! that all servers have it.
+
+use muster_log::{Absence, Account, DirectoryServer, DirectoryStatus, Finding};
+
+use super::findings::{ends_access, is_absent, is_certain};
+use crate::LogTime;
+
+/// Twice the time after which Active Directory replicates between sites by default.
+pub const LAG_SECONDS_MAX: u64 = 6 * 60 * 60;
+
+/// After its return, the first server gets this time to fetch what it has missed.
+const CATCH_UP_SECONDS: u64 = 10 * 60;
+
+/// LDAP has whole seconds, and another clock.
+const CLOCK_SLACK_SECONDS: u64 = 2;
+
+/// Records the server that has answered.
+pub(super) fn note_server(status: &mut DirectoryStatus, server: &DirectoryServer, now: LogTime) {
+    let previous = status.server.replace(server.clone());
+    let Some(previous) = previous.filter(|previous| previous.name != server.name) else { return };
+
+    status.switched_us = now.0;
+    if previous.is_first {
+        status.left_first_us = if server.is_first { 0 } else { now.0 };
+    }
+}
+
+/// How far one server's answers can be believed.
+pub struct Trust {
+    status: DirectoryStatus,
+    is_first: bool,
+    now: LogTime,
+}
+
+impl Trust {
+    pub fn new(mut status: DirectoryStatus, server: &DirectoryServer, now: LogTime) -> Trust {
+        note_server(&mut status, server, now);
+        Trust { status, is_first: server.is_first, now }
+    }
+
+    /// Whether the finding may only show that the server lags. `entry_changed` is when the server last
+    /// changed the user's entry, if it tells.
+    pub fn doubts(
+        &self,
+        account: &Account,
+        finding: &Finding,
+        entry_changed: Option<LogTime>,
+    ) -> bool {
+        if is_absent(account) {
+            let removed = LogTime(account.last_removal.as_ref().map_or(0, |it| it.removed_us));
+            return finding.absence() == Absence::None && self.may_lack(removed);
+        }
+
+        let gained = LogTime(account.gained_us);
+        let is_newer =
+            entry_changed.is_none_or(|it| it.plus_seconds(CLOCK_SLACK_SECONDS) >= gained);
+        if is_certain(finding) && is_newer {
+            return false;
+        }
+        ends_access(finding) && self.may_lack(gained)
+    }
+
+    /// Whether the server may not know yet what Muster has learned at the time `fact`.
+    pub fn may_lack(&self, fact: LogTime) -> bool {
+        let switched = LogTime(self.status.switched_us);
+        if fact > switched || fact.plus_seconds(LAG_SECONDS_MAX) < self.now {
+            return false;
+        }
+        if !self.is_first {
+            return true;
+        }
+
+        let left_first = LogTime(self.status.left_first_us);
+        let was_away = left_first != LogTime::NEVER && fact > left_first;
+        was_away && self.now < switched.plus_seconds(CATCH_UP_SECONDS)
+    }
+}
