@@ -3,7 +3,8 @@
 //! Messages: the `SyncRecord` of an agent, and the commands that enroll a cluster, change enrollment
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
-//! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents.
+//! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents; on the
+//! leader, the end of policies.
 //!
 //! A *report* is a `SyncRecord`. After a user is locked, all agents report at once. So reports are
 //! written in batches: while one log entry is being committed, the next one fills.
@@ -12,8 +13,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
-use actix::{Actor, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
-use muster_log::{Internal, RecordSyncs, SyncRecord};
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
+use muster_log::{EndPolicies, Internal, RecordSyncs, SyncRecord};
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_replica::CallError;
 use prost::Message as _;
@@ -24,6 +25,7 @@ use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
+const POLICY_END_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
 const TIME_WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(5);
@@ -43,6 +45,10 @@ accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEn
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 struct Announce;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct RemoveEnded;
 
 impl ManagementActor {
     pub fn new(server: &'static ServerContext) -> ManagementActor {
@@ -95,6 +101,13 @@ impl ReplicaActor for ManagementActor {
             self.server,
             context,
         );
+        self.server.management.every(
+            POLICY_END_INTERVAL,
+            On::Leader,
+            RemoveEnded,
+            self.server,
+            context,
+        );
     }
 }
 
@@ -106,6 +119,25 @@ impl Handler<Request<SyncRecord>> for ManagementActor {
         self.waiting.push_back((request.message, sender));
         self.write(context);
         Box::pin(async { receiver.await.unwrap_or(Err(CallError::MayBeDone)) })
+    }
+}
+
+impl Handler<RemoveEnded> for ManagementActor {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: RemoveEnded, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        let now = server.now();
+        let ended = server.reader.with_local(|state| state.management().policies().ended(now));
+        Box::pin(async move {
+            if ended.is_empty() {
+                return;
+            }
+            let call = own_call(Internal::AuthServer);
+            if let Err(error) = server.proposer().execute(call, EndPolicies {}).await {
+                tracing::warn!(?ended, %error, "cannot remove the policies that have ended, will retry");
+            }
+        })
     }
 }
 

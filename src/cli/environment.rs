@@ -31,6 +31,11 @@ pub struct Environment {
     pub pach_ca_certs: Option<String>,
     /// `DEX_TOKEN`: an ID token to log in with if the context has no session token. Secret.
     pub dex_token: Option<String>,
+    /// `MUSTER_JOB_TOKEN`: the token that a job has from its platform. Secret.
+    pub job_token: Option<String>,
+    /// `ACTIONS_ID_TOKEN_REQUEST_URL` and `ACTIONS_ID_TOKEN_REQUEST_TOKEN`, with which a job of GitHub
+    /// Actions requests that token. Secret.
+    pub github_token_request: Option<(String, String)>,
     /// `PACHYDERM_IGNORE_VERSION_SKEW`: suppresses version warnings.
     pub ignore_version_skew: bool,
     /// `PACHYDERM_IGNORE_PAUSED_MODE`: suppresses the note about a paused cluster.
@@ -65,6 +70,9 @@ impl Environment {
             muster_address: text("MUSTER_ADDRESS"),
             pach_ca_certs: text("PACH_CA_CERTS"),
             dex_token: text("DEX_TOKEN").map(|token| without_line_break(&token).to_owned()),
+            job_token: text("MUSTER_JOB_TOKEN"),
+            github_token_request: text("ACTIONS_ID_TOKEN_REQUEST_URL")
+                .zip(text("ACTIONS_ID_TOKEN_REQUEST_TOKEN")),
             ignore_version_skew: text("PACHYDERM_IGNORE_VERSION_SKEW").is_some(),
             ignore_paused_mode: text("PACHYDERM_IGNORE_PAUSED_MODE").is_some(),
             enterprise_member_config: text("ENTERPRISE_MEMBER_CONFIG"),

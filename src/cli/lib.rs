@@ -15,6 +15,7 @@ pub mod format;
 mod health;
 mod incident;
 mod installation;
+mod job;
 pub mod key_files;
 pub mod license_authority;
 mod login;
@@ -59,6 +60,7 @@ pub enum Command {
     Login(login::Login),
     Logout(login::Logout),
     Whoami(login::Whoami),
+    Token(job::Token),
     Version(version::Show),
     #[command(subcommand)]
     Inspect(inspect::Inspect),
@@ -105,6 +107,7 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Login(command) => block_on(command.run(&invocation)),
         Command::Logout(command) => block_on(command.run(&invocation)),
         Command::Whoami(command) => block_on(command.run(&invocation)),
+        Command::Token(command) => block_on(command.run(&invocation)),
         Command::Version(command) => block_on(version::run(command, invocation)),
         Command::Inspect(command) => block_on(inspect::run(command, &invocation)),
         Command::Tls(command) => tls::run(&command),

@@ -16,8 +16,9 @@ use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{CONNECT_TIMEOUT, Format, Remote, read_token, request_failure};
 use crate::client::target::{Target, context_target};
 use crate::environment::Environment;
+use crate::job::JobOptions;
 use crate::output::{self, Failure};
-use crate::pachctl::auth::login::{LoginMethod, NO_PROVIDER};
+use crate::pachctl::auth::login::{LoginMethod, NO_PROVIDER, authenticate};
 use crate::pachctl::auth::{store_token, tokens};
 use crate::pachctl::config::{ConfigFile, ContextKind, NamedContext};
 use crate::pachctl::context::Context;
@@ -30,6 +31,7 @@ const HTTPS_PORT: u16 = 443;
 
 /// Connect to a Muster server and sign in. It is saved as the enterprise context, which later commands use.
 #[derive(Debug, Args)]
+#[command(mut_arg("job", |job| job.conflicts_with_all(["device", "id_token"])))]
 pub(crate) struct Login {
     /// `[SCHEME://]HOST[:PORT]` of the server, or the URL of its console. Without a scheme, only this
     /// machine is reached without TLS. The port is 443 for `https`, and otherwise 31650; a host name
@@ -43,8 +45,10 @@ pub(crate) struct Login {
     #[arg(long, value_name = "FILE")]
     ca_cert: Option<PathBuf>,
     /// Sign in with the token in this file, such as the root token.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["device", "id_token"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["device", "id_token", "job"])]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    job_options: JobOptions,
     #[command(flatten)]
     method: LoginMethod,
 }
@@ -189,7 +193,7 @@ impl Login {
             return output::data("Auth is not active there, so you need not sign in.\n");
         }
         // Only a login that has succeeded changes the server of later commands.
-        let user = self.sign_in(&mut server, given_token).await?;
+        let user = self.sign_in(&mut server, given_token, environment).await?;
         select(&named, environment)?;
         if before.is_ok_and(|before| before.username == ROOT) && user != ROOT {
             keep_root_token(&named, environment)?;
@@ -262,10 +266,15 @@ impl Login {
         &self,
         server: &mut Server,
         given_token: Option<String>,
+        environment: &Environment,
     ) -> Result<String, Failure> {
         server.set_token("")?;
         let token = match given_token {
             Some(token) => token,
+            None if self.job_options.is_given() => {
+                let id_token = self.job_options.id_token(server, "", environment).await?;
+                authenticate(server, id_token).await?
+            }
             None => self.method.sign_in(server).await.map_err(|failure| {
                 if failure.text() == NO_PROVIDER {
                     return failure

@@ -3,11 +3,12 @@
 use super::definitions::SETTINGS;
 
 /// Variables that are not settings of `muster serve`.
-const OTHER_VARIABLES: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 7] = [
     "MUSTER_ADDRESS",
     "MUSTER_BENCH_TOKEN_FILE",
     "MUSTER_CA_CERT",
     "MUSTER_CONFIG",
+    "MUSTER_JOB_TOKEN",
     "MUSTER_SERVER_CERT",
     "MUSTER_TOKEN_FILE",
 ];

@@ -14,4 +14,5 @@ pub mod protobuf_struct;
 pub mod scim;
 pub mod secrets;
 pub mod subject;
+pub mod token_exchange;
 pub mod validation;

@@ -50,7 +50,7 @@ reply_types! {
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
     EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,
     ConfirmPolicies, UnlockUser, ReleaseFromLock, RecordSyncs, RequestRotation, SubmitSecrets,
-    RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess, AddReportedUsers, ReviewDirectory,
+    RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess, AddReportedUsers, ReviewDirectory, EndPolicies,
     RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
     ActivateLicense => log::LicenseActivated, only!(LicenseActivated);
     HeartbeatEnterprise, TakeLicenseServerAnswer => log::EnterpriseState, only!(EnterpriseState);

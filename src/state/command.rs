@@ -256,6 +256,7 @@ commands![
     RefreshAccess,
     AddReportedUsers,
     ReviewDirectory,
+    EndPolicies,
     LockUser,
     UnlockUser,
     ReleaseFromLock,

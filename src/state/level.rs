@@ -100,6 +100,8 @@ pub enum Feature {
     /// Directories follow users without an account, new addresses and lagging servers. The brake holds
     /// each reason by itself, and a group ends at all accounts of a person.
     DirectoryCoverage,
+    /// A policy can have an end, and jobs sign in with the tokens of their platforms.
+    ExpiringAccess,
 }
 
 impl Feature {
@@ -144,7 +146,8 @@ impl Feature {
             | Self::AnnouncedCa
             | Self::SuspendedTokens
             | Self::AccessReports
-            | Self::DirectoryCoverage => 6,
+            | Self::DirectoryCoverage
+            | Self::ExpiringAccess => 6,
         }
     }
 }

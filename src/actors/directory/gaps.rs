@@ -18,6 +18,7 @@ pub fn problem_of(kind: GapKind) -> Option<ProblemKind> {
         GapKind::AccountsDisplaced => Some(ProblemKind::AccountsDisplaced),
         GapKind::UnmatchedAccounts
         | GapKind::UnknownUsers
+        | GapKind::UnlockedLeavers
         | GapKind::UnknownMemberships
         | GapKind::UnmatchedGroups
         | GapKind::UnlistedMembers
@@ -57,6 +58,11 @@ pub fn wording(gap: &Gap) -> GapWording {
                  the directory."
             ),
             "Lock those who have left. The others are followed once they sign in.",
+        ),
+        GapKind::UnlockedLeavers => (
+            "unlocked_leavers",
+            format!("{total} user(s) are not locked, although the directory has removed them."),
+            "Lock them again, unless they are meant to sign in through another connector.",
         ),
         GapKind::UnknownMemberships => (
             "unknown_memberships",

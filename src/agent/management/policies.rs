@@ -72,6 +72,9 @@ pub(super) struct Tracked {
     /// still in a policy can have it too, because [`Policies::replace`] first withdraws them all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     withdrawn_us: Option<u64>,
+    /// When the last policy with this grant ends, by the agent's clock; `None` if one has no end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ends_us: Option<u64>,
 }
 
 /// What the agent must do about one grant.
@@ -101,6 +104,15 @@ impl Tracked {
             Some(Origin::Claimed) => self.drift.is_none(),
             Some(Origin::Found) | None => false,
         }
+    }
+
+    fn withdraw(&mut self, now: Timestamp) {
+        // A role without an origin is neither found nor claimed, so it need not be watched.
+        if self.policy.is_some() && self.origin.is_some() {
+            self.withdrawn_us = Some(now.0);
+        }
+        self.policy = None;
+        self.ends_us = None;
     }
 
     pub(super) fn step(&self, grant: &Grant, binding: &Binding) -> Step {
@@ -195,34 +207,51 @@ impl From<Policies> for Vec<(Grant, Tracked)> {
 
 impl Policies {
     /// Withdraws all grants, and then tracks the grants of `policies`. Origins and drift carry over.
+    /// The ends of the policies must be by the agent's clock.
     pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>, now: Timestamp) {
         self.withdraw_all(now);
         for policy in policies {
             self.track(policy);
         }
-        self.forget_unused();
+        self.withdraw_ended(now);
     }
 
     /// Detaches every grant from its policy. Also ends the watch periods that have run out.
     fn withdraw_all(&mut self, now: Timestamp) {
         for tracked in self.0.values_mut() {
             tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCH_PERIOD_US);
-
-            // A role without an origin is neither found nor claimed, so it need not be watched.
-            if tracked.policy.is_some() && tracked.origin.is_some() {
-                tracked.withdrawn_us = Some(now.0);
-            }
-            tracked.policy = None;
+            tracked.withdraw(now);
         }
+    }
+
+    /// The earliest end of a grant.
+    pub(super) fn next_end(&self) -> Option<Timestamp> {
+        self.0.values().filter_map(|tracked| tracked.ends_us).min().map(Timestamp)
+    }
+
+    /// Withdraws the grants whose policies have ended. The agent does not wait for Muster to say so.
+    pub(super) fn withdraw_ended(&mut self, now: Timestamp) {
+        for tracked in self.0.values_mut() {
+            if tracked.ends_us.is_some_and(|ends_us| ends_us <= now.0) {
+                tracked.withdraw(now);
+            }
+        }
+        self.forget_unused();
     }
 
     /// Tracks a grant for each principal and role of the policy.
     fn track(&mut self, policy: AccessPolicy) {
-        let AccessPolicy { name, principals, roles, project, take_over, .. } = policy;
+        let AccessPolicy { name, principals, roles, project, take_over, end, .. } = policy;
+        let ends_us =
+            end.map(|end| u64::try_from(end.seconds).unwrap_or(0).saturating_mul(1_000_000));
         for principal in &principals {
             for role in roles.iter().cloned() {
                 let grant = Grant { project: project.clone(), principal: principal.clone(), role };
                 let tracked = self.0.entry(grant).or_default();
+                tracked.ends_us = match tracked.policy {
+                    None => ends_us,
+                    Some(_) => tracked.ends_us.zip(ends_us).map(|(one, other)| one.max(other)),
+                };
                 tracked.policy.get_or_insert_with(|| name.clone());
                 // With `take_over`, a role that was bound by hand also ends with the policy.
                 if take_over && tracked.origin != Some(Origin::Bound) {
@@ -370,6 +399,26 @@ mod tests {
         );
         policies.replace(Vec::new(), Timestamp(WATCH_PERIOD_US + 1));
         assert_eq!(policies, Policies::default());
+    }
+
+    #[test]
+    fn a_role_ends_with_the_last_of_its_policies() {
+        let policy = |role: &str, end: Option<i64>| AccessPolicy {
+            principals: vec!["group:ops".to_owned()],
+            roles: vec![role.to_owned()],
+            end: end.map(|seconds| prost_types::Timestamp { seconds, nanos: 0 }),
+            ..AccessPolicy::default()
+        };
+        let ends =
+            [("a", Some(20)), ("a", Some(10)), ("b", Some(10)), ("b", None), ("c", Some(10))];
+        let mut policies = Policies::default();
+        policies.replace(ends.map(|(role, end)| policy(role, end)).into(), Timestamp(0));
+
+        for (seconds, roles) in [(9, "abc"), (10, "ab"), (20, "b")] {
+            policies.withdraw_ended(Timestamp(seconds * 1_000_000));
+            assert_eq!(policies.0.keys().map(|it| it.role.as_str()).collect::<String>(), roles);
+        }
+        assert_eq!(policies.next_end(), None);
     }
 
     #[test]

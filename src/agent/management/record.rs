@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_base::runtime::clock;
 use muster_system::Timestamp;
 use muster_types::sync_report::{BOUND_ROLES_BYTES_MAX, LOST_LOCKS_BYTES_MAX, within};
 use muster_types::v1::{SyncReport, SyncResponse, SyncRevisions};
@@ -125,7 +126,13 @@ impl ManagementRecord {
         self.receive_revisions(&response);
 
         self.policies.adopt(response.bound_roles, response.left_roles, now);
-        if let Some(policies) = response.policies {
+        if let Some(mut policies) = response.policies {
+            // The clock of the cluster may differ from Muster's.
+            let own_seconds = clock::to_message(now).seconds;
+            let ahead = response.time.map_or(0, |time| own_seconds.saturating_sub(time.seconds));
+            for end in policies.policies.iter_mut().filter_map(|policy| policy.end.as_mut()) {
+                end.seconds = end.seconds.saturating_add(ahead);
+            }
             self.policies.replace(policies.policies, now);
         }
 

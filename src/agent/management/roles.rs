@@ -47,9 +47,18 @@ fn refusal_kind(status: &Status) -> Option<DriftKind> {
 }
 
 impl Manager {
+    pub(super) async fn withdraw_ended(&self) -> Result<(), Status> {
+        let now = self.clock.now();
+        if self.record().policies.next_end().is_none_or(|end| now.0 < end.0) {
+            return Ok(());
+        }
+        self.change(|stored| stored.policies.withdraw_ended(now)).await
+    }
+
     /// Binds the missing roles and removes the unwanted ones, in batches. Stops early if Muster has
     /// sent new settings, because the next round then starts at once.
     pub(super) async fn bind_roles(&self) -> Result<(), Status> {
+        self.withdraw_ended().await?;
         let record = self.record();
         // This call only tests the agent's token. A server of an earlier release learns of a
         // refused token only from the problem of a failed task.

@@ -24,6 +24,9 @@ const LOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// this long.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(30);
 
+/// How often the agent compares its clock with the ends of policies. That costs no request.
+const END_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The delays after a failed sync are short, so that a lock arrives within seconds of a failover.
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(3));
 
@@ -52,7 +55,8 @@ impl Manager {
         // The observation changes when pachd is back after an outage, possibly with other roles.
         let settings_input = |shared: &Shared| {
             let requests = (shared.wants_heartbeat, shared.issuer_change.clone());
-            (shared.record.received.settings(), requests, shared.observation.clone())
+            let next_end = shared.record.policies.next_end();
+            (shared.record.received.settings(), requests, next_end, shared.observation.clone())
         };
 
         let is_eager = interval.is_some_and(|interval| interval < LOCK_INTERVAL);
@@ -67,6 +71,7 @@ impl Manager {
             self.repeat(lock_interval, locks_input, || self.round_of_locks(paces)),
             self.repeat(settings_interval, settings_input, || self.round_of_settings(paces)),
             self.repeat(settings_interval, ca_input, || self.follow_announced_ca()),
+            self.repeat(END_INTERVAL, |_| (), || async { self.withdraw_ended().await.is_ok() }),
             self.keep_reporting_access(),
         );
     }

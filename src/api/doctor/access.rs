@@ -87,7 +87,7 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     if uses_own_provider && let Some(finding) = outdated_redirect(login, config) {
         return vec![finding];
     }
-    if !uses_own_provider || !state.identity().connectors().is_empty() {
+    if !uses_own_provider || state.identity().connectors().for_people().next().is_some() {
         return Vec::new();
     }
     let text = "There is no connector, so nobody can log in.";

@@ -29,6 +29,7 @@ impl Configuration {
             let policy = AccessPolicy {
                 name: name.clone(),
                 take_over: false,
+                end: None,
                 selector: pick(&[
                     "none",
                     "",

@@ -87,14 +87,14 @@ impl Time {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum End {
+pub(super) enum End {
     At(Time),
     /// Seconds since midnight.
     TimeOfDay(i64),
 }
 
 impl End {
-    fn parse(text: &str) -> Result<End, &'static str> {
+    pub(super) fn parse(text: &str) -> Result<End, &'static str> {
         // A time on the first day of the Unix epoch is a time of day.
         if let Ok(Time::Local(seconds)) = Time::parse(&format!("1970-01-01T{text:0>5}")) {
             return Ok(End::TimeOfDay(seconds));
@@ -104,7 +104,7 @@ impl End {
             .map_err(|_| "must be like 08:00, 2030-12-31, 2030-12-31T23:30 or 2030-12-31T23:59:59Z")
     }
 
-    fn after(self, start: Timestamp, zone: Zone) -> Timestamp {
+    pub(super) fn after(self, start: Timestamp, zone: Zone) -> Timestamp {
         match self {
             End::At(time) => time.in_zone(zone),
             End::TimeOfDay(seconds) => {

@@ -23,7 +23,7 @@ pub(crate) mod maintenance_times;
 mod management;
 mod outage;
 pub(crate) mod overview;
-mod policy;
+pub(crate) mod policy;
 mod policy_format;
 mod report;
 mod report_format;

@@ -1,17 +1,23 @@
 //! `muster fleet policy …`.
 
+use std::time::Duration;
+
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
+use muster_base::calendar::Zone;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
     PolicyPlan, RemovePolicyRequest, SetPolicyRequest,
 };
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
+use muster_text::go_duration;
+use prost_types::Timestamp;
 use serde_json::json;
 use tonic::Code;
 
 use super::change::Mode;
+use super::maintenance_times::End;
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, set_text, status_json,
 };
@@ -20,7 +26,7 @@ use super::{effects, fleet_failure, sample};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
-use crate::output::{self, Failure};
+use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Policy {
@@ -71,6 +77,13 @@ pub(crate) struct Set {
     /// Also manage these roles where they were given by hand, so that they end with the policy.
     #[arg(long)]
     take_over: bool,
+    /// End the policy after this time, such as `4h`. Setting it again moves its end.
+    #[arg(long = "for", value_name = "DURATION", conflicts_with = "until", value_parser = go_duration::parse)]
+    duration: Option<Duration>,
+    /// End the policy at this time: RFC 3339, a date or a time such as `2030-01-31T18:00` in UTC, or a
+    /// time of day such as `18:00` in this machine's time zone.
+    #[arg(long, value_name = "TIME", value_parser = End::parse)]
+    until: Option<End>,
     /// A note for other administrators.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
@@ -82,7 +95,10 @@ impl Policy {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
             Policy::Set(set) => set.run(invocation).await,
-            Policy::Remove { name, options } => change(&name, None, &options, invocation).await,
+            Policy::Remove { name, options } => {
+                let server = options.remote.connect_for_plan(invocation).await?;
+                change(&server, &name, None, &options).await
+            }
             Policy::List(remote) => {
                 let response = list(&remote.connect(invocation).await?, String::new()).await?;
                 output::data(&match remote.output {
@@ -105,7 +121,10 @@ impl Policy {
 
 impl Set {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        let end = self.end(&server, invocation).await?;
         let policy = AccessPolicy {
+            end,
             name: self.name,
             selector: self.selector.unwrap_or_default(),
             principals: self.principal.iter().flat_map(|list| split_principals(list)).collect(),
@@ -114,7 +133,38 @@ impl Set {
             description: self.description,
             take_over: self.take_over,
         };
-        change(&policy.name, Some(&policy), &self.options, invocation).await
+        change(&server, &policy.name, Some(&policy), &self.options).await
+    }
+
+    /// By the server's clock, because the policy ends by that.
+    async fn end(
+        &self,
+        server: &Server,
+        invocation: &Invocation,
+    ) -> Result<Option<Timestamp>, Failure> {
+        if self.duration.is_none() && self.until.is_none() {
+            return Ok(None);
+        }
+        let request = ListPoliciesRequest { name: String::new(), definitions_only: true };
+        let listed = server.call(server.management().list_policies(request)).await;
+        let listed = listed.map_err(|it| fleet_failure(server, "cannot get policies from", &it))?;
+        let now = listed.time.unwrap_or_default();
+
+        let seconds = match self.until {
+            Some(until @ End::TimeOfDay(_)) => {
+                until.after(now, invocation.environment.time_zone().unwrap_or_default()).seconds
+            }
+            Some(until) => until.after(now, Zone::default()).seconds,
+            None => {
+                now.seconds.saturating_add_unsigned(self.duration.unwrap_or_default().as_secs())
+            }
+        };
+        if seconds <= now.seconds {
+            return Err(Failure::new("the end of the policy is in the past")
+                .hint("give a later time, or end the policy with muster fleet policy remove")
+                .exit(Exit::Usage));
+        }
+        Ok(Some(Timestamp { seconds, nanos: 0 }))
     }
 }
 
@@ -135,13 +185,15 @@ fn split_principals(list: &str) -> Vec<String> {
 
 /// Sets a policy, or removes it if there is none.
 async fn change(
+    server: &Server,
     name: &str,
     policy: Option<&AccessPolicy>,
     options: &ConfirmOptions,
-    invocation: &Invocation,
 ) -> Result<(), Failure> {
-    let server = options.remote.connect_for_plan(invocation).await?;
-    let mut plan = send(&server, name, policy, Mode::DryRun).await?;
+    let mut plan = send(server, name, policy, Mode::DryRun).await?;
+    if policy.is_some_and(|policy| loses_end(policy, &plan)) {
+        return Err(Failure::new(NO_ENDS));
+    }
     let effects = effects::of_dry_run(plan.effects.clone());
     let shown = plan_text(name, &plan);
     options.show_plan(&shown)?;
@@ -153,10 +205,10 @@ async fn change(
                 plan == PolicyPlan { effects: plan.effects.clone(), ..current.clone() }
                     && effects::are_same(&effects, &current.effects.clone().unwrap_or_default())
             };
-            let current = Box::pin(send(&server, name, policy, Mode::DryRun));
+            let current = Box::pin(send(server, name, policy, Mode::DryRun));
             options.confirm(&question, &shown, current, is_same).await?;
         }
-        plan = send(&server, name, policy, Mode::Execute).await?;
+        plan = send(server, name, policy, Mode::Execute).await?;
     }
 
     output::data(&match options.remote.output {
@@ -165,10 +217,17 @@ async fn change(
         Format::Table if policy.is_none() => format!("policy {name} is removed\n"),
         Format::Table => {
             // The policy is set, whether or not its clusters can be listed.
-            let listed = list(&server, name.to_owned()).await.unwrap_or_default();
+            let listed = list(server, name.to_owned()).await.unwrap_or_default();
             set_text(name, listed.policies.first())
         }
     })
+}
+
+pub(crate) const NO_ENDS: &str = "the server is older than 0.6.0, and would never end the policy";
+
+/// An older server ignores the end.
+pub(crate) fn loses_end(policy: &AccessPolicy, plan: &PolicyPlan) -> bool {
+    policy.end.is_some() && plan.current.as_ref().is_some_and(|stored| stored.end.is_none())
 }
 
 /// None if the change affects no cluster, and has no side effect that needs an answer.

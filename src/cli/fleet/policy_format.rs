@@ -2,7 +2,9 @@
 
 use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
 use muster_views::effects::clusters_text;
-use muster_views::management::{policy_fields, resource_text, selector_text};
+use muster_views::management::{
+    end_text, old_agents_text, policy_fields, resource_text, selector_text,
+};
 use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -12,7 +14,7 @@ use super::{effects, sample};
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 
-fn fields(policy: &AccessPolicy) -> [(&'static str, String); 5] {
+fn fields(policy: &AccessPolicy) -> [(&'static str, String); 6] {
     policy_fields(policy).map(|(name, value)| (name, or_dash(&value)))
 }
 
@@ -45,6 +47,8 @@ pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
         lines.push(("affects", "no cluster".to_owned()));
     }
 
+    lines.extend(old_agents_text(plan).map(|text| ("warning", text)));
+
     let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
     format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
 }
@@ -70,7 +74,7 @@ pub(super) fn set_text(name: &str, status: Option<&PolicyStatus>) -> String {
     )
 }
 
-fn policy_row(status: &PolicyStatus) -> [String; 9] {
+fn policy_row(status: &PolicyStatus) -> [String; 10] {
     let policy = status.policy.clone().unwrap_or_default();
     [
         policy.name.clone(),
@@ -82,6 +86,7 @@ fn policy_row(status: &PolicyStatus) -> [String; 9] {
         status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
         sample::total(status.pending.as_ref()).to_string(),
         sample::total(status.drifted.as_ref()).to_string(),
+        end_text(&policy),
     ]
 }
 
@@ -96,6 +101,7 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
         "UNMANAGED",
         "PENDING",
         "DRIFT",
+        "ENDS",
     ];
     let mut policies: Vec<_> = response.policies.iter().collect();
     policies.sort_by_key(|status| urgency::of_policy(status));
@@ -153,6 +159,7 @@ pub(super) fn policy_json(policy: &AccessPolicy) -> Value {
         "project": policy.project,
         "description": policy.description,
         "take_over": policy.take_over,
+        "end": time_json(policy.end.as_ref()),
     })
 }
 
@@ -164,6 +171,7 @@ pub(super) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> Value {
         "added": sample::json(plan.added.as_ref()),
         "updated": sample::json(plan.updated.as_ref()),
         "removed": sample::json(plan.removed.as_ref()),
+        "old_agents": sample::json(plan.old_agents.as_ref()),
         "dry_run": dry_run,
         "effects": plan.effects.as_ref().map(effects::json),
     })

@@ -157,6 +157,22 @@ impl<'a> ConfigObject<'a> {
         Ok(ConfigObject::from_map(path, object, Rc::clone(&self.warnings)))
     }
 
+    /// All members, including those without a value.
+    pub(super) fn into_members(self) -> Vec<(&'a str, &'a Value)> {
+        let nulls = self.nulls.into_iter().map(|key| (key, &Value::Null));
+        self.remaining.into_iter().chain(nulls).collect()
+    }
+
+    /// An object, or its JSON text as it comes from a file.
+    pub(super) fn json(&mut self, key: &str) -> Result<Option<Value>, ConnectorConfigError> {
+        match self.take(key) {
+            Some(Value::String(text)) => {
+                serde_json::from_str(text).map(Some).map_err(|_| self.type_error(key, "JSON"))
+            }
+            value => Ok(value.cloned()),
+        }
+    }
+
     /// An object whose values are strings; empty if absent.
     pub(super) fn string_map(
         &mut self,

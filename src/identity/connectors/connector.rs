@@ -3,18 +3,18 @@
 use std::fmt;
 use std::sync::Arc;
 
+use muster_state::directory::scim::GroupNames;
 use muster_state::identity::connector_type::ConnectorType;
 use serde_json::Value;
 
 use super::config_object::ConfigObject;
-use muster_state::directory::scim::GroupNames;
-
 use super::directory::{DirectorySettings, KnownAccount, Question, Standings};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::interface::{
     AssertionConnector, CheckRequest, IdentitySource, LoginMethod, PasswordConnector,
     RedirectConnector,
 };
+use super::job::JobConnector;
 use super::restrictions::{GroupAffixes, Restrictions};
 use super::{
     BrowserRequest, CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest,
@@ -52,8 +52,12 @@ impl Connector {
         let kind = ConnectorType::parse(kind)
             .ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
         let mut config = ConfigObject::new(config)?;
-        let restrictions = Restrictions::new(kind, &mut config)?;
-        let directory = DirectorySettings::new(kind, &mut config)?;
+
+        // The settings for people mean nothing for jobs, and so count as unknown there.
+        let mut empty = ConfigObject::new(&Value::Null)?;
+        let for_people = if kind == ConnectorType::Job { &mut empty } else { &mut config };
+        let restrictions = Restrictions::new(kind, for_people)?;
+        let directory = DirectorySettings::new(kind, for_people)?;
         let method = constructor(kind)(&mut config, options)?;
 
         if let LoginMethod::Redirect(connector) = &method
@@ -84,6 +88,9 @@ impl Connector {
     pub fn missing_restrictions(&self) -> Vec<&'static str> {
         let restrictions = &self.0.restrictions;
         let mut missing = Vec::new();
+        if self.for_jobs().is_some() {
+            return missing;
+        }
         if restrictions.allows_any_email() {
             missing.push("allowedEmailDomains");
         }
@@ -97,7 +104,7 @@ impl Connector {
     /// connectors.
     pub fn effective_redirect_uri<'a>(&'a self, callback: &'a str) -> Option<&'a str> {
         match &self.0.method {
-            LoginMethod::Password(_) => None,
+            LoginMethod::Password(_) | LoginMethod::Token(_) => None,
             LoginMethod::Redirect(connector) => Some(connector.effective_redirect_uri(callback)),
             LoginMethod::Assertion(it) => Some(it.required_redirect_uri().unwrap_or(callback)),
         }
@@ -106,7 +113,7 @@ impl Connector {
     /// The configured redirect URI, if it must be this server's.
     pub fn required_redirect_uri(&self) -> Option<&str> {
         match &self.0.method {
-            LoginMethod::Password(_) => None,
+            LoginMethod::Password(_) | LoginMethod::Token(_) => None,
             LoginMethod::Redirect(connector) => connector.required_redirect_uri(),
             LoginMethod::Assertion(connector) => connector.required_redirect_uri(),
         }
@@ -237,6 +244,14 @@ impl Connector {
         found.map(|identity| self.restrict(identity)).transpose()
     }
 
+    /// None if people sign in through it.
+    pub fn for_jobs(&self) -> Option<&JobConnector> {
+        match &self.0.method {
+            LoginMethod::Token(connector) => Some(connector),
+            LoginMethod::Password(_) | LoginMethod::Redirect(_) | LoginMethod::Assertion(_) => None,
+        }
+    }
+
     pub fn directory(&self) -> &DirectorySettings {
         &self.0.directory
     }
@@ -277,27 +292,34 @@ impl Connector {
             LoginMethod::Password(connector) => &**connector,
             LoginMethod::Redirect(connector) => &**connector,
             LoginMethod::Assertion(connector) => &**connector,
+            LoginMethod::Token(connector) => &**connector,
         }
     }
 
     fn password(&self) -> Result<&dyn PasswordConnector, ConnectorError> {
         match &self.0.method {
             LoginMethod::Password(connector) => Ok(&**connector),
-            LoginMethod::Redirect(_) | LoginMethod::Assertion(_) => Err(unsupported("password")),
+            LoginMethod::Redirect(_) | LoginMethod::Assertion(_) | LoginMethod::Token(_) => {
+                Err(unsupported("password"))
+            }
         }
     }
 
     fn redirect(&self) -> Result<&dyn RedirectConnector, ConnectorError> {
         match &self.0.method {
             LoginMethod::Redirect(connector) => Ok(&**connector),
-            LoginMethod::Password(_) | LoginMethod::Assertion(_) => Err(unsupported("redirect")),
+            LoginMethod::Password(_) | LoginMethod::Assertion(_) | LoginMethod::Token(_) => {
+                Err(unsupported("redirect"))
+            }
         }
     }
 
     fn assertion(&self) -> Result<&dyn AssertionConnector, ConnectorError> {
         match &self.0.method {
             LoginMethod::Assertion(connector) => Ok(&**connector),
-            LoginMethod::Password(_) | LoginMethod::Redirect(_) => Err(unsupported("SAML")),
+            LoginMethod::Password(_) | LoginMethod::Redirect(_) | LoginMethod::Token(_) => {
+                Err(unsupported("SAML"))
+            }
         }
     }
 }

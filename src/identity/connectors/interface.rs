@@ -5,6 +5,7 @@ use std::fmt;
 use async_trait::async_trait;
 
 use super::directory::SearchableDirectory;
+use super::job::JobConnector;
 use super::restrictions::Restrictions;
 use super::{CheckReport, ConnectorError};
 
@@ -13,6 +14,7 @@ pub(super) enum LoginMethod {
     Password(Box<dyn PasswordConnector>),
     Redirect(Box<dyn RedirectConnector>),
     Assertion(Box<dyn AssertionConnector>),
+    Token(Box<JobConnector>),
 }
 
 /// What all connectors do, with either login method.

@@ -13,6 +13,7 @@ mod crowd;
 pub mod directory;
 mod error;
 mod interface;
+pub mod job;
 mod keystone;
 mod ldap;
 mod limits;
@@ -60,6 +61,7 @@ fn constructor(kind: ConnectorType) -> Constructor {
         ConnectorType::Keystone => keystone::create,
         ConnectorType::Crowd => crowd::create,
         ConnectorType::Authproxy => authproxy::create,
+        ConnectorType::Job => job::create,
         ConnectorType::MockCallback => mock::create_callback,
         ConnectorType::MockPassword => mock::create_password,
     }

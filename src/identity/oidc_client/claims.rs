@@ -34,7 +34,7 @@ impl std::fmt::Debug for OidcUser {
     }
 }
 
-pub(super) type Claims = Map<String, Value>;
+pub(crate) type Claims = Map<String, Value>;
 
 /// Converts claims to the standard's types: some providers send booleans and times as strings.
 pub(super) fn normalized(mut claims: Claims) -> Claims {

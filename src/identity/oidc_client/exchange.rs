@@ -218,7 +218,7 @@ fn matches_nonce(expected: Option<&Digest>, found: Option<&str>) -> bool {
 }
 
 /// Validates the times with this replica's clock.
-fn validate_times(claims: &Claims, now: Timestamp) -> Result<(), &'static str> {
+pub(super) fn validate_times(claims: &Claims, now: Timestamp) -> Result<(), &'static str> {
     let now = now.0 / 1_000_000;
     let time = |name: &str| claims.get(name).and_then(Value::as_u64);
     if time("exp").unwrap_or(0) <= now {

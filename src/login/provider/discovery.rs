@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_identity::device_client::DEVICE_CODE_GRANT;
 use muster_identity::issuer::Issuer;
+use muster_identity::token_exchange::TOKEN_EXCHANGE_GRANT;
 use serde::Serialize;
 
 const AUTH_METHODS: &[&str] = &["client_secret_basic", "client_secret_post", "none"];
@@ -25,6 +26,7 @@ pub fn document(issuer: &Issuer) -> String {
             "refresh_token",
             "client_credentials",
             DEVICE_CODE_GRANT,
+            TOKEN_EXCHANGE_GRANT,
         ],
         response_types_supported: &["code"],
         response_modes_supported: &["query"],

@@ -118,9 +118,9 @@ impl ProviderView {
         })
     }
 
-    /// All connectors, sorted by name.
+    /// The connectors for people, sorted by name.
     pub fn connector_choices(&self) -> Vec<ConnectorChoice> {
-        let connectors = self.state.identity().connectors().iter();
+        let connectors = self.state.identity().connectors().for_people();
         let mut choices: Vec<ConnectorChoice> = connectors
             .map(|it| ConnectorChoice { id: it.id.clone(), name: it.name.clone() })
             .collect();

@@ -22,6 +22,7 @@ mod client_credentials;
 pub mod device;
 pub mod discovery;
 mod introspection;
+pub mod jobs;
 mod login;
 pub mod logout;
 mod refresh;

@@ -12,6 +12,7 @@ use muster_log::{EndGrant, Grant, Granted, OidcClient, RedeemCode};
 use muster_replica::RETRY_DELAY;
 use muster_replica::{CallError, CallOrigin, Command};
 use muster_state::identity::clients::is_public;
+use muster_state::identity::connectors::is_for_jobs;
 use muster_state::identity::keys::KeyUse;
 use muster_state::limits;
 use muster_state::secret::token_digest;
@@ -30,6 +31,8 @@ use muster_identity::subject::subject;
 
 /// Default lifetime of the refresh tokens of one login, including rotated ones.
 const REFRESH_LIFETIME: Duration = Duration::from_hours(48);
+/// A job has no refresh token, and a session that it gets for its ID token ends with that token.
+const JOB_LIFETIME_MAX: Duration = Duration::from_hours(1);
 /// Random ID of a code exchange, by which its retries are recognized.
 pub(super) const ATTEMPT_BYTES: usize = 16;
 /// Parameters that may occur only once.
@@ -372,6 +375,7 @@ impl Provider {
         let Granted { grant, grant_id, generation } = granted;
         let grant = grant.ok_or(TokenError::Unavailable)?;
         check_still_permitted(view, &grant, scopes)?;
+        let id_lifetime = id_lifetime_for(view, &grant);
 
         let principal =
             if scopes.has("email") { String::new() } else { self.encrypt_principal(&grant)? };
@@ -412,7 +416,7 @@ impl Provider {
             sub,
             azp: (audience.len() > 1).then(|| grant.client_id.clone()),
             aud: audience.into(),
-            exp: now.saturating_add(id_lifetime(view).as_secs()),
+            exp: now.saturating_add(id_lifetime.as_secs()),
             iat: now,
             auth_time: (auth_time > 0).then_some(auth_time),
             claims_time_us: (person.claimed_us > 0).then_some(person.claimed_us),
@@ -482,6 +486,15 @@ pub(super) fn signing_error(error: keys::SigningKeyError) -> TokenError {
 
 pub(super) fn id_lifetime(view: &ProviderView) -> Duration {
     Duration::from_secs(view.state.identity().id_token_seconds())
+}
+
+pub(super) fn id_lifetime_for(view: &ProviderView, grant: &Grant) -> Duration {
+    let connector = view.state.identity().connectors().get(&grant.connector_id);
+    if connector.is_some_and(is_for_jobs) {
+        id_lifetime(view).min(JOB_LIFETIME_MAX)
+    } else {
+        id_lifetime(view)
+    }
 }
 
 pub(super) fn refresh_lifetime(view: &ProviderView) -> Duration {

@@ -32,6 +32,8 @@ pub enum GapKind {
     UnmatchedAccounts,
     /// Clusters report users whom no connector and no directory knows.
     UnknownUsers,
+    /// The directory has removed users whom an administrator has unlocked since.
+    UnlockedLeavers,
     /// Clusters report users in groups that their accounts lack, as after a restore.
     UnknownMemberships,
     /// Logins give groups with roles that match no SCIM group.
@@ -111,6 +113,7 @@ impl State {
         let without_account = self.users_without_account(connector, reported).into_iter();
         let unknown = without_account.map(|user| user.address).filter(|it| self.is_unknown(it));
         gaps.extend(Gap::about(GapKind::UnknownUsers, unknown));
+        gaps.extend(Gap::about(GapKind::UnlockedLeavers, self.unlocked_leavers(connector)));
         let memberships = self.unknown_memberships(connector, reported, now);
         gaps.extend(Gap::about(GapKind::UnknownMemberships, memberships));
 
@@ -123,6 +126,16 @@ impl State {
             }
         }
         gaps
+    }
+
+    fn unlocked_leavers(&self, connector: &str) -> Vec<String> {
+        let locks = self.management.locks();
+        let leavers = self.accounts_at(connector).filter(|account| is_absent(account));
+        let unlocked =
+            leavers.filter(|account| !locks.is_account_locked(AccountRef::of_row(account)));
+        let addresses =
+            unlocked.filter_map(current_address).filter(|address| !address.is_passed_on);
+        addresses.map(|address| address.email.clone()).collect()
     }
 
     /// A directory can take only those groups from an account that the account has.

@@ -20,7 +20,9 @@ impl State {
         }
 
         account.entry_id.clone_from(&change.entry_id);
-        let has_moved = move_to(&mut account, &change.address, self.time);
+        // An address that a colleague still has is a typing error, and must not make them one person.
+        let is_free = !self.has_present_holder(connector, &name);
+        let has_moved = is_free && move_to(&mut account, &change.address, self.time);
         self.identity.sign_ins.accounts.set(account);
         if !has_moved {
             return;

@@ -21,6 +21,22 @@ impl State {
         audience(client, scopes).any(|id| self.is_client_of_cluster(id))
     }
 
+    /// The client whose ID tokens the pachd of an enrolled cluster accepts. What a heartbeat names does
+    /// not count, because a cluster could then ask for the tokens of another one.
+    pub fn client_of_pachd(&self, cluster: &str) -> Option<&str> {
+        let leads_to_pachd = |id: &&String| {
+            let client = self.identity.clients.get(id);
+            client.is_some_and(|it| it.redirect_uris.iter().any(|uri| uri.contains(PACHD_CALLBACK)))
+        };
+        self.management
+            .clusters
+            .get(cluster)?
+            .clients
+            .iter()
+            .find(leads_to_pachd)
+            .map(String::as_str)
+    }
+
     /// Whether the client is linked to a cluster, was named by a cluster's heartbeat, or redirects
     /// to a pachd.
     pub fn is_client_of_cluster(&self, id: &str) -> bool {

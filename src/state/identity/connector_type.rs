@@ -17,12 +17,14 @@ pub enum ConnectorType {
     Keystone,
     Crowd,
     Authproxy,
+    /// Jobs of a CI platform or of Kubernetes. No person signs in through it.
+    Job,
     MockCallback,
     MockPassword,
 }
 
 impl ConnectorType {
-    /// Parses the name that Dex uses for a type. None if the type is unknown.
+    /// Parses the name of a type, which is that of Dex where it has the type. None if the type is unknown.
     pub fn parse(name: &str) -> Option<ConnectorType> {
         Some(match name {
             "ldap" => Self::Ldap,
@@ -40,6 +42,7 @@ impl ConnectorType {
             "keystone" => Self::Keystone,
             "atlassian-crowd" => Self::Crowd,
             "authproxy" => Self::Authproxy,
+            "job" => Self::Job,
             "mockCallback" => Self::MockCallback,
             "mockPassword" => Self::MockPassword,
             _ => return None,

@@ -8,6 +8,7 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
+use super::connector_type::ConnectorType;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -28,6 +29,11 @@ impl ConnectorConfigs {
     /// All connectors, ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = &Connector> {
         self.by_id.values().map(Arc::as_ref)
+    }
+
+    /// The connectors through which people sign in, ordered by ID.
+    pub fn for_people(&self) -> impl Iterator<Item = &Connector> {
+        self.iter().filter(|connector| !is_for_jobs(connector))
     }
 
     pub fn len(&self) -> usize {
@@ -86,6 +92,10 @@ impl ConnectorConfigs {
     pub(super) fn last_id(&self) -> Option<&str> {
         self.by_id.get_max().map(|(id, _)| id.as_ref())
     }
+}
+
+pub fn is_for_jobs(connector: &Connector) -> bool {
+    ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Job)
 }
 
 fn next_version(connector: &Connector) -> i64 {

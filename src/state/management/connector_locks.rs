@@ -80,7 +80,7 @@ impl State {
 
     /// Whether the principal `name` has the current address of an account that is still in the
     /// directory of this connector.
-    fn has_present_holder(&self, connector: &str, name: &str) -> bool {
+    pub(crate) fn has_present_holder(&self, connector: &str, name: &str) -> bool {
         let email = name.trim_start_matches(USER_PREFIX);
         self.holders_of(email).iter().any(|holder| {
             let account = AccountRef::of_row(holder.account);
@@ -98,10 +98,23 @@ impl State {
     /// that account is itself locked or deactivated, it is taken for the next owner of the address.
     pub(super) fn yield_address_to(&mut self, account: AccountRef<'_>, name: &str) {
         let email = name.trim_start_matches(USER_PREFIX);
-        if !self.management.locks.is_account_locked(account) && !self.is_deactivated(account, email)
+        if !self.management.locks.is_account_locked(account)
+            && !self.is_deactivated(account, email)
+            && !self.may_be_reported_leaver(account, email)
         {
             self.yield_address(account.connector, name);
         }
+    }
+
+    /// A leaver who has never signed in has another account at the first login, which a lagging server
+    /// may admit. Only the ID of the entry can show that it is somebody else.
+    fn may_be_reported_leaver(&self, account: AccountRef<'_>, email: &str) -> bool {
+        self.holders_of(email).iter().any(|holder| {
+            let entry_id = &holder.account.entry_id;
+            holder.account.is_reported
+                && is_absent(holder.account)
+                && (entry_id.is_empty() || entry_id == account.user_id)
+        })
     }
 
     /// Frees an address that only this connector has locked. The removed account stays locked.

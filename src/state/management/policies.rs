@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_log::{
-    AccessPolicy, FleetEventKind, PolicyRecord, Rejection, RejectionKind, RemoveAccessPolicy,
-    SetAccessPolicy, reply,
+    AccessPolicy, AuditRecord, EndPolicies, FleetEventKind, PolicyRecord, Rejection, RejectionKind,
+    RemoveAccessPolicy, SetAccessPolicy, reply,
 };
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
 use muster_types::v1;
@@ -15,19 +15,21 @@ use sha2::{Digest as _, Sha256};
 
 use super::{ADMINISTRATOR, require_management, sorted_distinct};
 use crate::access::AccessRule;
+use crate::audit::command_records::RecordPolicy;
 use crate::auth::bindings::{RoleSet, find_roles};
 use crate::auth::principal::{
     ALL_CLUSTER_USERS, GROUP_PREFIX, Principal, ROBOT_PREFIX, USER_PREFIX,
 };
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Cluster;
+use crate::level::Feature;
 use crate::monitoring::attributes::{Attributes, invalid};
 use crate::monitoring::keyed_selector::KeyedSelector;
 use crate::monitoring::selector;
 use crate::monitoring::selector::Selector;
 use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
-use crate::{State, limits, rejection};
+use crate::{LogTime, State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -82,9 +84,23 @@ impl Policy {
     }
 
     pub fn message(&self) -> v1::AccessPolicy {
-        let AccessPolicy { name, selector, principals, roles, project, description, take_over } =
-            self.definition.clone();
-        v1::AccessPolicy { name, selector, principals, roles, project, description, take_over }
+        let AccessPolicy {
+            name,
+            selector,
+            principals,
+            roles,
+            project,
+            description,
+            take_over,
+            end_us,
+        } = self.definition.clone();
+        let end = LogTime(end_us).to_proto();
+        v1::AccessPolicy { name, selector, principals, roles, project, description, take_over, end }
+    }
+
+    fn has_ended(&self, now: LogTime) -> bool {
+        let end = LogTime(self.definition.end_us);
+        end != LogTime::NEVER && end <= now
     }
 
     /// The policy without its selector and description, which could tell an agent about other
@@ -209,6 +225,11 @@ impl Policies {
         self.by_name.values().map(Arc::as_ref)
     }
 
+    /// The names of the policies that are still stored although their end has come.
+    pub fn ended(&self, now: LogTime) -> Vec<String> {
+        self.iter().filter(|it| it.has_ended(now)).map(|it| it.definition.name.clone()).collect()
+    }
+
     /// The policies that select a cluster, ordered by name.
     pub fn of(&self, cluster: &Cluster) -> Vec<&Policy> {
         self.iter().filter(|policy| policy.selects(cluster)).collect()
@@ -237,6 +258,15 @@ impl Policies {
 }
 
 impl State {
+    /// Returns whether the policy existed. The caller publishes the change.
+    fn remove_policy(&mut self, name: &str, caller: &Principal) -> bool {
+        let existed = self.management.policies.by_name.remove(name).is_some();
+        if existed {
+            self.record_change(FleetEventKind::PolicyRemoved, name, caller);
+        }
+        existed
+    }
+
     /// Returns whether the new attributes change the set of policies that select the cluster. Such
     /// a change gives or removes roles, so the caller then needs the permission to change policies.
     pub(crate) fn check_policy_selection(
@@ -268,11 +298,20 @@ impl ReplicatedCommand for SetAccessPolicy {
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
-        let AccessPolicy { selector, principals, roles, project, .. } = self.policy.as_ref()?;
+        let AccessPolicy { selector, principals, roles, project, end_us, .. } =
+            self.policy.as_ref()?;
         let clusters = if selector.is_empty() { "all clusters" } else { selector };
         let scope =
             if project.is_empty() { String::new() } else { format!(" on project {project}") };
-        Some(format!("[{}]{scope} in {clusters} for {}", roles.join(", "), principals.join(", ")))
+        // The end comes before the principals, because a long record is cut.
+        let end =
+            LogTime(*end_us).to_proto().and_then(|end| muster_text::format_time(end.seconds, 0));
+        let until = end.map(|end| format!(" until {end}")).unwrap_or_default();
+        Some(format!(
+            "[{}]{scope}{until} in {clusters} for {}",
+            roles.join(", "),
+            principals.join(", ")
+        ))
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -287,6 +326,18 @@ impl ReplicatedCommand for SetAccessPolicy {
             updated_us: state.time.0,
         };
         let policy = Policy::new(record, NoteRule::of(state))?;
+
+        if policy.definition.end_us > 0 {
+            state.require(Feature::ExpiringAccess)?;
+        }
+
+        // A file keeps its policy after the end, and applying it again must neither fail nor grant.
+        if policy.has_ended(state.time) {
+            if state.remove_policy(&policy.definition.name, caller) {
+                state.publish_policies(self.keep_newer);
+            }
+            return Ok(DONE);
+        }
 
         let policies = &mut state.management.policies;
         let stored_policy = policies.get(&policy.definition.name);
@@ -315,14 +366,39 @@ impl ReplicatedCommand for RemoveAccessPolicy {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_management(state)?;
-        let policies = &mut state.management.policies;
-        if policies.get(&self.name).is_none() {
+        if !state.remove_policy(&self.name, caller) {
             return Err(policy_unknown(&self.name));
         }
-
-        policies.by_name.remove(&self.name);
-        state.record_change(FleetEventKind::PolicyRemoved, &self.name, caller);
         state.publish_policies(self.keep_newer);
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for EndPolicies {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    /// Each policy gets a record of its own.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::ExpiringAccess)?;
+        for name in state.management.policies.ended(state.time) {
+            state.remove_policy(&name, caller);
+            // No operator has acted, so this does not confirm the policies after a restore.
+            state.management.next_revision(state.time);
+
+            let record = AuditRecord {
+                principal: caller.name().to_owned(),
+                rpc: "EndPolicy".to_owned(),
+                resource: format!("policy:{name}"),
+                count: 1,
+                ..AuditRecord::default()
+            };
+            state.audit.record_success(state.entry(), record, RecordPolicy::Always);
+        }
         Ok(DONE)
     }
 }

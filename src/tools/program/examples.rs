@@ -11,6 +11,8 @@ const EXAMPLES: &[&str] = &[
     "login https://muster.example --ca-cert api-ca.crt",
     "login grpcs://test.example:31650 --context test --token-file root-token",
     "login muster.example --device",
+    "login https://muster.example --job deploy",
+    "token --job nightly --cluster payroll --job-token-file /var/run/secrets/muster/token",
     "logout --context test",
     "whoami -o json",
     "status",

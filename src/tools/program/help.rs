@@ -9,7 +9,10 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Run Muster", &["demo", "init", "install", "bundle", "serve", "agent"]),
     (
         "Connect to a server",
-        &["login", "logout", "whoami", "connect", "console", "config", "version", "inspect"],
+        &[
+            "login", "logout", "whoami", "token", "connect", "console", "config", "version",
+            "inspect",
+        ],
     ),
     (
         "License, enroll and monitor clusters",

@@ -7,6 +7,8 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, PRAGMA, RETRY_AFTER, WWW_AUTHENTICATE};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use muster_base::net::rate_limits::Limit;
+use muster_identity::token_exchange::TOKEN_EXCHANGE_GRANT;
+use muster_login::provider::jobs::ExchangeError;
 use muster_login::provider::{TokenError, TokenRequest};
 use serde_json::json;
 use tokio::time::Instant;
@@ -20,11 +22,56 @@ const RETRY_AFTER_SECONDS: u64 = 1;
 
 /// `/token`.
 pub(super) async fn issue(request: ProviderRequest) -> HttpResponse {
+    if request.form.get("grant_type") == TOKEN_EXCHANGE_GRANT {
+        return Box::pin(exchange(&request)).await;
+    }
     authenticated(&request, async |parameters| {
         let tokens = request.provider().issue_tokens(parameters).await?;
         Ok(uncached_response(StatusCode::OK).json(tokens))
     })
     .await
+}
+
+/// A job has no client. Its token takes the place of a client's secret, so wrong ones are rate limited
+/// and audited.
+async fn exchange(request: &ProviderRequest) -> HttpResponse {
+    let job = format!("job of connector:{}", request.form.get("connector_id"));
+    let attempt = match request.check_secret_limit(&job) {
+        Ok(attempt) => attempt,
+        Err(seconds) => return too_many(seconds),
+    };
+    let origin = request.origin();
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let parameters =
+        TokenRequest { authorization: None, form: &request.form, origin: &origin, deadline };
+
+    let error = match request.provider().exchange_token(parameters).await {
+        Ok(token) => {
+            attempt.succeeded();
+            return uncached_response(StatusCode::OK).json(token);
+        }
+        Err(error) => error,
+    };
+    let (status, name) = match &error {
+        ExchangeError::Token(error) => {
+            attempt.not_checked();
+            return error_response(*error, None);
+        }
+        ExchangeError::NoKeys(_) => {
+            attempt.not_checked();
+            request.note_failed_login(request.form.get("connector_id"));
+            (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable")
+        }
+        ExchangeError::InvalidTarget(_) => {
+            attempt.succeeded();
+            (StatusCode::BAD_REQUEST, "invalid_target")
+        }
+        ExchangeError::Refused(_) => {
+            request.audit_refusal(format!("{job}: {error}"), "JOB_TOKEN_REFUSED");
+            (StatusCode::BAD_REQUEST, "invalid_request")
+        }
+    };
+    uncached_response(status).json(json!({"error": name, "error_description": error.to_string()}))
 }
 
 /// `/token/revoke`.

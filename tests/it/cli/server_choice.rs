@@ -52,6 +52,7 @@ fn arguments(name: &str, command: &Command) -> String {
         "auth revoke" => "--user user:a",
         "auth session revoke" => "--user a",
         "backup run" => "--to backups",
+        "fleet access" => "--all",
         "fleet ca announce" => "--public",
         "fleet label" => "a k=v",
         "fleet maintenance start" => "m a --for 1h",

@@ -7,6 +7,7 @@ mod connector_check;
 mod connector_states;
 mod ended_access;
 mod external_login;
+mod job_connector;
 mod ldap_connector;
 mod ldap_directory;
 mod login;

@@ -8,6 +8,7 @@ mod confirmation;
 mod convergence;
 mod doctor;
 mod enroll;
+mod expiring;
 mod locks;
 mod new_ca;
 mod plans;

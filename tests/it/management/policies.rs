@@ -61,6 +61,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         principals:  group:data
         roles:       debugger, repoReader
         on:          cluster
+        ends:        never
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
@@ -73,6 +74,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         principals:  group:data
         roles:       debugger, repoReader
         on:          cluster
+        ends:        never
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
@@ -83,34 +85,46 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         policy readers is unchanged
         2| server: SERVER (context test)
         $ fleet policy list
-        NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT
-        readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0
+        NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT  ENDS
+        readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0      never
         $ fleet access group:data
         principal: group:data
 
         ROLES                 ON       POLICY   THROUGH     IN
         debugger, repoReader  cluster  readers  group:data  2 clusters: a, plain (1 not managed)
 
-        Roles that were bound in a cluster itself are not listed.
+        REPORTED ROLE  ON       CLUSTER  BOUND TO    GIVEN BY
+        debugger       cluster  a        group:data  person, also policy readers
+        repoReader     cluster  a        group:data  policy readers
+        The oldest of the clusters' reports was read 2s ago.
+        the report is incomplete for 1 of 3 cluster(s): muster fleet access --all names them
         $ fleet access group:data --cluster b
         principal: group:data
 
         no policy grants a role
 
-        Roles that were bound in a cluster itself are not listed.
+        no cluster reports a role
+        The oldest of the clusters' reports was read 3s ago.
         $ fleet access ann@x.example
         principal: user:ann@x.example
         groups:    not known, so policies for the user's groups are not listed
 
         no policy grants a role
 
-        Roles that were bound in a cluster itself are not listed.
+        REPORTED ROLE   ON               CLUSTER  BOUND TO         GIVEN BY
+        projectCreator  cluster          a        allClusterUsers  person
+        projectWriter   project default  a        allClusterUsers  person
+        projectCreator  cluster          b        allClusterUsers  person
+        projectWriter   project default  b        allClusterUsers  person
+        The oldest of the clusters' reports was read 3s ago.
+        the report is incomplete for 1 of 3 cluster(s): muster fleet access --all names them
         $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
         plan: change the policy readers
         selector:    team=data -> team=web
         principals:  group:data
         roles:       debugger, repoReader -> projectViewer
         on:          cluster -> project lab
+        ends:        never
         description: -
         grants in:   1 cluster: b
         ends in:     2 clusters: a, plain (1 not managed)
@@ -126,6 +140,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         principals:  group:data
         roles:       projectViewer
         on:          project lab
+        ends:        never
         description: -
         ends in:     1 cluster: b
         * Policy readers withdraws projectViewer on project lab from group:data in 1 cluster: b

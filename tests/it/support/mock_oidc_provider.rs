@@ -121,6 +121,14 @@ impl MockOidcProvider {
         let response = match path {
             "/.well-known/openid-configuration" => Ok(self.discovery_document()),
             "/keys" => Ok(json!({"keys": [self.public_key()]})),
+            // As the runner of GitHub Actions gives a job its token.
+            _ if path.starts_with("/job?") => {
+                let claims = self.state.lock().unwrap().claims.clone();
+                let url = Url::parse(&format!("{}{path}", self.issuer)).unwrap();
+                let audience =
+                    url.query_pairs().into_owned().collect::<Parameters>().remove("audience");
+                Ok(json!({"value": self.sign(&merge(claims, &json!({"aud": audience})))}))
+            }
             "/info" => Ok(self.state.lock().unwrap().userinfo.clone()),
             "/token" => {
                 let form = form_urlencoded::parse(&body).into_owned().collect();
@@ -163,7 +171,7 @@ impl MockOidcProvider {
         merge(document, &state.discovery_fields)
     }
 
-    fn public_key(&self) -> Value {
+    pub(crate) fn public_key(&self) -> Value {
         // Uncompressed point: 4, x, y.
         let point = self.key.public_key().as_ref();
         let part = |range| BASE64_URL_SAFE_NO_PAD.encode(&point[range]);
@@ -214,10 +222,13 @@ impl MockOidcProvider {
         Some(merge(tokens, &state.token_fields))
     }
 
-    fn sign(&self, claims: &Value) -> String {
+    pub(crate) fn sign(&self, claims: &Value) -> String {
+        self.sign_as(&json!({"alg": "ES256", "typ": "JWT", "kid": "1"}), claims)
+    }
+
+    pub(crate) fn sign_as(&self, header: &Value, claims: &Value) -> String {
         let part = |value: &Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
-        let head = json!({"alg": "ES256", "typ": "JWT", "kid": "1"});
-        let text = format!("{}.{}", part(&head), part(claims));
+        let text = format!("{}.{}", part(header), part(claims));
         let signature = self.key.sign(&SystemRandom::new(), text.as_bytes()).unwrap();
         format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
     }

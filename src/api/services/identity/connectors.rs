@@ -13,6 +13,8 @@ use muster_pachyderm::identity_v2::{
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
+use muster_state::identity::connectors::is_for_jobs;
+use muster_state::level::Feature;
 use muster_views::directory::STOPS_FOLLOWING;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -34,6 +36,7 @@ impl IdentityService {
         let given = given.ok_or_else(|| required("CreateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Create")?;
         let checked = self.validate(given)?;
+        require_support(&state, &checked)?;
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, CreateConnector { connector }).await?;
         Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&state, &checked)))
@@ -62,6 +65,8 @@ impl IdentityService {
                 return Err(wrong);
             }
         };
+
+        require_support(&state, &checked)?;
 
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, UpdateConnector { connector }).await?;
@@ -179,10 +184,21 @@ impl IdentityService {
     }
 }
 
+/// An older replica would offer a connector for jobs on its sign-in page, and would let other connectors
+/// assert the addresses of jobs.
+fn require_support(state: &State, checked: &CheckedConnector) -> Result<(), Status> {
+    if is_for_jobs(&checked.record) && !state.has(Feature::ExpiringAccess) {
+        return Err(Status::failed_precondition(
+            "the type job needs feature level 6: upgrade all replicas",
+        ));
+    }
+    Ok(())
+}
+
 /// Warnings for the administrator about a connector and its combination with others.
 pub(super) fn warnings(state: &State, checked: &CheckedConnector) -> Vec<String> {
     let id = &checked.record.id;
-    let has_others = state.identity().connectors().iter().any(|other| other.id != *id);
+    let has_others = state.identity().connectors().for_people().any(|other| other.id != *id);
     let warnings = checked.warnings(issuer(state), has_others).into_iter();
     warnings.map(|warning| format!("connector {id}: {warning}")).collect()
 }

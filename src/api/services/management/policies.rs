@@ -14,6 +14,7 @@ use muster_replica::{Call, CallError, Command};
 use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State};
+use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
@@ -37,7 +38,7 @@ pub(super) async fn set(
 }
 
 pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAccessPolicy, Status> {
-    let AccessPolicy { name, selector, principals, roles, project, description, take_over } =
+    let AccessPolicy { name, selector, principals, roles, project, description, take_over, end } =
         request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
     if take_over && !state.has(Feature::PolicyTakeover) {
         return Err(Status::failed_precondition(
@@ -45,12 +46,36 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
         ));
     }
 
-    let policy =
-        log::AccessPolicy { name, selector, principals, roles, project, description, take_over };
+    let end_us = end.map_or(Ok(0), |end| end_time(state, end))?;
+    let policy = log::AccessPolicy {
+        name,
+        selector,
+        principals,
+        roles,
+        project,
+        description,
+        take_over,
+        end_us,
+    };
     Ok(SetAccessPolicy {
         policy: Some(policy),
         keep_newer: request.keep_newer && state.has(Feature::KeptPolicies),
     })
+}
+
+fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
+    if !state.has(Feature::ExpiringAccess) {
+        return Err(Status::failed_precondition(
+            "a policy with an end needs feature level 6: upgrade all replicas",
+        ));
+    }
+    // The time 0 would stand for a policy without an end.
+    match u64::try_from(end.seconds) {
+        Ok(seconds) if seconds > 0 && muster_text::format_time(end.seconds, 0).is_some() => {
+            Ok(LogTime::NEVER.plus_seconds(seconds).0)
+        }
+        Ok(_) | Err(_) => Err(Status::invalid_argument("the end must be between 1970 and 9999")),
+    }
 }
 
 pub(super) fn removal(state: &State, request: RemovePolicyRequest) -> RemoveAccessPolicy {
@@ -120,7 +145,12 @@ async fn plan(
         let mut added = ClusterSample::default();
         let mut removed = ClusterSample::default();
         let mut updated = ClusterSample::default();
+        let mut old_agents = ClusterSample::default();
         for (id, cluster) in view.members() {
+            let ends_here = new.is_some_and(|it| it.definition.end_us > 0 && it.selects(cluster));
+            if ends_here && view.report(id).is_some_and(is_from_old_agent) {
+                view.add_to(&mut old_agents, id);
+            }
             match [old, new].map(|policy| policy.is_some_and(|it| it.selects(cluster))) {
                 [false, true] => view.add_to(&mut added, id),
                 [true, false] => view.add_to(&mut removed, id),
@@ -138,10 +168,16 @@ async fn plan(
             added: Some(added),
             removed: Some(removed),
             updated: Some(updated),
+            old_agents: Some(old_agents),
             effects: Some(run.effects()),
         })
     };
     service.admission.dry_run(call, &state, compare).await
+}
+
+/// The release that has brought reports on access has also brought the ends of policies.
+fn is_from_old_agent(report: &log::SyncReport) -> bool {
+    report.observation.as_ref().is_none_or(|observation| observation.access.is_none())
 }
 
 pub(super) fn list(

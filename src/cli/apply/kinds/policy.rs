@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{AccessPolicy, ListPoliciesRequest, RemovePolicyRequest, SetPolicyRequest};
 use muster_state::limits;
+use muster_views::fleet::rfc3339;
+use muster_views::management::old_agents_text;
+use prost_types::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -13,6 +16,8 @@ use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
 use crate::apply::request::Request;
 use crate::client::connect::Server;
+use crate::fleet::maintenance_times::Time;
+use crate::fleet::policy::{NO_ENDS, loses_end};
 
 /// Roles that agents keep in force in the selected clusters.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -32,6 +37,10 @@ pub(in crate::apply) struct Policy {
     /// The roles also end with the policy where they were given by hand before.
     #[serde(default, skip_serializing_if = "is_default")]
     take_over: bool,
+    /// When the policy ends by itself, in RFC 3339, such as `2030-01-31T18:00:00Z`. Afterwards the entry
+    /// has no effect.
+    #[serde(default, skip_serializing_if = "is_default")]
+    until: String,
 }
 
 impl Kind for Policy {
@@ -53,9 +62,10 @@ impl Kind for Policy {
     }
 
     fn exported(stored: &AccessPolicy) -> Policy {
-        let AccessPolicy { selector, principals, roles, project, description, take_over, .. } =
-            stored.clone();
-        Policy { description, selector, principals, roles, project, take_over }
+        let AccessPolicy {
+            selector, principals, roles, project, description, take_over, end, ..
+        } = stored.clone();
+        Policy { description, selector, principals, roles, project, take_over, until: rfc3339(end) }
     }
 
     async fn plan(
@@ -63,9 +73,11 @@ impl Kind for Policy {
         context: &Context<'_>,
         target: Target<'_, AccessPolicy>,
     ) -> Result<Outcome, Problem> {
-        let Policy { description, selector, principals, roles, project, take_over } = self.clone();
+        let Policy { description, selector, principals, roles, project, take_over, until } =
+            self.clone();
         let name = target.name.to_owned();
-        let policy = Some(AccessPolicy {
+        let end = parse_end(&until)?;
+        let policy = AccessPolicy {
             name,
             selector,
             principals,
@@ -73,15 +85,26 @@ impl Kind for Policy {
             project,
             description,
             take_over,
-        });
+            end,
+        };
 
-        let check = SetPolicyRequest { policy: policy.clone(), dry_run: true, keep_newer: false };
+        let check =
+            SetPolicyRequest { policy: Some(policy.clone()), dry_run: true, keep_newer: false };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
-        let old = target.stored.map(Policy::exported);
-        let new = Policy::exported(&plan.current.unwrap_or_default());
+        if loses_end(&policy, &plan) {
+            return Err(Problem::new("until", NO_ENDS));
+        }
+        if plan.current.is_none() && target.stored.is_none() {
+            return Ok(Outcome::Skip(format!("it has ended at {}", rfc3339(end))));
+        }
 
-        let request = SetPolicyRequest { policy, dry_run: false, keep_newer: false };
-        let change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
+        let old = target.stored.map(Policy::exported);
+        let new = Policy::exported(plan.current.as_ref().unwrap_or(&policy));
+        let request = SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false };
+        let mut change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
+        if !change.fields.is_empty() {
+            change.notes.extend(old_agents_text(&plan));
+        }
         Ok(Outcome::Change(change))
     }
 
@@ -93,5 +116,19 @@ impl Kind for Policy {
         let request =
             RemovePolicyRequest { name: name.to_owned(), dry_run: false, keep_newer: false };
         Ok(Some(Outcome::Change(Change::new(Request::RemovePolicy(request)))))
+    }
+}
+
+/// A duration would begin again with each `apply`, and a time without an offset depends on the machine.
+fn parse_end(text: &str) -> Result<Option<Timestamp>, Problem> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match Time::parse(text) {
+        Ok(Time::Absolute(time)) => Ok(Some(Timestamp { nanos: 0, ..time })),
+        Ok(Time::Local(_)) | Err(_) => Err(Problem::new(
+            "until",
+            "it must be a time with an offset, such as 2030-01-31T18:00:00Z",
+        )),
     }
 }

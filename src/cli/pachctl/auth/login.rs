@@ -157,7 +157,7 @@ async fn wait_for_login(server: &Server, request: AuthenticateRequest) -> Result
     }
 }
 
-async fn start_login(server: &Server) -> Result<GetOidcLoginResponse, Failure> {
+pub(crate) async fn start_login(server: &Server) -> Result<GetOidcLoginResponse, Failure> {
     let login = server.call(server.auth().get_oidc_login(GetOidcLoginRequest {})).await;
     login.map_err(|status| {
         Failure::pachctl(NO_PROVIDER)
@@ -173,7 +173,7 @@ fn read_id_token() -> Result<String, Failure> {
     id_token.ok_or_else(|| Failure::pachctl("could not read id token: EOF"))
 }
 
-async fn authenticate(server: &Server, id_token: String) -> Result<String, Failure> {
+pub(crate) async fn authenticate(server: &Server, id_token: String) -> Result<String, Failure> {
     let request = AuthenticateRequest { id_token, ..Default::default() };
     let response = server.call(server.auth().authenticate(request)).await;
     response.map(|it| it.pach_token).map_err(|status| {

@@ -4,6 +4,7 @@ mod check;
 mod claims;
 mod modifications;
 mod provider;
+mod second_factor;
 
 use async_trait::async_trait;
 use muster_base::net::http_client::HttpError;
@@ -13,6 +14,7 @@ use url::Url;
 
 use self::claims::ClaimMapping;
 use self::provider::{create_relying_party, invalid_url, optional_url};
+use self::second_factor::SecondFactor;
 use super::config_object::{ConfigObject, check_required};
 use super::error::{ConnectorConfigError, ConnectorError};
 use super::interface::{CheckRequest, IdentitySource, LoginMethod, RedirectConnector};
@@ -42,6 +44,7 @@ struct OidcConnector {
     /// Allowed values of Google's claim `hd`; empty for any.
     hosted_domains: Vec<String>,
     acr_values: String,
+    second_factor: SecondFactor,
     claim_mapping: ClaimMapping,
 }
 
@@ -54,6 +57,11 @@ pub(super) fn create(
         scopes = vec!["profile".to_owned(), "email".to_owned()];
     }
     let asks_for_email = scopes.iter().any(|scope| scope == "email");
+    let second_factor = SecondFactor::new(config)?;
+    let mut acr_values = config.strings("acrValues")?;
+    if acr_values.is_empty() {
+        acr_values.clone_from(&second_factor.classes);
+    }
 
     let oidc = OidcConnector {
         relying_party: create_relying_party(config, options)?,
@@ -74,7 +82,8 @@ pub(super) fn create(
             .unwrap_or_else(|| "consent".to_owned()),
         forwards_offline_access: config.boolean("forwardOfflineAccess")?.unwrap_or(true),
         hosted_domains: config.strings("hostedDomains")?,
-        acr_values: config.strings("acrValues")?.join(" "),
+        acr_values: acr_values.join(" "),
+        second_factor,
         claim_mapping: ClaimMapping::new(config, asks_for_email)?,
     };
     check_required("clientID", &oidc.client_config.client_id)?;
@@ -211,6 +220,7 @@ impl RedirectConnector for OidcConnector {
             .map_err(connector_error)?;
 
         self.check_hosted_domain(&account)?;
+        self.second_factor.check(&account.claims)?;
         let data = connector_data(&account, None, response.requirements);
         Ok(ConnectorIdentity {
             connector_data: data,
@@ -305,7 +315,7 @@ fn authorization_error(code: &str) -> ConnectorError {
     }
 }
 
-fn connector_error(error: OidcError) -> ConnectorError {
+pub(super) fn connector_error(error: OidcError) -> ConnectorError {
     tracing::warn!(%error, "request to the identity provider failed");
     match error {
         OidcError::RequestFailed(error @ HttpError::UntrustedCertificate(_)) => {

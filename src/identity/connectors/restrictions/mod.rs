@@ -14,6 +14,7 @@ use super::ConnectorIdentity;
 use super::config_object::ConfigObject;
 use super::directory::Standing;
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::job::is_job_address;
 
 /// Setting with the prefix of groups that no other connector may assert.
 const GROUP_PREFIX: &str = "groupPrefix";
@@ -117,6 +118,9 @@ impl Restrictions {
         &self,
         mut identity: ConnectorIdentity,
     ) -> Result<ConnectorIdentity, ConnectorError> {
+        if is_job_address(&identity.email) {
+            return Err(denied(&identity, "the domain of the e-mail address is reserved for jobs"));
+        }
         if !self.allows_email(&identity.email) {
             return Err(denied(
                 &identity,
@@ -132,7 +136,9 @@ impl Restrictions {
     /// Applies the restrictions to what a directory says between logins.
     pub(super) fn apply_to_standing(&self, standing: Standing) -> Standing {
         match standing {
-            Standing::Present { email, .. } if !self.allows_email(&email) => {
+            Standing::Present { email, .. }
+                if is_job_address(&email) || !self.allows_email(&email) =>
+            {
                 Standing::Absent(Absence::NoAllowedDomain)
             }
             Standing::Present { email, groups: Some(groups) } => {

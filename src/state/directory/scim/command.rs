@@ -120,6 +120,8 @@ fn store(
     });
     if command.kind() == ScimKind::Group {
         remember_names(&mut resource, content);
+    } else if state.has(Feature::DirectoryCoverage) {
+        state.follow_scim_rename(&command.connector_id, &resource, content);
     }
     if resource.content.as_ref() != Some(content) {
         resource.content = Some(content.clone());

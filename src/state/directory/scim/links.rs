@@ -1,7 +1,7 @@
 //! Links SCIM users to the accounts of their connector. A link outlasts a rename, because Entra ID
 //! renames a user in the request that deactivates it.
 
-use muster_log::{Absence, Account, Grant, ScimKind, ScimResource};
+use muster_log::{Absence, Account, Grant, ScimContent, ScimKind, ScimResource};
 use muster_text::case;
 
 use super::{ScimKey, ScimTable, content_of};
@@ -121,6 +121,37 @@ impl State {
         }
         for user_id in &user.accounts {
             self.set_scim_absence(connector, user_id, absence_of(user));
+        }
+    }
+
+    /// Lets administrators find a renamed user by the new name. It is only an alias, because SCIM does not
+    /// say which name the next login will have.
+    pub(super) fn follow_scim_rename(
+        &mut self,
+        connector: &str,
+        user: &ScimResource,
+        new: &ScimContent,
+    ) {
+        let old = content_of(user);
+        let mut new_names: Vec<&String> =
+            [&new.name].into_iter().chain(new.emails.first()).collect();
+        new_names.retain(|name| **name != old.name && !old.emails.contains(name));
+        new_names
+            .retain(|name| limits::check_text("name", name, limits::PRINCIPAL_BYTES_MAX).is_ok());
+        if new.is_inactive || new_names.is_empty() {
+            return;
+        }
+
+        for user_id in &user.accounts {
+            let key = AccountRef { connector, user_id };
+            let Some(mut account) = self.stored_account(key).cloned() else { continue };
+            for name in &new_names {
+                if !account.other_names.contains(name) {
+                    account.other_names.truncate(limits::ACCOUNT_NAMES_MAX - 1);
+                    account.other_names.push((*name).clone());
+                }
+            }
+            self.identity.sign_ins.accounts.set(account);
         }
     }
 

@@ -51,6 +51,7 @@ impl ScriptLine<'_> {
                     principals: items("for"),
                     roles: items("roles"),
                     project: self.text("project"),
+                    end_us: self.number("until").unwrap_or(0) * 1_000_000,
                     ..AccessPolicy::default()
                 }),
                 keep_newer: self.values.contains_key("keep"),
@@ -59,6 +60,7 @@ impl ScriptLine<'_> {
                 name: id,
                 keep_newer: self.values.contains_key("keep"),
             }),
+            "policies-end" => Kind::EndPolicies(muster_log::EndPolicies {}),
             "policies-confirm" => Kind::ConfirmPolicies(ConfirmPolicies {}),
             "rollback" => Kind::RecordRollback(muster_log::RecordRollback {
                 backup: id,

@@ -6,6 +6,7 @@ mod commands;
 mod delivery;
 mod enrollment;
 mod locks;
+mod policy_ends;
 mod random_locks;
 mod restores;
 mod rollbacks;

@@ -114,3 +114,17 @@ fn a_refusal_is_a_gap_until_the_next_accepted_request_and_so_is_a_long_silence()
     site.remove_due();
     assert_eq!(site.gaps(&scim), ["ProviderSilent: "]);
 }
+
+#[test]
+fn a_reported_leaver_does_not_pass_for_the_next_owner_of_the_address() {
+    let mut site = Site::new(level::NEWEST);
+    site.enter_without_muster("ann@x", &[]);
+    site.add_reported(|_| true);
+    site.find(vec![of_reported("ann@x", Absence::Disabled)]);
+    for _ in 0..2 {
+        assert_eq!(site.enter(Login::ldap("ann", "ann@x")), None);
+    }
+
+    site.run("user-unlock user:ann@x");
+    assert_eq!(site.gaps(&Protocol::Ldap), ["UnlockedLeavers: ann@x"]);
+}

@@ -255,3 +255,12 @@ fn turning_the_removal_off_is_recorded_once() {
     let records = site.state().audit().iter();
     assert_eq!(records.filter(|record| record.rpc == "StopFollowingDirectory").count(), 1);
 }
+
+#[test]
+fn a_mistyped_address_does_not_make_two_people_one() {
+    let (mut site, tokens) = Site::with_users(2);
+    site.move_entry("u0", "u1@x");
+    site.move_entry("u0", "u0@x");
+    site.run("user-lock user:u0@x");
+    assert!(site.groups_of(&tokens[1]).is_some());
+}

@@ -124,3 +124,13 @@ fn a_second_user_with_the_same_address_does_not_bring_a_leaver_back() {
     site.put_user(2, second);
     assert_eq!(site.enter(Login::ldap("u0", "u0@x")), None);
 }
+
+#[test]
+fn a_lock_finds_a_renamed_user_by_the_new_name() {
+    let (mut site, tokens) = Site::with_users(2);
+    site.put_user(1, active("u0@x"));
+    site.put_user(1, active("married@x"));
+    site.run("user-lock user:married@x");
+    assert_eq!(site.groups_of(&tokens[0]), None);
+    assert!(site.groups_of(&tokens[1]).is_some());
+}

@@ -173,6 +173,7 @@ impl Site {
         self.replica.state = backup;
         self.revoked.clear();
         self.run("restore-state");
+        self.replica.now = self.replica.now.max(self.state().time().0 / 1_000_000);
         self.run("confirm-restore");
     }
 

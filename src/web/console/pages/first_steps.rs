@@ -50,7 +50,9 @@ impl FirstSteps {
         if state.licensing().record().is_none() && state.enterprise().registration().is_none() {
             steps.push(LICENSE);
         }
-        if state.identity().connectors().is_empty() && !uses_other_provider(visit) {
+        if state.identity().connectors().for_people().next().is_none()
+            && !uses_other_provider(visit)
+        {
             steps.push(CONNECTOR);
         }
         if state.receivers().iter().next().is_none() {

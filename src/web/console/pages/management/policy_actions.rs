@@ -5,8 +5,11 @@ use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_views::management::policy_fields;
+use muster_text::{go_duration, parse_time};
+use muster_views::fleet::rfc3339;
+use muster_views::management::{old_agents_text, policy_fields};
 use prost::Message;
+use prost_types::Timestamp;
 use tonic::Status;
 
 use super::policies::{EDIT_PATH, PATH, find, policy_url};
@@ -20,8 +23,17 @@ use crate::console::text::{Tone, count, or_dash};
 use crate::console::visit::{Visit, url};
 
 /// The fields of the form, which the plan sends again.
-const FIELDS: [&str; 8] =
-    ["name", "scope", "selector", "principals", "roles", "project", "by_hand", "description"];
+const FIELDS: [&str; 9] = [
+    "name",
+    "scope",
+    "selector",
+    "principals",
+    "roles",
+    "project",
+    "by_hand",
+    "end",
+    "description",
+];
 const BY_HAND: [(&str, &str); 2] =
     [("stay", "They stay when the policy ends"), ("take-over", "The policy takes them over")];
 const SCOPES: [(&str, &str); 2] =
@@ -98,7 +110,28 @@ fn entered(visit: &Visit) -> AccessPolicy {
         project: text("project"),
         description: text("description"),
         take_over: text("by_hand") == "take-over",
+        end: entered_end(visit).unwrap_or_default(),
     }
+}
+
+fn entered_end(visit: &Visit) -> Result<Option<Timestamp>, Status> {
+    let text = visit.get("end").trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let now = visit.server.now().to_proto().unwrap_or_default().seconds;
+    let seconds = match (go_duration::parse(text), parse_time(text)) {
+        (Ok(duration), _) => now.saturating_add_unsigned(duration.as_secs()),
+        (Err(_), Some(time)) => time.unix_timestamp(),
+        (Err(_), None) => now,
+    };
+    if seconds <= now {
+        return Err(Status::invalid_argument(
+            "the end must be a duration such as 4h, or a future time such as 2030-01-31T18:00:00Z",
+        ));
+    }
+    Ok(Some(Timestamp { seconds, nanos: 0 }))
 }
 
 fn is_for_all(policy: &AccessPolicy) -> bool {
@@ -121,6 +154,10 @@ fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
         .hint("Roles of Pachyderm, such as repoReader, projectViewer.");
     let project = Field::new("project", "Project", &policy.project)
         .hint("Leave it empty to bind the roles on the whole cluster.");
+    let typed_end = visit.get("end");
+    let end = if typed_end.is_empty() { rfc3339(policy.end) } else { typed_end.to_owned() };
+    let end = Field::new("end", "End", &end)
+        .hint("Such as 4h or 2030-01-31T18:00:00Z. Leave it empty for a policy without an end.");
 
     Form::new(visit, &title, command(policy), &back(visit))
         .effect(
@@ -136,6 +173,7 @@ fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
         .field(principals.multiline().required())
         .field(roles.required())
         .field(project)
+        .field(end)
         .field(
             Field::new("by_hand", "Equal roles that were given by hand", by_hand).options(&BY_HAND),
         )
@@ -159,12 +197,13 @@ fn command(policy: &AccessPolicy) -> Command {
     command
         .flag("--role", &policy.roles.join(","))
         .flag("--project", &policy.project)
+        .flag("--until", &rfc3339(policy.end))
         .flag("--description", &policy.description)
         .argument(&policy.name)
 }
 
 fn entered_request(visit: &Visit) -> Result<SetPolicyRequest, Status> {
-    let policy = entered(visit);
+    let policy = AccessPolicy { end: entered_end(visit)?, ..entered(visit) };
     let is_empty = policy.selector.split(',').all(|term| term.trim().is_empty());
     if is_empty != (visit.get("scope") == "all") {
         return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
@@ -224,6 +263,10 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
     if !visit.get("confirmed").is_empty() {
         let text = "The policy or its clusters have changed meanwhile. Check this new plan.";
         page.banner(Tone::Warn, text.to_owned());
+    }
+
+    if let Some(text) = old_agents_text(plan) {
+        page.banner(Tone::Warn, format!("Note that {text}."));
     }
 
     let previous = plan.previous.as_ref().map(policy_fields);

@@ -1,0 +1,206 @@
+//! The connector for jobs, which present the token that their platform has given them. One connector is
+//! one identity, and all jobs that match it share that identity.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use muster_base::net::client_tls::ClientTlsOptions;
+use muster_base::runtime::clock::Clock;
+use muster_text::case;
+use serde_json::{Map, Value};
+
+use super::config_object::{ConfigObject, check_required};
+use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::interface::{CheckRequest, IdentitySource, LoginMethod};
+use super::oidc::connector_error;
+use super::rest::parse_url;
+use super::{CheckReport, ConnectorIdentity, ConnectorOptions, limits};
+use crate::oidc_client::{IssuerKeys, OidcError};
+
+/// Clusters know everybody by an address. No mail can have this domain (RFC 2606).
+pub const JOB_DOMAIN: &str = "jobs.muster.invalid";
+
+/// The claims that say whose job it is. Everybody on a platform can have a branch `main`, or an
+/// environment `production`.
+const NARROWING_CLAIMS: [&str; 13] = [
+    "sub",
+    "repository",
+    "repository_id",
+    "repository_owner",
+    "repository_owner_id",
+    "workflow_ref",
+    "enterprise_id",
+    "project_path",
+    "project_id",
+    "namespace_path",
+    "namespace_id",
+    "/kubernetes.io/namespace",
+    "/kubernetes.io/serviceaccount/uid",
+];
+
+const TOKEN_BYTES_MAX: usize = 16 << 10;
+
+pub(super) fn is_job_address(email: &str) -> bool {
+    email.trim().rsplit_once('@').is_some_and(|(_, domain)| case::is_same(domain, JOB_DOMAIN))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JobRefusal {
+    #[error("the token is invalid: {0}")]
+    InvalidToken(&'static str),
+    /// The signature is valid. The caller may learn `received`, which is in its own token.
+    #[error("the claim {claim} does not match: the token has {received}")]
+    Mismatch { claim: String, received: String },
+    #[error(transparent)]
+    Failed(#[from] ConnectorError),
+}
+
+struct RequiredClaim {
+    /// A name that begins with `/` is a JSON pointer.
+    name: String,
+    /// The claim must be one of them, or contain one if it is a list.
+    values: Vec<String>,
+}
+
+pub struct JobConnector {
+    keys: IssuerKeys,
+    /// `iss` and `aud` come first.
+    required: Vec<RequiredClaim>,
+    groups: Vec<String>,
+    clock: Arc<dyn Clock>,
+}
+
+pub(super) fn create(
+    config: &mut ConfigObject<'_>,
+    options: &ConnectorOptions,
+) -> Result<LoginMethod, ConnectorConfigError> {
+    let issuer = config.string("issuer")?;
+    let audience = config.string("audience")?;
+    check_required("issuer", &issuer)?;
+    check_required("audience", audience.trim())?;
+
+    let claims = required_claims(config.object("claims")?)?;
+    if !claims.iter().any(|claim| NARROWING_CLAIMS.contains(&claim.name.as_str())) {
+        return Err(invalid_setting(format!(
+            "claims would admit the jobs of strangers, unless it has one of {}",
+            NARROWING_CLAIMS.join(", ")
+        )));
+    }
+    let keys = issuer_keys(config, &issuer, options)?;
+    let mut required = Vec::from(
+        [("iss", issuer), ("aud", audience)]
+            .map(|(name, value)| RequiredClaim { name: name.to_owned(), values: vec![value] }),
+    );
+    required.extend(claims);
+
+    let groups = config.strings("groups")?;
+    let clock = Arc::clone(&options.clock);
+    Ok(LoginMethod::Token(Box::new(JobConnector { keys, required, groups, clock })))
+}
+
+fn required_claims(claims: ConfigObject<'_>) -> Result<Vec<RequiredClaim>, ConnectorConfigError> {
+    let mut required = Vec::new();
+    for (name, value) in claims.into_members() {
+        let values = texts(value);
+        // A template that lacks its variable must not widen the rule.
+        if values.is_empty() || values.iter().any(String::is_empty) {
+            return Err(invalid_setting(format!(
+                "claims.{name} must be a value or a list of values"
+            )));
+        }
+        if values.iter().any(|value| value.contains('*')) {
+            return Err(invalid_setting(format!(
+                "claims.{name} has a *, but values must match exactly"
+            )));
+        }
+        required.push(RequiredClaim { name: name.to_owned(), values });
+    }
+    Ok(required)
+}
+
+fn issuer_keys(
+    config: &mut ConfigObject<'_>,
+    issuer: &str,
+    options: &ConnectorOptions,
+) -> Result<IssuerKeys, ConnectorConfigError> {
+    if let Some(given) = config.json("jwks")? {
+        return IssuerKeys::given(given).map_err(|error| invalid_setting(format!("jwks: {error}")));
+    }
+
+    let keys_url = config.string("jwksURL")?;
+    let (key, url) = if keys_url.is_empty() { ("issuer", issuer) } else { ("jwksURL", &*keys_url) };
+    if parse_url(url).is_none() {
+        return Err(invalid_setting(format!("{key} must be a URL, unless jwks has the keys")));
+    }
+    let trust = ClientTlsOptions::with_roots(&config.root_cas(&options.roots)?);
+    IssuerKeys::fetched(issuer, parse_url(&keys_url), &trust).map_err(invalid_setting)
+}
+
+/// Platforms send IDs and switches as texts, but YAML makes numbers and booleans of them.
+fn texts(value: &Value) -> Vec<String> {
+    match value {
+        Value::String(text) => vec![text.clone()],
+        // The numbers of a protobuf message have a fraction.
+        Value::Number(_) | Value::Bool(_) => {
+            vec![value.to_string().trim_end_matches(".0").to_owned()]
+        }
+        Value::Array(values) => values.iter().flat_map(texts).collect(),
+        Value::Null | Value::Object(_) => Vec::new(),
+    }
+}
+
+impl JobConnector {
+    /// The identity of the job that has this token. `id` is that of the connector.
+    pub async fn identify(&self, id: &str, token: &str) -> Result<ConnectorIdentity, JobRefusal> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(JobRefusal::InvalidToken("it is longer than 16 KiB"));
+        }
+        let claims = match self.keys.verify(token, self.clock.now()).await {
+            Ok(claims) => claims,
+            Err(OidcError::InvalidToken(reason)) => return Err(JobRefusal::InvalidToken(reason)),
+            Err(error) => return Err(connector_error(error).into()),
+        };
+        let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default().to_owned();
+        self.check_claims(claims)?;
+
+        tracing::info!(connector = id, subject, "a job has presented its token");
+        Ok(limits::fit(ConnectorIdentity {
+            user_id: id.to_owned(),
+            username: id.to_owned(),
+            preferred_username: String::new(),
+            other_names: Vec::new(),
+            email: format!("{id}@{JOB_DOMAIN}"),
+            email_verified: true,
+            groups: self.groups.clone(),
+            connector_data: None,
+            authenticated_at: None,
+            password_changed_us: 0,
+            has_groups_overage: false,
+        })?)
+    }
+
+    fn check_claims(&self, claims: Map<String, Value>) -> Result<(), JobRefusal> {
+        let claims = Value::Object(claims);
+        for RequiredClaim { name, values } in &self.required {
+            let claim = if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) };
+            if !claim.map(texts).unwrap_or_default().iter().any(|value| values.contains(value)) {
+                let received = claim.map_or_else(|| "no such claim".to_owned(), Value::to_string);
+                return Err(JobRefusal::Mismatch { claim: name.clone(), received });
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl IdentitySource for JobConnector {
+    fn has_groups(&self) -> bool {
+        true
+    }
+
+    async fn check(&self, _: CheckRequest<'_>) -> CheckReport {
+        let mut report = CheckReport::default();
+        report.record("get the issuer's keys", self.keys.check().await.map_err(connector_error));
+        report
+    }
+}
