@@ -145,8 +145,7 @@ impl State {
         reported: &Reported,
         now: LogTime,
     ) -> BTreeSet<String> {
-        let followed =
-            self.accounts_at(connector).filter(|it| !it.is_reported && self.keeps_access(it));
+        let followed = self.accounts_at(connector).filter(|it| self.keeps_access(it));
         let mut memberships = BTreeSet::new();
         for email in followed.flat_map(held_addresses).map(|address| &address.email) {
             // The revision of a user is the time of the last change.

@@ -111,6 +111,7 @@ impl State {
             for address in held_addresses(&account) {
                 let name = format!("{USER_PREFIX}{}", address.email);
                 self.sign_out_of_clusters(&name, self.time, "the directory has taken a group");
+                self.publish_cluster_groups(&name, &account.groups);
             }
             self.identity.sign_ins.accounts.set(account);
             return;

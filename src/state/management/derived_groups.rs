@@ -108,6 +108,18 @@ impl State {
         self.management.users.set(KnownUser { groups, groups_seen_us: account.claimed_us, ..user });
     }
 
+    /// For a user who has no login, and whose tokens have just ended.
+    pub(crate) fn publish_cluster_groups(&mut self, name: &str, groups: &[String]) {
+        let user = KnownUser {
+            groups: sorted_distinct(groups),
+            groups_seen_us: self.time.0,
+            revision: self.management.next_revision(self.time),
+            is_first_login: false,
+            ..self.management.users.get_or_new(name)
+        };
+        self.management.users.set(user);
+    }
+
     /// `name` is an earlier address or another spelling of the account, and loses the groups that
     /// the account lacks. Such a name never gains a group, because its tokens must not get new
     /// roles.

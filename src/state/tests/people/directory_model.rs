@@ -175,7 +175,7 @@ impl Company {
         (groups.collect(), locked.collect())
     }
 
-    fn check_agreement(&self) {
+    fn check_agreement(&self, seed: u64) {
         let gaps = self.site.gaps(&Protocol::Ldap).concat();
         for (at, token) in &self.tokens {
             let email = &self.first[*at].email;
@@ -185,10 +185,10 @@ impl Company {
             }
             // The lag of the directory itself delays a removal.
             let entry = self.entry(email).unwrap();
-            assert_eq!(entry.absence, Absence::None, "{entry:?}");
+            assert_eq!(entry.absence, Absence::None, "seed {seed}: {entry:?}");
             assert!(
                 groups.iter().all(|group| entry.groups.contains(group)),
-                "{groups:?} {entry:?}"
+                "seed {seed}: {groups:?} {entry:?}"
             );
         }
     }
@@ -198,16 +198,15 @@ impl Company {
 fn access_agrees_with_an_ok_directory_and_a_lagging_server_changes_none() {
     let mut doubting_rounds = 0;
     for seed in 0..60 {
-        eprintln!("seed {seed}");
         let mut company = Company::new(seed);
         for _ in 0..40 {
             company.step();
             let before = company.access();
             company.round();
             if company.is_first_down {
-                assert_eq!(company.access(), before);
+                assert_eq!(company.access(), before, "seed {seed}");
             }
-            company.check_agreement();
+            company.check_agreement(seed);
             doubting_rounds += usize::from(!company.is_ok);
         }
     }
