@@ -102,6 +102,8 @@ pub enum Feature {
     DirectoryCoverage,
     /// A policy can have an end, and jobs sign in with the tokens of their platforms.
     ExpiringAccess,
+    /// The logins of a deleted client or connector end in batches.
+    OrphanedLogins,
 }
 
 impl Feature {
@@ -147,7 +149,8 @@ impl Feature {
             | Self::SuspendedTokens
             | Self::AccessReports
             | Self::DirectoryCoverage
-            | Self::ExpiringAccess => 6,
+            | Self::ExpiringAccess
+            | Self::OrphanedLogins => 6,
         }
     }
 }

@@ -394,6 +394,9 @@ pub const ACCOUNTS_BYTES_MAX: usize = 64 << 20;
 pub const ACCOUNT_NAMES_MAX: usize = 8;
 /// Accounts whose access one log entry ends.
 pub const FORGOTTEN_ACCOUNTS_MAX: usize = 100;
+/// Sessions, refresh tokens and codes of deleted clients and connectors, of each of which one log entry
+/// ends this many.
+pub const ORPHANS_PER_ENTRY_MAX: usize = 64;
 /// The default lifetime of a user's token in pachd.
 pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
 

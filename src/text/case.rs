@@ -11,6 +11,9 @@ fn folded(name: &str) -> impl Iterator<Item = char> {
 
 /// A text that is equal for all spellings of a name. It is stored, so it must not change.
 pub fn fold(name: &str) -> String {
+    if name.is_ascii() {
+        return name.to_ascii_lowercase();
+    }
     folded(name).collect()
 }
 

@@ -188,6 +188,10 @@ async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
     if server.reader.local().identity().has_expired(server.now()) {
         server.proposer().execute(own_call(Internal::AuthServer), ForgetGrants::default()).await?;
     }
+    // Their access tokens work until their batch has ended, so the batches follow each other at once.
+    while server.reader.local().has_orphaned_logins() {
+        server.proposer().execute(own_call(Internal::AuthServer), ForgetGrants::default()).await?;
+    }
     Ok(())
 }
 

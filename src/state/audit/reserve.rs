@@ -24,8 +24,23 @@ pub(super) struct Reserve {
 #[derive(Clone, Debug, Default)]
 struct PrincipalKind {
     records: usize,
-    /// For each principal, its number of records and its oldest one, which decides between equals.
-    ranks: OrdSet<(usize, Reverse<u64>)>,
+    /// One for each principal of this kind.
+    shares: OrdSet<Share>,
+}
+
+/// What one principal has in the reserve. The greatest share loses a record first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Share {
+    records: usize,
+    /// The sequence number of the oldest record. Of two equal shares, the older one is the greater.
+    oldest: Reverse<u64>,
+}
+
+impl Share {
+    fn of(sequences: &Vector<u64>) -> Option<Share> {
+        let oldest = *sequences.front()?;
+        Some(Share { records: sequences.len(), oldest: Reverse(oldest) })
+    }
 }
 
 impl Reserve {
@@ -40,7 +55,9 @@ impl Reserve {
 
     /// Adds a record that is newer than all others.
     pub(super) fn insert(&mut self, record: Arc<AuditRecord>) {
-        self.change(&record.principal, |numbers| numbers.push_back(record.sequence));
+        let mut sequences = self.take_sequences(&record.principal);
+        sequences.push_back(record.sequence);
+        self.put_sequences(&record.principal, sequences);
         self.records.insert(record.sequence, record);
     }
 
@@ -48,35 +65,55 @@ impl Reserve {
     /// can add.
     pub(super) fn trim(&mut self, records_max: usize, is_expired: impl Fn(&AuditRecord) -> bool) {
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
-            let expired = self.records.get_min().filter(|(_, oldest)| is_expired(oldest));
-            let kind = self.by_kind.values().max_by_key(|kind| kind.records);
-            let largest = if self.len() > records_max {
-                kind.and_then(|it| it.ranks.get_max())
+            let Some(oldest) = self.records.values().next() else { return };
+            if is_expired(oldest) {
+                self.remove(oldest.sequence);
+            } else if self.len() > records_max
+                && let Some(Reverse(sequence)) = self.greatest_share().map(|share| share.oldest)
+            {
+                self.remove(sequence);
             } else {
-                None
-            };
-            let sequence = expired.map(|(it, _)| *it).or(largest.map(|(_, oldest)| oldest.0));
-            let Some(record) = sequence.and_then(|it| self.records.remove(&it)) else { return };
-            self.change(&record.principal, |numbers| {
-                numbers.pop_front();
-            });
+                return;
+            }
         }
     }
 
-    fn change(&mut self, principal: &str, change: impl FnOnce(&mut Vector<u64>)) {
-        let rank = |numbers: &Vector<u64>| Some((numbers.len(), Reverse(*numbers.front()?)));
-        let mut numbers = self.by_principal.remove(principal).unwrap_or_default();
-        let prefix = principal.split(':').next().unwrap_or_default();
-        let kind = self.by_kind.entry(prefix.to_owned()).or_default();
-        if let Some(old) = rank(&numbers) {
-            kind.ranks.remove(&old);
+    /// The greatest share within the kind of principal that has the most records.
+    fn greatest_share(&self) -> Option<&Share> {
+        let kind = self.by_kind.values().max_by_key(|kind| kind.records)?;
+        kind.shares.get_max()
+    }
+
+    /// Deletes a record, which must be the oldest one of its principal.
+    fn remove(&mut self, sequence: u64) {
+        let Some(record) = self.records.remove(&sequence) else { return };
+        let mut sequences = self.take_sequences(&record.principal);
+        sequences.pop_front();
+        self.put_sequences(&record.principal, sequences);
+    }
+
+    /// Takes a principal out of both indexes, and returns the sequence numbers of its records.
+    fn take_sequences(&mut self, principal: &str) -> Vector<u64> {
+        let sequences = self.by_principal.remove(principal).unwrap_or_default();
+        if let Some(share) = Share::of(&sequences) {
+            let kind = self.kind_of(principal);
+            kind.records -= share.records;
+            kind.shares.remove(&share);
         }
-        kind.records -= numbers.len();
-        change(&mut numbers);
-        kind.records += numbers.len();
-        if let Some(new) = rank(&numbers) {
-            kind.ranks.insert(new);
-            self.by_principal.insert(principal.to_owned(), numbers);
-        }
+        sequences
+    }
+
+    /// Puts a principal back into both indexes, unless it has no records.
+    fn put_sequences(&mut self, principal: &str, sequences: Vector<u64>) {
+        let Some(share) = Share::of(&sequences) else { return };
+        let kind = self.kind_of(principal);
+        kind.records += share.records;
+        kind.shares.insert(share);
+        self.by_principal.insert(principal.to_owned(), sequences);
+    }
+
+    fn kind_of(&mut self, principal: &str) -> &mut PrincipalKind {
+        let prefix = principal.split_once(':').map_or(principal, |(prefix, _)| prefix);
+        self.by_kind.entry(prefix.to_owned()).or_default()
     }
 }

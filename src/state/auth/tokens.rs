@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use muster_hooks::mutant;
 use muster_log::{Rejection, RejectionKind, TokensRemoved};
+use muster_text::case;
 
 use crate::auth::revocation_list::{RevocationList, RevokedToken};
 use crate::auth::subject_revocations::SubjectRevocations;
@@ -27,6 +28,8 @@ pub struct AuthTokens {
     by_expiry: OrdSet<(LogTime, Digest)>,
     /// The number of unrevoked tokens of each subject that has any.
     unrevoked_counts: OrdMap<Arc<str>, usize>,
+    /// The keys of `unrevoked_counts` that differ from their case-folded form, ordered by that form.
+    other_spellings: OrdSet<(String, Arc<str>)>,
     subject_revocations: SubjectRevocations,
     /// Revoked tokens that are deleted; none of them is in `by_digest`.
     revocation_list: RevocationList,
@@ -51,6 +54,12 @@ impl AuthToken {
     pub fn is_expired(&self, now: LogTime) -> bool {
         self.expires != LogTime::NEVER && self.expires < now && !mutant!(ExpiryIgnored)
     }
+}
+
+/// The key of a subject in `other_spellings`, if it has one.
+fn other_spelling(subject: &Arc<str>) -> Option<(String, Arc<str>)> {
+    let folded = case::fold(subject);
+    (folded != **subject).then(|| (folded, Arc::clone(subject)))
 }
 
 impl AuthTokens {
@@ -98,6 +107,15 @@ impl AuthTokens {
     /// The principals that have unrevoked tokens.
     pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
         self.unrevoked_counts.keys().map(AsRef::as_ref)
+    }
+
+    /// The spellings of a principal that have unrevoked tokens.
+    pub(crate) fn spellings(&self, principal: &str) -> Vec<&str> {
+        let folded = case::fold(principal);
+        let plain = self.unrevoked_counts.get_key_value(folded.as_str()).map(|(name, _)| name);
+        let others = self.other_spellings.range((folded.clone(), Arc::<str>::from(""))..);
+        let others = others.take_while(|(key, _)| *key == folded).map(|(_, name)| name);
+        plain.into_iter().chain(others).map(AsRef::as_ref).collect()
     }
 
     pub(crate) fn subject_revocations_len(&self) -> usize {
@@ -219,6 +237,7 @@ impl AuthTokens {
                 .map_or(0, |revocation| revocation.before_index);
             self.subject_revocations.revoke(subject, before, 1);
         } else {
+            self.other_spellings.extend(other_spelling(&subject));
             *self.unrevoked_counts.entry(subject).or_default() += 1;
         }
         self.by_digest.insert(digest, token);
@@ -275,15 +294,24 @@ impl AuthTokens {
         if let Some(count) = self.unrevoked_counts.get_mut(subject) {
             *count = count.saturating_sub(1);
             if *count == 0 {
-                self.unrevoked_counts.remove(subject);
+                self.remove_count(subject);
             }
         }
+    }
+
+    /// Returns the shared string of the subject, and the number of its unrevoked tokens.
+    fn remove_count(&mut self, subject: &str) -> Option<(Arc<str>, usize)> {
+        let (subject, count) = self.unrevoked_counts.remove_with_key(subject)?;
+        if let Some(key) = other_spelling(&subject) {
+            self.other_spellings.remove(&key);
+        }
+        Some((subject, count))
     }
 
     /// Revokes all tokens of a subject that were issued before an index, and returns their number.
     /// `at_once` of them are deleted now (0 = all), the remaining ones later.
     pub(crate) fn revoke_subject(&mut self, subject: &str, before: u64, at_once: usize) -> u64 {
-        let Some((subject, count)) = self.unrevoked_counts.remove_with_key(subject) else {
+        let Some((subject, count)) = self.remove_count(subject) else {
             return 0;
         };
         // A revocation must not fail. Beyond the limit, all tokens are deleted by the same entry.

@@ -75,8 +75,8 @@ impl State {
 
     /// The accounts of a connector, ordered by their user IDs.
     pub fn accounts_at<'a>(&'a self, connector: &'a str) -> impl Iterator<Item = &'a Account> {
-        let accounts = self.identity.sign_ins.accounts.iter();
-        accounts.filter(move |account| AccountRef::of_row(account).connector == connector)
+        let prefix = AccountRef { connector, user_id: "" }.text();
+        self.identity.sign_ins.accounts.with_id_prefix(prefix)
     }
 
     pub(crate) fn forget_directories_of_deleted_connectors(&mut self) {

@@ -190,6 +190,7 @@ impl ReplicatedCommand for CreateClient {
         };
 
         let secret_sealed = client.secret_sealed.clone();
+        state.free_client_id(&client.id);
         state.identity.clients.set(client);
         Ok(reply::Kind::ClientCreated(ClientCreated { secret_sealed }))
     }

@@ -9,6 +9,7 @@ use prost::Message as _;
 
 use super::accounts::{AccountRef, ClaimsSource};
 use super::grants::{grant_id_of, grant_invalid, user_of};
+use super::row_index::GrantIndex;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -22,6 +23,7 @@ use crate::{State, limits, rejection, secret};
 pub struct AuthorizationCodes {
     by_digest: OrdMap<Digest, Arc<CodeRecord>>,
     by_issue_time: OrdSet<(LogTime, Digest)>,
+    index: GrantIndex<Digest>,
 }
 
 impl AuthorizationCodes {
@@ -57,9 +59,19 @@ impl AuthorizationCodes {
             if deletion_time(issued) >= now {
                 return;
             }
-            self.by_issue_time.remove(&(issued, digest));
-            self.by_digest.remove(&digest);
+            self.remove(&digest);
         }
+    }
+
+    pub(super) fn remove(&mut self, digest: &Digest) {
+        if let Some(code) = self.by_digest.remove(digest) {
+            self.by_issue_time.remove(&(LogTime(code.issued_us), *digest));
+            self.index.remove(code.grant.as_ref(), digest);
+        }
+    }
+
+    pub(super) fn index(&self) -> &GrantIndex<Digest> {
+        &self.index
     }
 
     /// Deletes expired codes if the table is full. Fails if the table is still full then.
@@ -74,13 +86,10 @@ impl AuthorizationCodes {
     }
 
     pub(super) fn set(&mut self, digest: Digest, code: CodeRecord) {
+        self.remove(&digest);
+        self.index.insert(code.grant.as_ref(), &digest);
         self.by_issue_time.insert((LogTime(code.issued_us), digest));
         self.by_digest.insert(digest, Arc::new(code));
-    }
-
-    /// The grants of all codes, with their IDs.
-    pub(super) fn grants(&self) -> impl Iterator<Item = (String, &Option<Grant>)> {
-        self.by_digest.iter().map(|(digest, code)| (grant_id_of(digest), &code.grant))
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = CodeRecord> {

@@ -150,14 +150,15 @@ impl ReplicatedCommand for CreateConnector {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let connectors = &mut state.identity.connectors;
+        let connectors = &state.identity.connectors;
         let connector = validated(self.connector.as_ref())?;
         if connectors.get(&connector.id).is_some() {
             return Err(rejection::with_subject(RejectionKind::IdentityIdTaken, &connector.id));
         }
         check_capacity(connectors)?;
 
-        connectors.set(connector.clone());
+        state.free_connector_id(&connector.id);
+        state.identity.connectors.set(connector.clone());
         Ok(DONE)
     }
 }

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use muster_log::{BrowserSession, ConsoleSession, Grant};
+use muster_log::{BrowserSession, ConsoleSession};
 
 use super::accounts::AccountRef;
-use super::grants::{principal_of, user_of};
+use super::grants::principal_of;
 use super::user::User;
 use crate::State;
 use crate::level::Feature;
@@ -125,9 +125,8 @@ impl State {
             Scope::AllSessions(user) | Scope::Lock(user) | Scope::DirectoryLock(user) => {
                 let by_name =
                     user.names.iter().flat_map(|name| table.of_owner(name)).map(AsRef::as_ref);
-                let by_account = table
-                    .iter()
-                    .filter(|session| user.has_account(AccountRef::of_session(session)));
+                let by_account =
+                    user.accounts.iter().flat_map(|id| table.named(&AccountRef::of_id(id).text()));
                 by_account.map(|session| session.id.as_str()).chain(by_name).collect()
             }
         };
@@ -189,13 +188,10 @@ impl State {
         }
 
         if let Some(user) = user {
-            let belongs_to_user = |grant: &Grant| {
-                user.has_account(AccountRef::of_grant(grant))
-                    || user.names.contains(&user_of(grant))
-            };
-            let user_families =
-                families.iter().filter(|family| family.grant.as_ref().is_some_and(belongs_to_user));
-            ids.extend(user_families.map(|family| family.grant_id.as_str()));
+            let by_account =
+                user.accounts.iter().flat_map(|id| families.of_account(AccountRef::of_id(id)));
+            let by_name = user.names.iter().flat_map(|name| families.of_user(name));
+            ids.extend(by_account.chain(by_name).map(AsRef::<str>::as_ref));
         }
 
         let mut refresh_tokens = 0;

@@ -55,12 +55,9 @@ impl ReplicatedCommand for ForgetAccounts {
 /// The accounts of the connector that the next command deletes. The caller's accounts come last,
 /// because deleting them revokes the token with which the caller sends the further commands.
 fn next_batch(state: &State, connector: &str, caller: &Principal) -> Vec<AccountId> {
-    let mut accounts: Vec<AccountRef<'_>> =
-        state.identity.sign_ins.accounts.iter().map(AccountRef::of_row).collect();
-    accounts.retain(|account| account.connector == connector);
-
     let calling_user = state.find_user(caller.name());
-    // `false` sorts before `true`.
-    accounts.sort_by_key(|account| calling_user.has_account(*account));
-    accounts.into_iter().take(limits::FORGOTTEN_ACCOUNTS_MAX).map(AccountRef::to_id).collect()
+    let accounts = || state.accounts_at(connector).map(AccountRef::of_row);
+    let others = accounts().filter(|account| !calling_user.has_account(*account));
+    let own = accounts().filter(|account| calling_user.has_account(*account));
+    others.chain(own).take(limits::FORGOTTEN_ACCOUNTS_MAX).map(AccountRef::to_id).collect()
 }

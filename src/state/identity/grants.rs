@@ -338,7 +338,8 @@ impl ReplicatedCommand for EndGrant {
     }
 }
 
-/// Deletes expired codes, refresh tokens, revoked grants, retired keys and records of logins.
+/// Deletes expired codes, refresh tokens, revoked grants, retired keys and records of logins, and
+/// ends a batch of the logins of deleted clients and connectors.
 impl ReplicatedCommand for ForgetGrants {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
@@ -350,6 +351,7 @@ impl ReplicatedCommand for ForgetGrants {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.identity.delete_expired(state.time);
+        state.end_batch_of_orphans();
         // These notices were delivered, or their applications no longer want them.
         for id in &self.logout_notices {
             state.identity.sign_ins.logout_notices.remove(id);

@@ -34,9 +34,11 @@ mod id_tokens;
 pub mod keys;
 mod level3;
 mod level4;
+mod orphans;
 mod records;
 pub mod refresh_tokens;
 pub mod revoked_grants;
+mod row_index;
 mod sessions;
 pub mod sign_ins;
 pub mod table;
@@ -232,7 +234,7 @@ impl ReplicatedCommand for BootstrapIdentity {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let identity = &mut state.identity;
+        let identity = &state.identity;
         if let Some(config) = &self.config {
             config::check(config)?;
         }
@@ -242,6 +244,14 @@ impl ReplicatedCommand for BootstrapIdentity {
         };
         let clients = identity.clients.with_upserted(&self.clients)?;
 
+        for connector in self.connectors.iter().flat_map(|given| &given.connectors) {
+            state.free_connector_id(&connector.id);
+        }
+        for client in self.clients.iter().filter_map(|given| given.client.as_ref()) {
+            state.free_client_id(&client.id);
+        }
+
+        let identity = &mut state.identity;
         if let Some(config) = &self.config {
             identity.config = Some(Arc::new(config.clone()));
         }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use muster_log::{Grant, RefreshRecord};
 
+use super::accounts::AccountRef;
 use super::grants::user_of;
+use super::row_index::GrantIndex;
 use crate::limits;
 use crate::time::LogTime;
 
@@ -20,6 +22,7 @@ pub struct RefreshTokens {
     by_owner: OrdSet<(Owner, LogTime, Arc<str>)>,
     /// Ordered by the user's principal.
     by_user: OrdSet<(Arc<str>, Arc<str>)>,
+    index: GrantIndex<Arc<str>>,
 }
 
 /// One account at one client. Each owner can have a limited number of families.
@@ -45,6 +48,24 @@ impl RefreshTokens {
     pub(super) fn of_user(&self, user: &str) -> impl Iterator<Item = &Arc<str>> {
         let lowest_key: (Arc<str>, Arc<str>) = (Arc::from(user), Arc::from(""));
         self.by_user.range(lowest_key..).take_while(move |(it, _)| **it == *user).map(|(_, id)| id)
+    }
+
+    /// As `of_user`, but the families of an account, whichever address it had.
+    pub(super) fn of_account(&self, account: AccountRef<'_>) -> Vec<&Arc<str>> {
+        let lowest_owner = Owner {
+            connector: Arc::from(account.connector),
+            user_id: Arc::from(account.user_id),
+            client: Arc::from(""),
+        };
+        let keys = self.by_owner.range((lowest_owner, LogTime::NEVER, Arc::<str>::from(""))..);
+        let keys = keys.take_while(|(owner, ..)| {
+            *owner.connector == *account.connector && *owner.user_id == *account.user_id
+        });
+        keys.map(|(.., id)| id).collect()
+    }
+
+    pub(super) fn index(&self) -> &GrantIndex<Arc<str>> {
+        &self.index
     }
 
     pub fn len(&self) -> usize {
@@ -92,12 +113,14 @@ impl RefreshTokens {
         self.by_expiry.insert((LogTime(family.ends_us), Arc::clone(&id)));
         self.by_owner.insert((owner, LogTime(family.created_us), Arc::clone(&id)));
         self.by_user.insert((user, Arc::clone(&id)));
+        self.index.insert(family.grant.as_ref(), &id);
         self.families.insert(id, Arc::new(family));
     }
 
     pub(super) fn remove(&mut self, id: &str) -> Option<Arc<RefreshRecord>> {
         let (id, family) = self.families.remove_with_key(id)?;
         let (owner, user) = index_keys(&family);
+        self.index.remove(family.grant.as_ref(), &id);
         self.by_user.remove(&(user, Arc::clone(&id)));
         self.by_expiry.remove(&(LogTime(family.ends_us), Arc::clone(&id)));
         self.by_owner.remove(&(owner, LogTime(family.created_us), id));

@@ -13,6 +13,7 @@ use muster_log::{
 use muster_pachyderm::auth_v2::Permission;
 
 use super::IdentityState;
+use super::accounts::AccountRef;
 use super::end_access::Scope;
 use super::grants::{grant_invalid, principal_of, user_of};
 use super::table::Row;
@@ -37,6 +38,14 @@ impl Row for BrowserSession {
 
     fn owner(&self) -> Option<String> {
         Some(principal_of(self.person.as_ref()))
+    }
+
+    fn names(&self) -> Vec<String> {
+        vec![AccountRef::of_session(self).text()]
+    }
+
+    fn connector(&self) -> Option<&str> {
+        Some(&self.connector_id)
     }
 }
 
@@ -171,30 +180,6 @@ impl State {
 
         for id in &displaced {
             self.end_access(Scope::Browser(id));
-        }
-    }
-
-    /// Ends the grants and sessions of a deleted client or connector, so that a new one with its ID
-    /// does not inherit them.
-    pub(super) fn end_logins_without_client_or_connector(&mut self) {
-        if !self.has(Feature::Accounts) {
-            return self.identity.delete_logins_without_client_or_connector(self.time);
-        }
-        self.forget_directories_of_deleted_connectors();
-
-        let before = self.identity.clone();
-        for session in before.sign_ins.sessions.iter() {
-            if before.connectors.get(&session.connector_id).is_none() {
-                self.end_access(Scope::Browser(&session.id));
-            }
-        }
-
-        let families =
-            before.refresh_tokens.iter().map(|family| (family.grant_id.clone(), &family.grant));
-        for (id, grant) in families.chain(before.codes.grants()) {
-            if grant.as_ref().is_some_and(|grant| !before.has_client_and_connector(grant)) {
-                self.identity.revoke_grant(&id, self.time);
-            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! A table of records that expire, with indexes by expiry, owner and name.
+//! A table of records that expire, with indexes by expiry, owner, name and connector.
 //!
 //! The *owner* of a row is whose limit the row counts towards, such as a user. Adding a row never
 //! fails: at a limit, the new row *displaces* another row, which is deleted.
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::row_index::RowIndex;
 use crate::limits;
 use crate::time::LogTime;
 
@@ -31,6 +32,11 @@ pub trait Row: Clone {
         Vec::new()
     }
 
+    /// The connector with whose deletion the row ends.
+    fn connector(&self) -> Option<&str> {
+        None
+    }
+
     /// The size of the row, for `Table::shrink_to`.
     fn bytes(&self) -> usize {
         0
@@ -44,6 +50,7 @@ pub struct Table<R> {
     by_expiry: OrdSet<(LogTime, Arc<str>)>,
     by_owner: OrdSet<(Arc<str>, LogTime, Arc<str>)>,
     by_name: OrdSet<(String, Arc<str>)>,
+    by_connector: RowIndex<Arc<str>>,
     /// The sum of `Row::bytes` over all rows.
     bytes: usize,
 }
@@ -57,6 +64,16 @@ impl<R: Row> Table<R> {
     /// All rows, ordered by ID, including expired ones that are not deleted yet.
     pub fn iter(&self) -> impl Iterator<Item = &R> {
         self.rows.values().map(Arc::as_ref)
+    }
+
+    /// As `iter`, but only the rows whose ID begins with `prefix`.
+    pub(crate) fn with_id_prefix(&self, prefix: String) -> impl Iterator<Item = &R> {
+        let rows = self.rows.range(Arc::<str>::from(prefix.as_str())..);
+        rows.take_while(move |(id, _)| id.starts_with(&prefix)).map(|(_, row)| row.as_ref())
+    }
+
+    pub(super) fn by_connector(&self) -> &RowIndex<Arc<str>> {
+        &self.by_connector
     }
 
     /// The IDs of an owner's rows, ordered by expiry, including expired rows.
@@ -139,6 +156,9 @@ impl<R: Row> Table<R> {
             self.by_owner.insert((Arc::from(owner), row.ends(), Arc::clone(&id)));
         }
         self.by_name.extend(row.names().into_iter().map(|name| (name, Arc::clone(&id))));
+        if let Some(connector) = row.connector() {
+            self.by_connector.insert(connector, Arc::clone(&id));
+        }
         self.bytes += row.bytes();
         self.rows.insert(id, Arc::new(row));
     }
@@ -150,6 +170,9 @@ impl<R: Row> Table<R> {
         }
         for name in row.names() {
             self.by_name.remove(&(name, Arc::clone(&id)));
+        }
+        if let Some(connector) = row.connector() {
+            self.by_connector.remove(connector, &id);
         }
         self.bytes = self.bytes.saturating_sub(row.bytes());
         self.by_expiry.remove(&(row.ends(), id));

@@ -166,9 +166,9 @@ impl State {
     /// The spellings of these names that have a token, a finished login, or a record of a login.
     fn spellings_with_logins(&self, names: &BTreeSet<String>) -> Vec<String> {
         let folded: BTreeSet<String> = names.iter().map(|name| case::fold(name)).collect();
-        let signed_in = self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects());
-        let mut spellings: Vec<&str> =
-            signed_in.filter(|name| folded.contains(&case::fold(name))).collect();
+        let mut spellings: Vec<&str> = self.auth.logins.finished_subjects().collect();
+        spellings.retain(|name| folded.contains(&case::fold(name)));
+        spellings.extend(names.iter().flat_map(|name| self.auth.tokens.spellings(name)));
 
         let recorded = names.iter().flat_map(|name| self.management.users().spellings(name));
         spellings.extend(recorded.map(|known| known.user.as_str()));

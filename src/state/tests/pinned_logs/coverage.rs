@@ -8,7 +8,7 @@ use prost::encoding::decode_key;
 use prost_types::FileDescriptorSet;
 
 /// The names of all replicated commands, by their field number in `Command`.
-pub(super) fn command_names() -> BTreeMap<u32, String> {
+pub(crate) fn command_names() -> BTreeMap<u32, String> {
     let set = FileDescriptorSet::decode(muster_log::DESCRIPTORS).unwrap();
     let mut messages = set.file.iter().flat_map(|file| &file.message_type);
     let command = messages.find(|message| message.name() == "Command").unwrap();
@@ -16,7 +16,7 @@ pub(super) fn command_names() -> BTreeMap<u32, String> {
     kinds.map(|field| (field.number().unsigned_abs(), field.name().to_owned())).collect()
 }
 
-pub(super) fn field_number(command: &Command) -> Option<u32> {
+pub(crate) fn field_number(command: &Command) -> Option<u32> {
     let mut encoded = Vec::new();
     command.kind.as_ref()?.encode(&mut encoded);
     let (number, _) = decode_key(&mut encoded.as_slice()).unwrap();

@@ -1,8 +1,8 @@
 //! The logs of each release give the replies and states that this release has computed. Otherwise
 //! replicas would differ after an upgrade. `tests/released/README.md` describes the files.
 
-mod coverage;
-mod log;
+pub(crate) mod coverage;
+pub(crate) mod log;
 mod recording;
 mod release;
 
@@ -14,6 +14,13 @@ use muster_state::level;
 use self::coverage::Coverage;
 pub(crate) use self::recording::Recorder;
 use self::release::{PinnedLog, Release};
+
+/// The entries of each log of the release with the newest rules. Together they have every kind of command.
+pub(crate) fn newest_logs() -> Vec<Vec<log::Entry>> {
+    let is_newest = |release: &Release| release.levels.iter().any(|it| it.last == level::NEWEST);
+    let release = Release::read_all().into_iter().find(is_newest).unwrap();
+    release.logs.into_iter().map(|pinned| pinned.log.entries).collect()
+}
 
 /// The levels at which the log gives another digest than the pinned one.
 fn changed_levels(release: &Release, pinned: &PinnedLog, coverage: &mut Coverage) -> Vec<String> {

@@ -1,16 +1,20 @@
+//! Authorization codes and refresh tokens, and the script commands of the identity provider.
+
+mod signing_keys;
+mod user_revocation;
+
 use expect_test::{Expect, expect};
 use muster_log::command::Kind;
 use muster_log::{
     AccountId, BrowserSession, EndGrant, ForgetGrants, Grant, IssueCode, LeaseRefresh, Person,
-    PublishSigningKey, RecordRefusal, RedeemCode, RefreshGrant, SigningKey, TokensRemoved,
-    TurnSigningKeys, reply,
+    PublishSigningKey, RecordRefusal, RedeemCode, RefreshGrant, SigningKey, TurnSigningKeys,
 };
 use muster_state::identity::grants;
 use muster_state::identity::keys::{KeyRotationStep, KeyUse};
-use muster_state::{LogTime, State, level, limits, secret};
+use muster_state::{State, level, limits, secret};
 
-use super::auth_commands::AUTH_ON;
-use super::{ScriptLine, ScriptReplica, command, token_digest};
+use crate::auth_commands::AUTH_ON;
+use crate::{ScriptLine, ScriptReplica, token_digest};
 
 impl ScriptLine<'_> {
     /// The commands for keys, codes and refresh tokens; none for other words.
@@ -157,110 +161,6 @@ pub(super) fn check_at_level(level: u32, script: &str, expected: &Expect) {
 }
 
 #[test]
-fn signing_keys_are_published_before_and_after_use() {
-    check(
-        "at=1000 keys
-         key-publish a after=
-         key-publish b after=
-         keys
-         at=2592000 key-publish b after=a
-         key-publish c after=a
-         key-rotate a b
-         keys
-         at=2678401 key-rotate a c
-         key-rotate a b
-         keys
-         at=5400000 grants-delete-expired
-         keys",
-        &expect![[r#"
-             due=publish
-            done
-            rejected: SIGNING_KEYS_CHANGED
-            a due=none
-            done
-            rejected: SIGNING_KEYS_CHANGED
-            rejected: SIGNING_KEYS_CHANGED
-            a b due=none
-            rejected: SIGNING_KEYS_CHANGED
-            done
-            b a due=none
-            done
-            b due=publish
-        "#]],
-    );
-}
-
-#[test]
-fn signing_keys_are_rotated_on_schedule() {
-    let mut replica = ScriptReplica::default();
-    let due = |replica: &ScriptReplica, seconds| {
-        replica
-            .state
-            .identity()
-            .keys(KeyUse::Applications)
-            .due_step(KeyUse::Applications, LogTime(0).plus_seconds(seconds))
-    };
-    assert_eq!(due(&replica, 0), Some(KeyRotationStep::Publish));
-    replica.run_line("at=0 key-publish a after= as=internal");
-    let next = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
-    assert_eq!(due(&replica, next - 1), None);
-    assert_eq!(due(&replica, next), Some(KeyRotationStep::Publish));
-    replica.run_line(&format!("at={next} key-publish b after=a as=internal"));
-    assert_eq!(due(&replica, limits::KEY_ROTATION_SECONDS - 1), None);
-    assert_eq!(due(&replica, limits::KEY_ROTATION_SECONDS), Some(KeyRotationStep::Rotate));
-}
-
-#[test]
-fn unusable_signing_keys_are_replaced_at_once() {
-    check(
-        "at=1000 key-publish a after=
-         at=2592000 key-publish b after=a
-         key-publish c after=b at-once
-         key-publish b after=a at-once
-         key-publish c after=a at-once
-         keys",
-        &expect![[r#"
-            done
-            done
-            rejected: SIGNING_KEYS_CHANGED
-            rejected: SIGNING_KEYS_CHANGED
-            done
-            c a due=none
-        "#]],
-    );
-    let mut replica = ScriptReplica::default();
-    for number in 0..20 {
-        let after = if number == 0 { String::new() } else { (number - 1).to_string() };
-        let line = format!("at=1 key-publish {number} after={after} at-once as=internal");
-        assert_eq!(replica.run_line(&line), "done");
-    }
-    assert_eq!(
-        replica.state.identity().keys(KeyUse::Applications).published().count(),
-        1 + limits::KEYS_RETIRED_MAX
-    );
-}
-
-#[test]
-fn administrators_can_replace_all_signing_keys() {
-    check(
-        "at=1000 key-publish a after=
-         at=2592000 key-publish b after=a
-         key-publish c after=a at-once
-         key-publish a after= replace-all as=root
-         key-publish d after= replace-all as=root
-         keys",
-        &expect![[r#"
-            done
-            done
-            done
-            rejected: SIGNING_KEYS_CHANGED
-            done
-            d due=none
-        "#]],
-    );
-}
-
-#[test]
 fn authorization_codes_are_redeemed_once_within_a_minute() {
     check(
         "at=1000 code-issue c1 client=app user=a to=u pkce=p
@@ -350,25 +250,6 @@ fn a_connector_that_the_environment_removes_takes_its_grants_and_sessions_along(
             rejected: GRANT_INVALID session
         "#]],
     );
-}
-
-#[test]
-fn a_lock_withdraws_the_keys_once_if_their_id_tokens_are_unknown() {
-    let published = |replica: &mut ScriptReplica, user: &str| {
-        replica.run_line(&format!("user-lock user:{user} as=root"));
-        let loaded = State::from_records(replica.state.records()).unwrap();
-        assert_eq!(loaded.digest(), replica.state.digest());
-        loaded.identity().keys(KeyUse::Applications).published().count()
-    };
-    let mut replica = prepared_replica(3);
-    replica.run_line("at=10 key-publish k1 as=internal");
-    assert_eq!(published(&mut replica, "a"), 1);
-    replica.state.raise_level(4);
-    assert_eq!(published(&mut replica, "b"), 0);
-    replica.run_line("at=20 key-publish k2 as=internal");
-    assert_eq!(published(&mut replica, "c"), 1);
-    replica.run_line("at=30 restore-state");
-    assert_eq!(published(&mut replica, "d"), 0);
 }
 
 #[test]
@@ -527,127 +408,6 @@ fn reuse_of_codes_and_refresh_tokens_is_audited() {
     assert_eq!(reused(2, code), "user:a RedeemCode REUSED");
     assert_eq!(reused(1, refresh), "internal:license-server RefreshGrant ");
     assert_eq!(reused(2, refresh), "user:a RefreshGrant REUSED");
-}
-
-const USER_REVOCATION: &str = "
-    at=100 code-issue a1 client=app user=a to=u
-    code-redeem a1 client=app to=u attempt=1 refresh=9000000
-    code-issue a2 client=app user=a to=u
-    code-issue b1 client=app user=ab to=u
-    code-redeem b1 client=app to=u attempt=1 refresh=9000000
-    login-start s
-    login-finish s user:a
-    at=110 revoke-of user:a as=root
-    grants
-    refresh a1 with=1 client=app
-    code-redeem a2 client=app to=u attempt=1
-    user user:a token=t1 login=s
-    refresh b1 with=1 client=app user=a
-    refresh b1 with=1 client=app user=ab";
-
-#[test]
-fn revoking_a_user_ends_codes_refresh_tokens_and_finished_logins() {
-    check(
-        USER_REVOCATION,
-        &expect![[r#"
-            done
-            granted a generation=1
-            done
-            done
-            granted ab generation=1
-            done
-            done
-            removed 0
-            codes=3 refreshes=1 ended=2
-            rejected: GRANT_INVALID refresh_token
-            rejected: GRANT_INVALID code
-            rejected: LOGIN_FAILED
-            rejected: GRANT_INVALID refresh_token
-            granted ab generation=2
-        "#]],
-    );
-}
-
-#[test]
-fn revoking_a_user_keeps_the_grants_below_level_3() {
-    check_at_level(
-        2,
-        USER_REVOCATION,
-        &expect![[r#"
-            done
-            granted a generation=1
-            done
-            done
-            granted ab generation=1
-            done
-            done
-            removed 0
-            codes=3 refreshes=2 ended=0
-            granted a generation=2
-            granted a generation=0
-            token of user:a until=1110
-            granted a generation=2
-            granted ab generation=2
-        "#]],
-    );
-}
-
-#[test]
-fn revocation_of_a_user_covers_only_earlier_tokens_and_expires() {
-    check(
-        "at=100 revoke-of user:a as=root
-         revoke-of robot:a as=root
-         user user:a token=t1 iat=100
-         user user:b token=t2 iat=100
-         at=101 user user:a token=t3 iat=101
-         code-issue c1 client=app user=a to=u
-         code-redeem c1 client=app to=u attempt=1 refresh=100
-         refresh c1 with=1 client=app user=a
-         at=2592100 grants-delete-expired
-         grants
-         at=2592101 grants-delete-expired
-         grants",
-        &expect![[r#"
-            removed 0
-            removed 0
-            rejected: TOKEN_REVOKED
-            token of user:b until=1100
-            token of user:a until=1101
-            done
-            granted a generation=1
-            granted a generation=2
-            done
-            codes=0 refreshes=0 ended=1
-            done
-            codes=0 refreshes=0 ended=0
-        "#]],
-    );
-}
-
-#[test]
-fn at_level_3_one_entry_revokes_a_limited_number_of_refresh_tokens() {
-    let mut replica = prepared_replica(3);
-    let all = limits::DELETED_PER_ENTRY_MAX + 1;
-    let mut state = replica.state.clone();
-    for number in 0..all {
-        let client = format!("c{}", number / limits::REFRESH_TOKENS_PER_USER_MAX);
-        for line in [
-            format!("client-create {client} name=n secret=s"),
-            format!("code-issue g{number} client={client} user=a to=u"),
-            format!("code-redeem g{number} client={client} to=u attempt=1 refresh=100"),
-        ] {
-            // Without the check of all invariants after each command.
-            replica.index += 1;
-            state.apply(&command(&format!("{line} as=internal")), replica.index, LogTime(1));
-        }
-    }
-    // The index of users is not stored.
-    replica.state = State::from_records(state.records()).unwrap();
-    for (refresh_tokens, more) in [(all - 1, true), (1, false), (0, false)] {
-        let refresh_tokens = u64::try_from(refresh_tokens).unwrap();
-        let removed = reply::Kind::TokensRemoved(TokensRemoved { number: 0, more, refresh_tokens });
-        assert_eq!(replica.apply(&command("revoke-of user:a as=root")).kind, Some(removed));
-    }
 }
 
 #[test]

@@ -1,3 +1,8 @@
+//! The health of clusters, its events, and the script commands of the monitoring.
+
+mod group_events;
+mod lockouts;
+
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
@@ -14,7 +19,7 @@ use muster_state::monitoring::sentences::event_sentence;
 use muster_state::monitoring::status::Status;
 use muster_state::{State, level};
 
-use super::{ScriptLine, ScriptReplica};
+use crate::{ScriptLine, ScriptReplica};
 
 impl ScriptLine<'_> {
     pub(super) fn monitoring_command(&self, verb: &str) -> Option<Kind> {
@@ -459,99 +464,11 @@ fn events_after(replica: &ScriptReplica, sequence: u64) -> Vec<String> {
     events.after(sequence).map(|event| event_sentence(event)).collect()
 }
 
-#[test]
-fn changes_of_replicas_and_the_end_of_the_license_are_events() {
-    let mut replica = ScriptReplica::default();
-    for line in [
-        "at=1 activate code=a expires=2592001",
-        "evaluate members=a+,b+ as=internal",
-        "at=5 evaluate members=a+,b+,c as=internal",
-        "at=10 evaluate members=a+,b+!,c+ as=internal",
-        "at=15 evaluate members=a+,b+ as=internal",
-        "at=2592000 evaluate as=internal",
-        "at=2592005 evaluate as=internal",
-        "at=2592010 evaluate as=internal",
-    ] {
-        assert!(!replica.run_line(line).starts_with("rejected"), "{line}");
-    }
-    expect![[r#"
-        replica c joined the group
-        the license ends in less than 30 days, at 1970-01-31T00:00:01Z: renew it
-        replica c votes
-        replica b does not respond to the leader
-        replica c was removed from the group
-        replica b responds to the leader again
-        the license ends in less than 3 days, at 1970-01-31T00:00:01Z: renew it
-        the license has ended: renew it"#]]
-    .assert_eq(&events_after(&replica, 0).join("\n"));
-}
-
 /// Without the check of the invariants, which reads all clusters.
 fn run_unchecked(replica: &mut ScriptReplica, line: &str) {
     replica.index += 1;
     let time = super::LogTime(replica.now * 1_000_000);
     replica.state.apply(&ScriptLine::parse(line).command(), replica.index, time);
-}
-
-#[test]
-fn a_restore_and_reconnecting_clusters_cause_one_event() {
-    let mut replica = ScriptReplica::default();
-    replica.run_line("at=1 activate code=a expires=10000000");
-    for number in 0..10_000 {
-        run_unchecked(&mut replica, &format!("add c{number} x secret=s"));
-        replica.now = 10 + number * 7 / 20;
-        run_unchecked(&mut replica, &format!("heartbeat c{number}/s"));
-    }
-    evaluate(&mut replica, 1);
-    let before = replica.state.fleet().monitoring().events().last();
-    // A day later, in a new group.
-    replica.run_line("at=90000 restore-state");
-    let records: Vec<_> = replica.state.records().collect();
-    replica.state = State::from_records(records).unwrap();
-    for second in (90_000..96_000).step_by(15) {
-        replica.now = second;
-        // They reconnect within a minute.
-        if let Some(quarter) = second.checked_sub(93_000).map(|it| it / 15).filter(|it| *it < 4) {
-            for number in quarter * 2500..(quarter + 1) * 2500 {
-                run_unchecked(&mut replica, &format!("heartbeat c{number}/s"));
-            }
-        }
-        if second % 300 == 0 {
-            evaluate(&mut replica, 2);
-        } else {
-            run_unchecked(&mut replica, "evaluate term=2 as=internal");
-        }
-    }
-    expect![[r#"
-        Muster was unavailable for 24h01m: heartbeats in this time are excused
-        the group was restored: check muster restore status, then run muster restore confirm"#]]
-    .assert_eq(&events_after(&replica, before).join("\n"));
-}
-
-#[test]
-fn unknown_clusters_after_a_restore_and_a_nearly_exhausted_license_are_events() {
-    let mut replica = ScriptReplica::default();
-    replica.run_line("at=1 activate code=a expires=10000000 max=5");
-    let before = replica.state.fleet().monitoring().events().last();
-    for number in 0..5 {
-        replica.run_line(&format!("add c{number} x secret=s"));
-        evaluate(&mut replica, 1);
-    }
-    // Without a quarantine, anybody could cause events.
-    replica.run_line("heartbeat stranger/s");
-    replica.run_line("restore-state");
-    for id in ["new", "new", "\u{1b}]0;title"] {
-        replica.run_line(&format!("heartbeat {id}/s"));
-    }
-    expect![[r#"
-        cluster c0 registered
-        cluster c1 registered
-        cluster c2 registered
-        cluster c3 registered
-        80 % of the allowed number of clusters are registered
-        cluster c4 registered
-        cluster new sent a heartbeat with an ID or secret that the restored group lacks"#]]
-    .assert_eq(&events_after(&replica, before).join("\n"));
 }
 
 #[test]
@@ -618,82 +535,4 @@ fn pachd_and_agent_keep_each_others_fields() {
     assert_eq!(fields(new, &[&pachd(3600), &pachd(90_000)]), r#"1 true "c" "" 3600 """#);
     assert_eq!(fields(2, &[]), r#"1 true "" "eu" 60 """#);
     assert_eq!(fields(2, &[&pachd(70)]), r#"1 true "c" "" 3600 """#);
-}
-
-/// A released agent replaces the secret of pachd, and sends a heartbeat every minute until `end`.
-/// `others` are further lines with their minutes.
-fn replaced_secret(others: &[(u64, &str)], end: u64) -> ScriptReplica {
-    let mut script =
-        "1 add a x secret=pachd\n1 heartbeat a/pachd\n2 update a secret=agent".to_owned();
-    for minute in 2..=end {
-        let _ = write!(script, "\n{minute} heartbeat a/agent every=60");
-        for (_, line) in others.iter().filter(|(at, _)| *at == minute) {
-            let _ = write!(script, "\n{minute} {line}");
-        }
-    }
-    monitored(&script, end)
-}
-
-#[test]
-fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
-    let lines = [
-        (5, "heartbeat a/pachd"),
-        (20, "update a agent secret=agent"),
-        (20, "update a secret=new"),
-        (21, "heartbeat a/new"),
-        (30, "heartbeat a/pachd"),
-    ];
-    check_events(
-        &replaced_secret(&lines, 45),
-        &expect![[r#"
-            0    LicenseChanged: license changed
-            1    ClusterRegistered: cluster a registered
-            1    ClusterFirstHeartbeat: cluster a sent the first heartbeat
-            2    ClusterUpdated: cluster a updated: sets secret
-            5    ClusterSecretRejected: a heartbeat for cluster a had a wrong secret
-            5    ClusterMissing: cluster a is MISSING: its secret was replaced and is rejected: register it again [warning]
-            15   ClusterLost: cluster a is LOST: its secret was replaced and is rejected: register it again [warning]
-            20   ClusterUpdated: cluster a updated: sets secret
-            20   ClusterUpdated: cluster a updated: sets secret
-            21   ClusterRecovered: cluster a is back after 16m00s: RECOVERING, was LOST [info]
-            30   ClusterSecretRejected: a heartbeat for cluster a had a wrong secret [warning]
-        "#]],
-    );
-}
-
-#[test]
-fn a_lockout_ends_if_pachd_sends_no_more_heartbeats() {
-    let status = |end| {
-        let replica = replaced_secret(&[(5, "heartbeat a/pachd"), (65, "heartbeat a/pachd")], end);
-        replica.state.fleet().get("a").unwrap().health.status
-    };
-    assert_eq!([5, 139, 145].map(status), [Status::Missing, Status::Lost, Status::Healthy]);
-}
-
-#[test]
-fn wrong_secrets_of_others_do_not_change_the_state() {
-    let lines = [(5, "heartbeat a/guess"), (6, "heartbeat a/"), (7, "heartbeat a/pachd every=60")];
-    let replica = replaced_secret(&lines, 30);
-    let cluster = replica.state.fleet().get("a").unwrap();
-    assert_eq!((cluster.health.status, cluster.problem()), (Status::Healthy, ""));
-    assert!(
-        replica.state.fleet().monitoring().is_secret_rejected(cluster, replica.state.time()),
-        "the remark outlasts the agent's interval"
-    );
-}
-
-#[test]
-fn secrets_that_were_replaced_twice_or_by_an_agent_lock_out() {
-    for (level, expected) in [(level::NEWEST, Status::Missing), (2, Status::Healthy)] {
-        for change in ["update a secret=three", "heartbeat a/two every=60"] {
-            let mut replica = ScriptReplica::at_level(level);
-            let start =
-                ["at=1 activate code=a expires=10000000", "add a x secret=one", "heartbeat a/one"];
-            for line in start.into_iter().chain(["update a secret=two", change, "heartbeat a/one"])
-            {
-                replica.run_line(line);
-            }
-            assert_eq!(replica.state.fleet().get("a").unwrap().health.status, expected, "{change}");
-        }
-    }
 }
