@@ -55,6 +55,17 @@ pub enum JobRefusal {
     Failed(#[from] ConnectorError),
 }
 
+impl JobRefusal {
+    /// A few words without any text from the token, so that the number of different causes is small.
+    pub fn cause(&self) -> &str {
+        match self {
+            JobRefusal::InvalidToken(why) => why,
+            JobRefusal::Mismatch { claim, .. } => claim,
+            JobRefusal::Failed(_) => "no keys",
+        }
+    }
+}
+
 struct RequiredClaim {
     /// A name that begins with `/` is a JSON pointer.
     name: String,

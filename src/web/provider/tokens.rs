@@ -66,8 +66,10 @@ async fn exchange(request: &ProviderRequest) -> HttpResponse {
             attempt.succeeded();
             (StatusCode::BAD_REQUEST, "invalid_target")
         }
-        ExchangeError::Refused(_) => {
-            request.audit_refusal(format!("{job}: {error}"), "JOB_TOKEN_REFUSED");
+        ExchangeError::Refused(refusal) => {
+            // The audit log merges equal refusals, and would otherwise show only the first cause.
+            let refusal = format!("JOB_TOKEN_REFUSED: {}", refusal.cause());
+            request.audit_refusal(format!("{job}: {error}"), &refusal);
             (StatusCode::BAD_REQUEST, "invalid_request")
         }
     };

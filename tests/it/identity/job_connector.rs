@@ -100,7 +100,7 @@ async fn a_new_key_of_the_issuer_is_fetched_and_ends_the_old_one() {
 
     let next = MockOidcProvider::start();
     platform.update(|state| {
-        state.discovery_fields = json!({"jwks_uri": format!("{}/keys", next.issuer)})
+        state.discovery_fields = json!({"jwks_uri": format!("{}/keys", next.issuer)});
     });
     let new = next.sign_as(&json!({"alg": "ES256"}), &claims(&platform));
     let accepted = async {

@@ -47,7 +47,7 @@ impl Kind for Policy {
     const SECTION: &'static str = "policies";
     const NOUN: &'static str = "policy";
     const COUNT_MAX: usize = limits::POLICIES_MAX;
-    const NARROWING_FIELDS: &'static [&'static str] = &["project"];
+    const NARROWING_FIELDS: &'static [&'static str] = &["project", "until"];
 
     type Stored = AccessPolicy;
 
