@@ -1,17 +1,5 @@
 //! The actix actors of a replica. They are the only code that writes to the Raft log.
-//!
-//! | actor | owns |
-//! | --- | --- |
-//! | [`license`] | the activation code and its expiry, registered clusters, the link to a license server |
-//! | [`session`] | tokens, logins, locks of users, roles and groups, and the deletion of expired ones |
-//! | [`heartbeat`] | the batches in which heartbeats are written |
-//! | [`identity`] | connectors, clients, grants and signing keys of the identity provider; the re-encryption of all secrets |
-//! | [`directory`] | the checks of LDAP directories, changes through SCIM, and the removal of leavers |
-//! | [`audit`] | audit records of requests without a log entry of their own |
-//! | [`monitor`] | the health of the clusters, their attributes and maintenance, and events |
-//! | [`management`] | enrollments, access policies, rotations, and the reports of agents |
-//! | [`notifier`] | receivers of notifications, and the deliveries to them |
-//! | [`backup`] | scheduled backups |
+//! `docs/internals/actors.md` says what each one owns.
 //!
 //! ```text
 //! api, web ── Request ──► actor ── command ──► Raft group ──► State::apply on every replica

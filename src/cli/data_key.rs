@@ -4,10 +4,10 @@ use clap::Subcommand;
 use muster_proto::v1::ReencryptedSecrets;
 use serde_json::{Value, json};
 
-use super::output::{self, Failure};
+use super::output::Failure;
 use crate::client::connect::Invocation;
 use crate::client::group_settings;
-use crate::client::remote::{Format, Remote, request_failure};
+use crate::client::remote::{Remote, request_failure};
 
 /// Manage the key that encrypts stored secrets.
 #[derive(Debug, Subcommand)]
@@ -29,10 +29,7 @@ pub(crate) async fn run(command: DataKey, invocation: &Invocation) -> Result<(),
             "the replica runs an older release that cannot re-encrypt: upgrade it",
         ));
     };
-    output::data(&match remote.output {
-        Format::Table => result_text(&done),
-        Format::Json => format!("{:#}\n", result_json(&done)),
-    })
+    remote.output.print(|| result_text(&done), || result_json(&done))
 }
 
 fn result_text(done: &ReencryptedSecrets) -> String {

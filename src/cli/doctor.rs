@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::client::connect::Invocation;
-use crate::client::remote::{Format, Remote, request_failure};
+use crate::client::remote::{Remote, request_failure};
 use crate::output::{self, Exit, Failure};
 
 /// Check whether Muster is ready for production. Each finding has a remedy.
@@ -34,13 +34,13 @@ impl Doctor {
         checks.retain(|check| !self.ignore.contains(&check.name));
 
         let failed = checks.iter().filter(|check| !check.findings.is_empty()).count();
-        output::data(&match self.remote.output {
-            Format::Table => output::lines(checks.iter().flat_map(lines)),
-            Format::Json => {
+        self.remote.output.print(
+            || output::lines(checks.iter().flat_map(lines)),
+            || {
                 let checks: Vec<Value> = checks.iter().map(check_json).collect();
-                format!("{:#}\n", json!({"ready": failed == 0, "checks": checks}))
-            }
-        })?;
+                json!({"ready": failed == 0, "checks": checks})
+            },
+        )?;
         if failed > 0 {
             return Err(Failure::new(format!(
                 "there are findings in {failed} of {} checks",

@@ -37,10 +37,7 @@ pub(crate) async fn run(command: Restore, invocation: &Invocation) -> Result<(),
         Restore::Status(remote) => {
             let server = remote.connect(invocation).await?;
             let status = fetch_status(&server).await?;
-            output::data(&match remote.output {
-                Format::Table => format_status(&status),
-                Format::Json => format!("{:#}\n", status_json(&status)),
-            })
+            remote.output.print(|| format_status(&status), || status_json(&status))
         }
         Restore::Confirm(command) => command.run(invocation).await,
     }

@@ -102,20 +102,24 @@ impl ShowStatus {
 
         let summary = fleet.as_ref().ok();
         let incidents = incidents.as_ref().ok();
-        output::data(&match self.remote.output {
-            Format::Table => {
-                let problems = management.map(|it| it.problems()).unwrap_or_default();
+        let management = management.as_ref();
+        self.remote.output.print(
+            || {
+                let problems = management.map(ManagementOverview::problems).unwrap_or_default();
                 format_status(&group, &health, license, summary, incidents)
                     + &problems_text(&problems)
-            }
-            Format::Json => {
+            },
+            || {
                 let mut value = status_json(&group, &health, license, summary, incidents);
                 if let Some(fields) = value.as_object_mut() {
-                    fields.insert("management".to_owned(), management.map(|it| it.json()).into());
+                    fields.insert(
+                        "management".to_owned(),
+                        management.map(ManagementOverview::json).into(),
+                    );
                 }
-                format!("{value:#}\n")
-            }
-        })?;
+                value
+            },
+        )?;
 
         self.check_group(if self.wait.is_some() { &of_replicas } else { &health })?;
         fleet.map(drop).map_err(|status| {
@@ -146,18 +150,18 @@ impl ShowStatus {
         let (fleet, incidents) = tokio::join!(fetch_fleet(server), fetch_incidents(server));
         if let Ok(fleet) = &fleet {
             let incidents = incidents.as_ref().ok();
-            output::data(&match self.remote.output {
-                Format::Table => {
+            self.remote.output.print(
+                || {
                     let lines = [("group", "unknown".to_owned()), ("clusters", fleet_text(fleet))];
                     let problems = problems(&GroupHealth::default(), Some(fleet), incidents);
                     properties(&lines) + &problems_text(&problems)
-                }
-                Format::Json => {
+                },
+                || {
                     let clusters = fleet_json(fleet);
                     let incidents = incidents.map(list_json);
-                    format!("{:#}\n", json!({ "clusters": clusters, "open_incidents": incidents }))
-                }
-            })?;
+                    json!({ "clusters": clusters, "open_incidents": incidents })
+                },
+            )?;
         }
         Err(failure.hint("ask for the role fleetViewer, which shows the group and the fleet"))
     }

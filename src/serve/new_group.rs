@@ -41,6 +41,15 @@ pub(super) enum Origin {
     Backup(Box<SelectedBackup>),
 }
 
+/// The outcome of one attempt to find the origin. An obstacle is what a peer has answered.
+enum Attempt {
+    Decided(Origin),
+    /// A peer is in the way, or the pause after a failure has not ended.
+    Postponed(Option<Obstacle>),
+    /// The backups cannot be read, or rule out an empty group.
+    Failed(RestoreError, Option<Obstacle>),
+}
+
 /// The first start of a replica, until it belongs to a group.
 pub(super) struct FirstStart<'a> {
     pub(super) config: &'a Config,
@@ -153,34 +162,49 @@ impl<'a> FirstStart<'a> {
     /// One attempt to find out how to create the group. A failure has the obstacle among the peers,
     /// if any, and is reported if the replica goes on waiting.
     pub(super) async fn decide(&mut self, vacancy: &Vacancy) -> Result<Origin, Option<Obstacle>> {
-        let mut obstacle = vacancy.survey().await.err();
-        let is_due = self.failure.as_ref().is_none_or(|(_, next)| *next <= Instant::now());
-        let outcome = match (self.config.restore, &obstacle) {
-            // A running peer rules out a new group. With `--restore`, any obstacle does.
-            (_, Some(Obstacle::Running(_))) | (Some(_), Some(_)) => None,
-            _ if !is_due => None,
-            (None, _) => {
-                Some(restore::require_no_backups(self.config).await.map(|()| Origin::Bootstrap))
-            }
-            (Some(choice), None) => match vacancy.claim().await {
-                Ok(claim) => Some(self.origin_of(choice).await.inspect(|_| claim.keep())),
-                Err(found) => {
-                    obstacle = Some(found);
-                    None
-                }
-            },
-        };
-
-        match outcome {
-            Some(Ok(origin)) => return Ok(origin),
-            Some(Err(error)) => {
+        let obstacle = match self.attempt(vacancy).await {
+            Attempt::Decided(origin) => return Ok(origin),
+            Attempt::Postponed(obstacle) => obstacle,
+            Attempt::Failed(error, obstacle) => {
                 self.failure = Some((error, Instant::now() + self.delays.next_delay()));
+                obstacle
             }
-            None => (),
-        }
-
+        };
         self.report_if_waiting(obstacle.as_ref());
         Err(obstacle)
+    }
+
+    /// Asks the peers, and then reads the backups if nothing speaks against that.
+    async fn attempt(&self, vacancy: &Vacancy) -> Attempt {
+        let obstacle = vacancy.survey().await.err();
+        let is_due = self.failure.as_ref().is_none_or(|(_, next)| *next <= Instant::now());
+        if !is_due || matches!(obstacle, Some(Obstacle::Running(_))) {
+            return Attempt::Postponed(obstacle);
+        }
+
+        // Without `--restore`, the bootstrap itself waits for the peers that do not answer yet.
+        let Some(choice) = self.config.restore else {
+            return match restore::require_no_backups(self.config).await {
+                Ok(()) => Attempt::Decided(Origin::Bootstrap),
+                Err(error) => Attempt::Failed(error, obstacle),
+            };
+        };
+        if obstacle.is_some() {
+            return Attempt::Postponed(obstacle);
+        }
+
+        // The claim keeps the peers from creating a second group meanwhile.
+        let claim = match vacancy.claim().await {
+            Ok(claim) => claim,
+            Err(obstacle) => return Attempt::Postponed(Some(obstacle)),
+        };
+        match self.origin_of(choice).await {
+            Ok(origin) => {
+                claim.keep();
+                Attempt::Decided(origin)
+            }
+            Err(error) => Attempt::Failed(error, None),
+        }
     }
 
     /// Reports why the group is not created yet, unless this replica will give up or join a peer.

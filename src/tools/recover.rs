@@ -67,8 +67,7 @@ impl ForceNewGroup {
         let identity = disaster_recovery::force_new_group(chosen)
             .map_err(|error| recovery_failure("cannot create a new group", &error))?;
 
-        output::data(&match self.output {
-            Format::Table => format!(
+        self.output.print(|| format!(
                 "created {}, the first replica of group {}, epoch {}; group {old_group} is abandoned\n\
                  start it: muster serve --data {} --name {}\n\
                  then run muster restore status, and join the others with empty data folders\n",
@@ -77,18 +76,15 @@ impl ForceNewGroup {
                 identity.lineage.epoch,
                 path.display(),
                 identity.name
-            ),
-            Format::Json => {
-                let value = json!({
+            ), || {
+                json!({
                     "group": identity.group.to_string(),
                     "epoch": identity.lineage.epoch,
                     "replica": identity.replica.to_string(),
                     "name": identity.name,
                     "given_up": old_group.to_string(),
-                });
-                format!("{value:#}\n")
-            }
-        })
+                })
+})
     }
 
     /// Requires the IDs of exactly the other replicas of the group.

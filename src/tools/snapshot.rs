@@ -258,8 +258,7 @@ impl RestoreTarget {
         })?;
         drop(progress);
 
-        output::data(&match self.output {
-            Format::Table => format!(
+        self.output.print(|| format!(
                 "created {}, the first replica of group {}, from index {index} of group {old_group}\n\
                  start it: muster serve --data {} --name {}\n\
                  then run muster restore status, and join the others with empty data folders\n",
@@ -267,18 +266,15 @@ impl RestoreTarget {
                 identity.group,
                 self.data.display(),
                 identity.name,
-            ),
-            Format::Json => {
-                let value = json!({
+            ), || {
+                json!({
                     "group": identity.group.to_string(),
                     "replica": identity.replica.to_string(),
                     "name": identity.name,
                     "from_group": old_group.to_string(),
                     "from_index": index,
-                });
-                format!("{value:#}\n")
-            }
-        })
+                })
+})
     }
 }
 

@@ -1,5 +1,30 @@
 //! The gRPC services. Handlers convert requests and responses, and contain no business rules.
 
+/// Implements the RPCs of a service. Each group has a body, and then the RPCs that run it, each with the
+/// function that the body calls as its handler.
+macro_rules! methods {
+    (
+        impl $api:path, for $service:ty;
+        $(
+            |$this:ident, $request:ident, $handler:ident| $body:block
+            $($method:ident($asked:ty) -> $answer:ty: $function:expr;)+
+        )+
+    ) => {
+        impl $api for $service {
+            $($(
+                async fn $method(
+                    &self,
+                    $request: tonic::Request<$asked>,
+                ) -> Result<tonic::Response<$answer>, tonic::Status> {
+                    let $this = self;
+                    let $handler = $function;
+                    $body
+                }
+            )+)+
+        }
+    };
+}
+
 pub(crate) mod admin;
 pub(crate) mod agent_heartbeat;
 pub(crate) mod audit;
@@ -28,4 +53,9 @@ pub(crate) mod version;
 fn with_user_prefix(name: String) -> String {
     let is_address = name.contains('@') && !name.contains(':');
     if is_address { format!("{}{name}", muster_state::auth::principal::USER_PREFIX) } else { name }
+}
+
+/// A handler returns its message, or a whole response if it adds metadata.
+fn into_response<T>(answer: impl Into<tonic::Response<T>>) -> tonic::Response<T> {
+    answer.into()
 }

@@ -4,7 +4,8 @@ use muster_actors::context::ServerContext;
 use muster_actors::identity::ReplaceSigningKeys;
 use muster_proto::v1;
 use muster_proto::v1::{RotateSigningKeyRequest, RotateSigningKeyResponse, provider_server};
-use tonic::{Request, Response, Status};
+use muster_replica::Call;
+use tonic::{Response, Status};
 
 use super::identity::IdentityService;
 use crate::middleware::admission::RequestAdmission;
@@ -16,40 +17,46 @@ pub(crate) struct ProviderService {
     pub(crate) identity: IdentityService,
 }
 
-/// Implements the RPCs that a method of [`IdentityService`] handles. They take its permits: a check
-/// may wait for a timeout, and the operators have few.
-macro_rules! methods {
-    ($($method:ident($request:ident) -> $response:ident: $handler:ident;)*) => {
-        impl provider_server::Provider for ProviderService {
-            $(async fn $method(&self, request: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
-                let (_permit, call) = self.identity.admission.admit(&request)?;
-                self.identity.$handler(call, request.into_inner()).await
-            })*
+methods! {
+    impl provider_server::Provider, for ProviderService;
 
-            async fn rotate_signing_key(
-                &self,
-                request: Request<RotateSigningKeyRequest>,
-            ) -> Result<Response<RotateSigningKeyResponse>, Status> {
-                let (_permit, call) = self.admission.admit(&request)?;
-                // Checked first, because generating a key is expensive.
-                self.admission.current_state(&call).await?;
-                let kid = self.server.identity.send(call, ReplaceSigningKeys).await?;
-                Ok(Response::new(RotateSigningKeyResponse { kid }))
-            }
-        }
-    };
+    // These take the permits of the identity service: a check may wait for a timeout, and the operators
+    // have few.
+    |service, request, handler| {
+        let (_permit, call) = service.identity.admission.admit(&request)?;
+        handler(&service.identity, call, request.into_inner()).await
+    }
+    check_connector(v1::CheckConnectorRequest) -> v1::CheckConnectorResponse:
+        IdentityService::check_connector;
+    list_connector_states(v1::ListConnectorStatesRequest) -> v1::ListConnectorStatesResponse:
+        IdentityService::list_connector_states;
+    create_client(v1::CreateClientRequest) -> v1::CreateClientResponse:
+        IdentityService::create_client_with_settings;
+    get_client_settings(v1::GetClientSettingsRequest) -> v1::GetClientSettingsResponse:
+        IdentityService::client_settings;
+    configure_client(v1::ConfigureClientRequest) -> v1::ConfigureClientResponse:
+        IdentityService::configure_client;
+    rotate_client_secret(v1::RotateClientSecretRequest) -> v1::RotateClientSecretResponse:
+        IdentityService::rotate_client_secret;
+    unlock_password(v1::UnlockPasswordRequest) -> v1::UnlockPasswordResponse:
+        IdentityService::unlock_password;
+    list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse:
+        IdentityService::list_sessions;
+    revoke_sessions(v1::RevokeSessionsRequest) -> v1::RevokeSessionsResponse:
+        IdentityService::revoke_sessions;
+
+    |service, request, handler| {
+        let (_permit, call) = service.admission.admit(&request)?;
+        handler(service, call).await
+    }
+    rotate_signing_key(RotateSigningKeyRequest) -> RotateSigningKeyResponse: Self::replace_keys;
 }
 
-methods! {
-    check_connector(CheckConnectorRequest) -> CheckConnectorResponse: check_connector;
-    list_connector_states(ListConnectorStatesRequest) -> ListConnectorStatesResponse:
-        list_connector_states;
-    create_client(CreateClientRequest) -> CreateClientResponse: create_client_with_settings;
-    get_client_settings(GetClientSettingsRequest) -> GetClientSettingsResponse: client_settings;
-    configure_client(ConfigureClientRequest) -> ConfigureClientResponse: configure_client;
-    rotate_client_secret(RotateClientSecretRequest) -> RotateClientSecretResponse:
-        rotate_client_secret;
-    unlock_password(UnlockPasswordRequest) -> UnlockPasswordResponse: unlock_password;
-    list_sessions(ListSessionsRequest) -> ListSessionsResponse: list_sessions;
-    revoke_sessions(RevokeSessionsRequest) -> RevokeSessionsResponse: revoke_sessions;
+impl ProviderService {
+    async fn replace_keys(&self, call: Call) -> Result<Response<RotateSigningKeyResponse>, Status> {
+        // Checked first, because generating a key is expensive.
+        self.admission.current_state(&call).await?;
+        let kid = self.server.identity.send(call, ReplaceSigningKeys).await?;
+        Ok(Response::new(RotateSigningKeyResponse { kid }))
+    }
 }

@@ -94,10 +94,7 @@ impl Input {
     }
 
     fn print(&self, plan: &Plan) -> Result<(), Failure> {
-        output::data(&match self.remote.output {
-            Format::Table => report::text(plan),
-            Format::Json => format!("{:#}\n", report::json(plan)),
-        })
+        self.remote.output.print(|| report::text(plan), || report::json(plan))
     }
 }
 

@@ -12,7 +12,7 @@ use self::export_stream::ExportStream;
 use super::output::{self, Failure};
 use crate::arguments::past_time::PastTime;
 use crate::client::connect::{Invocation, Server};
-use crate::client::remote::{Format, Remote, request_failure};
+use crate::client::remote::{Remote, request_failure};
 use crate::format::go_format;
 use crate::format::table::{or_dash, table};
 
@@ -109,10 +109,9 @@ impl List {
 
         records.truncate(limit);
         records.reverse();
-        output::data(&match self.remote.output {
-            Format::Table => format_records(&records, last.total),
-            Format::Json => format!("{:#}\n", records_json(&records, &last)),
-        })
+        self.remote
+            .output
+            .print(|| format_records(&records, last.total), || records_json(&records, &last))
     }
 
     fn request(&self) -> ListAuditRequest {

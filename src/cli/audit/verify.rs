@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use super::export_stream::ExportStream;
 use crate::client::connect::Invocation;
-use crate::client::remote::{Format, Remote};
-use crate::output::{self, Exit, Failure};
+use crate::client::remote::Remote;
+use crate::output::{Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
@@ -39,10 +39,7 @@ impl Verify {
             Some(path) => self.verify_file(path)?,
             None => self.verify_server(invocation).await?,
         };
-        output::data(&match self.remote.output {
-            Format::Table => format_result(&found),
-            Format::Json => format!("{:#}\n", result_json(&found)),
-        })
+        self.remote.output.print(|| format_result(&found), || result_json(&found))
     }
 
     fn verify_file(&self, path: &Path) -> Result<audit::VerifiedChain, Failure> {

@@ -8,13 +8,14 @@ use muster_base::net::dial::TrustedCertificates;
 use muster_base::net::failover::ProxyAnswer;
 use muster_text::file_name;
 use muster_text::pem::PemError;
+use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::connect::{Invocation, Server};
 pub use super::connection::Connection;
 use super::failures::{is_auth_inactive, with_next_step};
 use crate::format::go_format;
-use crate::output::Failure;
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub struct Remote {
@@ -31,6 +32,20 @@ pub enum Format {
     Table,
     /// Machine-readable.
     Json,
+}
+
+impl Format {
+    /// Writes a result to standard output, in this format.
+    pub fn print(
+        self,
+        table: impl FnOnce() -> String,
+        json: impl FnOnce() -> Value,
+    ) -> Result<(), Failure> {
+        output::data(&match self {
+            Format::Table => table(),
+            Format::Json => format!("{:#}\n", json()),
+        })
+    }
 }
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

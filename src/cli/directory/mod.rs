@@ -75,23 +75,23 @@ async fn fetch(server: &Server, connector: &str) -> Result<ListDirectoriesRespon
 
 async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let found = fetch(&remote.connect(invocation).await?, "").await?;
-    output::data(&match remote.output {
-        Format::Table => format::list(&found),
-        Format::Json => {
+    remote.output.print(
+        || format::list(&found),
+        || {
             let directories: Value = found.directories.iter().map(format::directory_json).collect();
-            format!("{:#}\n", json!({ "directories": directories }))
-        }
-    })
+            json!({ "directories": directories })
+        },
+    )
 }
 
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let mut found = fetch(&self.remote.connect(invocation).await?, &self.connector).await?;
         let directory = found.directories.pop().unwrap_or_default();
-        output::data(&match self.remote.output {
-            Format::Table => format::description(&directory, found.time.as_ref()),
-            Format::Json => format!("{:#}\n", format::directory_json(&directory)),
-        })
+        self.remote.output.print(
+            || format::description(&directory, found.time.as_ref()),
+            || format::directory_json(&directory),
+        )
     }
 }
 

@@ -15,9 +15,9 @@ use x509_parser::parse_x509_certificate;
 use super::fleet_failure;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
-use crate::client::remote::{Format, Remote, read_roots};
+use crate::client::remote::{Remote, read_roots};
 use crate::format::table::{or_dash, properties, table};
-use crate::output::{self, Exit, Failure};
+use crate::output::{Exit, Failure};
 use crate::tls::PEER_CA_NAME;
 
 #[derive(Debug, Subcommand)]
@@ -119,10 +119,7 @@ impl Progress {
         let poll = Poll { invocation, limit: self.wait, failure };
         let found = poll.until(&server, fetch, |found| found.unready == 0).await?;
 
-        output::data(&match self.remote.output {
-            Format::Table => description(&found),
-            Format::Json => format!("{:#}\n", description_json(&found)),
-        })?;
+        self.remote.output.print(|| description(&found), || description_json(&found))?;
         if found.unready > 0 {
             return Err(Failure::new(format!("{} cluster(s) are not ready", found.unready))
                 .hint("if pachd cannot use its issuer, give it the CA and restart it")

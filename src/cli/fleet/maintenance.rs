@@ -18,7 +18,7 @@ use super::set::{older_release, server_time};
 use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure};
 use crate::client::connect::{Invocation, Server};
-use crate::client::remote::{Format, Remote};
+use crate::client::remote::Remote;
 use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Exit, Failure};
 
@@ -282,8 +282,8 @@ impl End {
             send_end(&server, request).await?
         };
 
-        output::data(&match self.options.remote.output {
-            Format::Table => {
+        self.options.remote.output.print(
+            || {
                 let window = summary.maintenance.iter().find(|window| window.name == name);
                 let (done, planned, detail) = match window {
                     _ if recurs => {
@@ -300,17 +300,16 @@ impl End {
                 let verb = if is_dry_run { planned } else { done };
                 let effects = self.options.effects_of_dry_run(&plan);
                 format!("{verb} the maintenance {name}{detail}\n{effects}")
-            }
-            Format::Json => {
-                let value = json!({
+            },
+            || {
+                json!({
                     "name": name,
                     "dry_run": is_dry_run,
                     "recurs": recurs,
                     "effects": effects::json(&plan.effects),
-                });
-                format!("{value:#}\n")
-            }
-        })
+                })
+            },
+        )
     }
 }
 
@@ -384,14 +383,15 @@ fn would_recur(
 
 async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
-    let mut summary = fetch_summary(&server).await?;
-    output::data(&match remote.output {
-        Format::Table => {
+    let summary = fetch_summary(&server).await?;
+    remote.output.print(
+        || {
+            let mut summary = summary.clone();
             summary.maintenance.sort_by_key(urgency::of_maintenance);
             format_windows(&summary)
-        }
-        Format::Json => format!("{:#}\n", windows_json(&summary)),
-    })
+        },
+        || windows_json(&summary),
+    )
 }
 
 async fn fetch_summary(server: &Server) -> Result<SummaryResponse, Failure> {

@@ -8,9 +8,9 @@ use super::cluster::time_json;
 use super::fleet_failure;
 use crate::arguments::past_time::PastTime;
 use crate::client::connect::Invocation;
-use crate::client::remote::{Format, Remote};
+use crate::client::remote::Remote;
 use crate::format::relative_time::whole_seconds;
-use crate::output::{self, Failure};
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct Outage {
@@ -40,8 +40,8 @@ impl Outage {
         response
             .map_err(|status| fleet_failure(&server, "cannot declare an outage at", &status))?;
 
-        output::data(&match self.remote.output {
-            Format::Table => {
+        self.remote.output.print(
+            || {
                 let clusters = match self.region.as_str() {
                     "" => "all clusters".to_owned(),
                     region => format!("clusters in region {region}"),
@@ -49,15 +49,14 @@ impl Outage {
                 let start = whole_seconds(Some(&start));
                 let end = whole_seconds(Some(&end));
                 format!("missing heartbeats of {clusters} from {start} to {end} are excused\n")
-            }
-            Format::Json => {
-                let value = json!({
+            },
+            || {
+                json!({
                     "start": time_json(Some(&start)),
                     "end": time_json(Some(&end)),
                     "region": self.region,
-                });
-                format!("{value:#}\n")
-            }
-        })
+                })
+            },
+        )
     }
 }

@@ -101,18 +101,14 @@ impl Policy {
             }
             Policy::List(remote) => {
                 let response = list(&remote.connect(invocation).await?, String::new()).await?;
-                output::data(&match remote.output {
-                    Format::Table => list_table(&response),
-                    Format::Json => format!("{:#}\n", list_json(&response)),
-                })
+                remote.output.print(|| list_table(&response), || list_json(&response))
             }
             Policy::Describe { name, remote } => {
                 let response = list(&remote.connect(invocation).await?, name).await?;
                 let status = response.policies.first().cloned().unwrap_or_default();
-                output::data(&match remote.output {
-                    Format::Table => describe(&status, response.time.as_ref()),
-                    Format::Json => format!("{:#}\n", status_json(&status)),
-                })
+                remote
+                    .output
+                    .print(|| describe(&status, response.time.as_ref()), || status_json(&status))
             }
             Policy::Confirm(options) => confirm(&options, invocation).await,
         }

@@ -17,8 +17,8 @@ use tonic::{Code, Status};
 use self::format::{description_json, format_description, format_list, list_json};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
-use crate::client::remote::{Format, Remote, request_failure};
-use crate::output::{self, Exit, Failure};
+use crate::client::remote::{Remote, request_failure};
+use crate::output::{Exit, Failure};
 
 /// Show and acknowledge incidents. Each lasting problem of a cluster, a region or the group is one.
 #[derive(Debug, Subcommand)]
@@ -66,10 +66,7 @@ impl List {
             ..ListIncidentsRequest::default()
         };
         let response = fetch_all(&server, request).await?;
-        output::data(&match self.remote.output {
-            Format::Table => format_list(&response),
-            Format::Json => format!("{:#}\n", list_json(&response)),
-        })
+        self.remote.output.print(|| format_list(&response), || list_json(&response))
     }
 }
 
@@ -88,10 +85,7 @@ impl Describe {
         let response = server.call(server.incident().describe(request)).await;
         let response = response
             .map_err(|status| failure(&server, "cannot describe an incident of", &status))?;
-        output::data(&match self.remote.output {
-            Format::Table => format_description(&response),
-            Format::Json => format!("{:#}\n", description_json(&response)),
-        })
+        self.remote.output.print(|| format_description(&response), || description_json(&response))
     }
 }
 
@@ -123,13 +117,13 @@ impl Acknowledge {
         let response = server.call(server.incident().acknowledge(request)).await;
         response.map_err(|status| failure(&server, "cannot acknowledge incidents of", &status))?;
 
-        output::data(&match self.remote.output {
-            Format::Table => match self.ids.as_slice() {
+        self.remote.output.print(
+            || match self.ids.as_slice() {
                 [id] => format!("acknowledged incident {id}\n"),
                 ids => format!("acknowledged {} incidents\n", ids.len()),
             },
-            Format::Json => format!("{:#}\n", json!({ "acknowledged": self.ids })),
-        })
+            || json!({ "acknowledged": self.ids }),
+        )
     }
 }
 

@@ -302,10 +302,10 @@ impl Remove {
             ));
         }
 
-        output::data(&match self.options.remote.output {
-            Format::Table => format!("receiver {} is removed\n", self.name),
-            Format::Json => format!("{:#}\n", json!({ "name": self.name })),
-        })
+        self.options.remote.output.print(
+            || format!("receiver {} is removed\n", self.name),
+            || json!({ "name": self.name }),
+        )
     }
 }
 
@@ -329,15 +329,16 @@ async fn warn_of_unknown_regions(server: &Server, regions: &[String]) {
 async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let response = server.call(server.notification().list(ListReceiversRequest {})).await;
-    let mut found = response
+    let found = response
         .map_err(|status| request_failure(&server, "cannot list the receivers of", &status))?;
-    output::data(&match remote.output {
-        Format::Table => {
+    remote.output.print(
+        || {
+            let mut found = found.clone();
             found.receivers.sort_by_key(urgency::of_receiver);
             format::receivers_text(&found)
-        }
-        Format::Json => format!("{:#}\n", format::receivers_json(&found)),
-    })
+        },
+        || format::receivers_json(&found),
+    )
 }
 
 impl Named {
@@ -348,10 +349,9 @@ impl Named {
         let attempts = response
             .map_err(|status| request_failure(&server, "cannot test the receiver at", &status))?
             .attempts;
-        output::data(&match self.remote.output {
-            Format::Table => format::attempts_text(&attempts),
-            Format::Json => format!("{:#}\n", format::attempts_json(&attempts)),
-        })?;
+        self.remote
+            .output
+            .print(|| format::attempts_text(&attempts), || format::attempts_json(&attempts))?;
         let name = &self.name;
         let all = attempts.len();
         match attempts.iter().filter(|attempt| !attempt.error.is_empty()).count() {
@@ -370,14 +370,11 @@ impl Named {
         let deliveries = response
             .map_err(|status| request_failure(&server, "cannot retry the deliveries of", &status))?
             .deliveries;
-        output::data(&match self.remote.output {
-            Format::Table => {
+        self.remote.output.print(|| {
                 format!(
                     "{} is enabled, waiting events and {deliveries} failed deliveries are sent now\n",
                     self.name
                 )
-            }
-            Format::Json => format!("{:#}\n", json!({ "deliveries": deliveries })),
-        })
+            }, || json!({ "deliveries": deliveries }))
     }
 }

@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::arguments::confirm::{ConfirmOptions, is_interactive};
 use crate::client::connect::Server;
-use crate::client::remote::{Format, request_failure};
+use crate::client::remote::request_failure;
 use crate::fleet::effects;
 use crate::output::{self, Failure};
 
@@ -58,10 +58,7 @@ impl Review<'_> {
             return Err(failure(Status::new(refused.code.into(), refused.message)));
         }
         let value = json!({"name": self.name, "dry_run": true, "effects": effects::json(&effects)});
-        output::data(&match options.remote.output {
-            Format::Table => format!("would {action}\n{lines}"),
-            Format::Json => format!("{value:#}\n"),
-        })?;
+        options.remote.output.print(|| format!("would {action}\n{lines}"), || value)?;
         Ok(false)
     }
 }

@@ -346,11 +346,5 @@ pub(super) fn print_result(
     text: &str,
     replicas: &[Report],
 ) -> Result<(), Failure> {
-    output::data(&match remote.output {
-        Format::Table => format!("{text}\n"),
-        Format::Json => {
-            let value = json!({ "done": text, "ids": ids(replicas) });
-            format!("{value:#}\n")
-        }
-    })
+    remote.output.print(|| format!("{text}\n"), || json!({ "done": text, "ids": ids(replicas) }))
 }

@@ -10,9 +10,9 @@ use muster_proto::v1::{GroupStatus, GroupStatusRequest, Report, TransferLeaderRe
 use serde_json::json;
 
 use self::health::{health_of, require_healthy};
-use super::output::{self, Exit, Failure};
+use super::output::{Exit, Failure};
 use crate::client::connect::{Invocation, Server};
-use crate::client::remote::{Format, Remote, request_failure};
+use crate::client::remote::{Remote, request_failure};
 
 /// Show and change the replicas of the group.
 #[derive(Debug, Subcommand)]
@@ -87,10 +87,7 @@ async fn print_group(
     let server = remote.connect(invocation).await;
     let server = server.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
     let group = fetch_group(&server).await?;
-    output::data(&match remote.output {
-        Format::Table => table(&group),
-        Format::Json => format!("{:#}\n", format::group_json(&group)),
-    })?;
+    remote.output.print(|| table(&group), || format::group_json(&group))?;
     let health = health_of(&group);
     require_healthy(&health)
         .map_err(|failure| health.problems.into_iter().fold(failure, Failure::cause))
@@ -112,10 +109,10 @@ impl TransferLeader {
             })?
             .leader;
         let name = format::name_of(&before, &leader);
-        output::data(&match self.remote.output {
-            Format::Table => format!("transferred leadership to {name}\n"),
-            Format::Json => format!("{:#}\n", json!({ "leader": { "id": leader, "name": name } })),
-        })
+        self.remote.output.print(
+            || format!("transferred leadership to {name}\n"),
+            || json!({ "leader": { "id": leader, "name": name } }),
+        )
     }
 }
 

@@ -12,8 +12,8 @@ use tonic::Status;
 use super::fetch_group;
 use crate::client::connect::{Invocation, Server};
 use crate::client::group_settings;
-use crate::client::remote::{Format, Remote, request_failure};
-use crate::output::{self, Failure};
+use crate::client::remote::{Remote, request_failure};
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct Prefer {
@@ -92,10 +92,10 @@ impl Prefer {
         let preference = LeaderPreference { regions, interval_seconds };
         let response = group_settings::set_leader_preference(&server, &preference).await;
         response.map_err(|status| configure_failure(&server, &status))?;
-        output::data(&match self.remote.output {
-            Format::Table => format!("preferred regions: {}\n", preference_text(&preference)),
-            Format::Json => format!("{:#}\n", preference_json(&preference)),
-        })
+        self.remote.output.print(
+            || format!("preferred regions: {}\n", preference_text(&preference)),
+            || preference_json(&preference),
+        )
     }
 }
 
@@ -134,12 +134,10 @@ impl Timeouts {
         let group = fetch_group(&server).await?;
         require_support(&group)?;
         if !self.auto && self.election.is_none() {
-            return output::data(&match self.remote.output {
-                Format::Table => {
-                    format!("{}\n{}", timeouts_text(&group), round_trip_lines(&group))
-                }
-                Format::Json => format!("{:#}\n", timeouts_json(&group)),
-            });
+            return self.remote.output.print(
+                || format!("{}\n{}", timeouts_text(&group), round_trip_lines(&group)),
+                || timeouts_json(&group),
+            );
         }
 
         let millis = |span: Option<Duration>| {

@@ -12,7 +12,7 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use crate::client::connect::{Invocation, Server};
-use crate::client::remote::{Format, Remote};
+use crate::client::remote::Remote;
 use crate::fleet::fleet_failure;
 use crate::fleet::review::ReportedRoles;
 use crate::output::{self, Failure};
@@ -99,13 +99,13 @@ impl List {
         let found =
             found.map_err(|status| fleet_failure(&server, "cannot list the users of", &status))?;
 
-        output::data(&match self.remote.output {
-            Format::Table => format::accounts_table(&found.accounts, found.time.as_ref()),
-            Format::Json => {
+        self.remote.output.print(
+            || format::accounts_table(&found.accounts, found.time.as_ref()),
+            || {
                 let accounts: Vec<_> = found.accounts.iter().map(format::account_json).collect();
-                format!("{:#}\n", json!({ "accounts": accounts }))
-            }
-        })
+                json!({ "accounts": accounts })
+            },
+        )
     }
 }
 
@@ -122,10 +122,10 @@ impl Describe {
             user.access.iter().map(|it| it.principal.clone()).collect();
         principals.push(self.user);
         let reported = ReportedRoles::of(&server, principals).await;
-        output::data(&match self.remote.output {
-            Format::Table => format!("{}\n{}", format::description(&user), reported.text()),
-            Format::Json => format!("{:#}\n", reported.added_to(format::description_json(&user))),
-        })
+        self.remote.output.print(
+            || format!("{}\n{}", format::description(&user), reported.text()),
+            || reported.added_to(format::description_json(&user)),
+        )
     }
 
     async fn failure(&self, server: &Server, status: &Status) -> Failure {
@@ -172,13 +172,9 @@ impl Release {
             "roles that are bound to an address stay with it: check them with muster fleet access",
         );
         ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
-        output::data(&match self.remote.output {
-            Format::Table => {
-                format!("{released} is released; its earlier owner stays locked as {}\n", lock.user)
-            }
-            Format::Json => {
-                format!("{:#}\n", json!({ "released": released, "lock": lock_json(&lock) }))
-            }
-        })
+        self.remote.output.print(
+            || format!("{released} is released; its earlier owner stays locked as {}\n", lock.user),
+            || json!({ "released": released, "lock": lock_json(&lock) }),
+        )
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use muster_backup::{BackupKind, BackupName, StoredBackup};
 use muster_base::runtime::clock;
 use muster_cli::client::connect::Invocation;
-use muster_cli::client::remote::{Format, Remote, request_failure};
+use muster_cli::client::remote::{Remote, request_failure};
 use muster_cli::format::relative_time::whole_seconds;
 use muster_cli::format::table::table;
 use muster_cli::output::{self, Failure};
@@ -37,16 +37,16 @@ impl List {
             ask_server(&self.remote, invocation).await?
         };
 
-        output::data(&match self.remote.output {
-            Format::Table => {
+        self.remote.output.print(
+            || {
                 let rows: Vec<_> = backups.iter().map(row).collect();
                 table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows)
-            }
-            Format::Json => {
+            },
+            || {
                 let backups: Vec<Value> = backups.iter().map(object).collect();
-                format!("{:#}\n", json!({ "backups": backups }))
-            }
-        })
+                json!({ "backups": backups })
+            },
+        )
     }
 }
 

@@ -147,10 +147,9 @@ impl Run {
 
         let verified = load(&store, name, "verifying the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
-        output::data(&match self.remote.output {
-            Format::Table => format!("{name}\n"),
-            Format::Json => format!("{:#}\n", verification_json(name, &Ok(summary(&verified)))),
-        })
+        self.remote
+            .output
+            .print(|| format!("{name}\n"), || verification_json(name, &Ok(summary(&verified))))
     }
 }
 

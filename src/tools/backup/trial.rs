@@ -10,7 +10,7 @@ use muster_cli::client::remote::Format;
 use muster_cli::format::relative_time::whole_seconds;
 use muster_cli::format::table::properties;
 use muster_cli::key_files::{BackupKeyFiles, read_data_key};
-use muster_cli::output::{self, Failure};
+use muster_cli::output::Failure;
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use serde_json::{Map, Value, json};
@@ -55,20 +55,19 @@ impl Trial {
 
         let mut facts = vec![("backup", json!(name.to_string())), ("time", json!(time))];
         facts.extend(contents(&state));
-        output::data(&match self.output {
-            Format::Json => {
-                let object: Map<_, _> =
-                    facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-                format!("{:#}\n", Value::Object(object))
-            }
-            Format::Table => {
+        self.output.print(
+            || {
                 let text =
                     |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 let rows: Vec<_> = facts.iter().map(|(name, value)| (*name, text(value))).collect();
                 properties(&rows)
                     + "the backup can be restored with these keys, and its copy is removed\n"
-            }
-        })
+            },
+            || {
+                let fields = facts.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+                Value::Object(fields.collect::<Map<_, _>>())
+            },
+        )
     }
 
     fn check_secrets(&self, state: &State) -> Result<(), Failure> {

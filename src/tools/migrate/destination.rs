@@ -7,7 +7,7 @@ use muster_base::license::{TrustRoot, TrustRoots};
 use muster_base::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
 use muster_cli::arguments::confirm;
 use muster_cli::client::connect::Invocation;
-use muster_cli::client::remote::{Format, Remote};
+use muster_cli::client::remote::Remote;
 use muster_cli::output;
 use muster_cli::output::Failure;
 use muster_cli::progress::Progress;
@@ -152,10 +152,7 @@ impl Destination {
             ));
         }
 
-        output::data(&match self.remote.output {
-            Format::Table => plan_format::text(&plan),
-            Format::Json => format!("{:#}\n", plan_format::json(&plan)),
-        })?;
+        self.remote.output.print(|| plan_format::text(&plan), || plan_format::json(&plan))?;
         Ok(plan)
     }
 

@@ -2,6 +2,7 @@
 
 mod crates;
 mod forbidden_names;
+mod internals;
 mod links;
 mod reference;
 mod requirements;

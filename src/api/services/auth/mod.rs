@@ -29,7 +29,7 @@ use muster_pachyderm::auth_v2::{
 use muster_replica::Call;
 use muster_state::State;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::AddressLimits;
@@ -45,8 +45,6 @@ pub(crate) struct AuthService {
     /// Limits concurrent `Authenticate` calls per client address.
     pub(crate) login_address_limits: AddressLimits,
 }
-
-type RpcResult<T> = Result<Response<T>, Status>;
 
 impl AuthService {
     async fn current_state(&self, call: &Call) -> Result<State, Status> {
@@ -71,56 +69,52 @@ fn with_context(context: &str, inner: &Status) -> Status {
     Status::new(inner.code(), format!("{context}: {}", inner.message()))
 }
 
-/// The admission field of a method: `admission` unless the method names another one.
-macro_rules! admission {
-    ($service:ident) => {
-        $service.admission
-    };
-    ($service:ident $field:ident) => {
-        $service.$field
-    };
-}
-
-/// Implements each RPC: acquires a concurrency permit, reads the metadata and calls the handler.
-macro_rules! methods {
-    ($($method:ident($request:ident) -> $response:ident: $handler:ident $(at $field:ident)?;)*) => {
-        impl Api for AuthService {
-            $(async fn $method(&self, request: Request<$request>) -> RpcResult<$response> {
-                let (_permit, call) = admission!(self $($field)?).admit(&request)?;
-                self.$handler(call, request).await.map(Into::into)
-            })*
-        }
-    };
-}
-
 methods! {
-    activate(ActivateRequest) -> ActivateResponse: activate_auth;
-    deactivate(DeactivateRequest) -> DeactivateResponse: deactivate_auth;
-    get_configuration(GetConfigurationRequest) -> GetConfigurationResponse: configuration;
-    set_configuration(SetConfigurationRequest) -> SetConfigurationResponse: configure;
-    authenticate(AuthenticateRequest) -> AuthenticateResponse: sign_in at login_admission;
-    authorize(AuthorizeRequest) -> AuthorizeResponse: check_permissions;
-    get_permissions(GetPermissionsRequest) -> GetPermissionsResponse: caller_permissions;
+    impl Api, for AuthService;
+
+    |service, request, handler| {
+        let (_permit, call) = service.admission.admit(&request)?;
+        handler(service, call, request).await.map(super::into_response)
+    }
+    activate(ActivateRequest) -> ActivateResponse: Self::activate_auth;
+    deactivate(DeactivateRequest) -> DeactivateResponse: Self::deactivate_auth;
+    get_configuration(GetConfigurationRequest) -> GetConfigurationResponse: Self::configuration;
+    set_configuration(SetConfigurationRequest) -> SetConfigurationResponse: Self::configure;
+    authorize(AuthorizeRequest) -> AuthorizeResponse: Self::check_permissions;
+    get_permissions(GetPermissionsRequest) -> GetPermissionsResponse: Self::caller_permissions;
     get_permissions_for_principal(GetPermissionsForPrincipalRequest) -> GetPermissionsResponse:
-        principal_permissions;
-    who_am_i(WhoAmIRequest) -> WhoAmIResponse: caller_identity;
+        Self::principal_permissions;
+    who_am_i(WhoAmIRequest) -> WhoAmIResponse: Self::caller_identity;
     get_roles_for_permission(GetRolesForPermissionRequest) -> GetRolesForPermissionResponse:
-        roles_with_permission;
-    modify_role_binding(ModifyRoleBindingRequest) -> ModifyRoleBindingResponse: modify_binding;
-    get_role_binding(GetRoleBindingRequest) -> GetRoleBindingResponse: binding;
-    get_oidc_login(GetOidcLoginRequest) -> GetOidcLoginResponse: start_login at login_start_admission;
-    get_robot_token(GetRobotTokenRequest) -> GetRobotTokenResponse: issue_robot_token;
-    revoke_auth_token(RevokeAuthTokenRequest) -> RevokeAuthTokenResponse: revoke;
+        Self::roles_with_permission;
+    modify_role_binding(ModifyRoleBindingRequest) -> ModifyRoleBindingResponse:
+        Self::modify_binding;
+    get_role_binding(GetRoleBindingRequest) -> GetRoleBindingResponse: Self::binding;
+    get_robot_token(GetRobotTokenRequest) -> GetRobotTokenResponse: Self::issue_robot_token;
+    revoke_auth_token(RevokeAuthTokenRequest) -> RevokeAuthTokenResponse: Self::revoke;
     revoke_auth_tokens_for_user(RevokeAuthTokensForUserRequest) -> RevokeAuthTokensForUserResponse:
-        revoke_user_tokens;
-    set_groups_for_user(SetGroupsForUserRequest) -> SetGroupsForUserResponse: set_groups;
-    modify_members(ModifyMembersRequest) -> ModifyMembersResponse: modify_group_members;
-    get_groups(GetGroupsRequest) -> GetGroupsResponse: caller_groups;
-    get_groups_for_principal(GetGroupsForPrincipalRequest) -> GetGroupsResponse: principal_groups;
-    get_users(GetUsersRequest) -> GetUsersResponse: group_members;
-    extract_auth_tokens(ExtractAuthTokensRequest) -> ExtractAuthTokensResponse: extract;
-    restore_auth_token(RestoreAuthTokenRequest) -> RestoreAuthTokenResponse: restore;
+        Self::revoke_user_tokens;
+    set_groups_for_user(SetGroupsForUserRequest) -> SetGroupsForUserResponse: Self::set_groups;
+    modify_members(ModifyMembersRequest) -> ModifyMembersResponse: Self::modify_group_members;
+    get_groups(GetGroupsRequest) -> GetGroupsResponse: Self::caller_groups;
+    get_groups_for_principal(GetGroupsForPrincipalRequest) -> GetGroupsResponse:
+        Self::principal_groups;
+    get_users(GetUsersRequest) -> GetUsersResponse: Self::group_members;
+    extract_auth_tokens(ExtractAuthTokensRequest) -> ExtractAuthTokensResponse: Self::extract;
+    restore_auth_token(RestoreAuthTokenRequest) -> RestoreAuthTokenResponse: Self::restore;
     delete_expired_auth_tokens(DeleteExpiredAuthTokensRequest) -> DeleteExpiredAuthTokensResponse:
-        delete_expired_tokens;
-    rotate_root_token(RotateRootTokenRequest) -> RotateRootTokenResponse: rotate_root;
+        Self::delete_expired_tokens;
+    rotate_root_token(RotateRootTokenRequest) -> RotateRootTokenResponse: Self::rotate_root;
+
+    |service, request, handler| {
+        let (_permit, call) = service.login_admission.admit(&request)?;
+        handler(service, call, request).await.map(super::into_response)
+    }
+    authenticate(AuthenticateRequest) -> AuthenticateResponse: Self::sign_in;
+
+    |service, request, handler| {
+        let (_permit, call) = service.login_start_admission.admit(&request)?;
+        handler(service, call, request).await.map(super::into_response)
+    }
+    get_oidc_login(GetOidcLoginRequest) -> GetOidcLoginResponse: Self::start_login;
 }

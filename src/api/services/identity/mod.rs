@@ -94,34 +94,30 @@ fn setup_error(error: &ValidationError) -> Status {
     }
 }
 
-/// Implements each RPC: acquires a concurrency permit, reads the metadata and calls the handler.
-macro_rules! methods {
-    ($($method:ident($request:ident) -> $response:ident: $handler:ident;)*) => {
-        impl Api for IdentityService {
-            $(async fn $method(&self, request: Request<$request>) -> RpcResult<$response> {
-                let (_permit, call) = self.admission.admit(&request)?;
-                self.$handler(call, request).await.map(Into::into)
-            })*
-        }
-    };
-}
-
 methods! {
+    impl Api, for IdentityService;
+
+    |service, request, handler| {
+        let (_permit, call) = service.admission.admit(&request)?;
+        handler(service, call, request).await.map(super::into_response)
+    }
     set_identity_server_config(SetIdentityServerConfigRequest) -> SetIdentityServerConfigResponse:
-        configure;
+        Self::configure;
     get_identity_server_config(GetIdentityServerConfigRequest) -> GetIdentityServerConfigResponse:
-        configuration;
-    create_idp_connector(CreateIdpConnectorRequest) -> CreateIdpConnectorResponse: create_connector;
+        Self::configuration;
+    create_idp_connector(CreateIdpConnectorRequest) -> CreateIdpConnectorResponse:
+        Self::create_connector;
     update_idp_connector(UpdateIdpConnectorRequest) -> UpdateIdpConnectorResponse:
-        update_connector;
-    list_idp_connectors(ListIdpConnectorsRequest) -> ListIdpConnectorsResponse: list_connectors;
-    get_idp_connector(GetIdpConnectorRequest) -> GetIdpConnectorResponse: connector;
+        Self::update_connector;
+    list_idp_connectors(ListIdpConnectorsRequest) -> ListIdpConnectorsResponse:
+        Self::list_connectors;
+    get_idp_connector(GetIdpConnectorRequest) -> GetIdpConnectorResponse: Self::connector;
     delete_idp_connector(DeleteIdpConnectorRequest) -> DeleteIdpConnectorResponse:
-        delete_connector;
-    create_oidc_client(CreateOidcClientRequest) -> CreateOidcClientResponse: create_client;
-    update_oidc_client(UpdateOidcClientRequest) -> UpdateOidcClientResponse: update_client;
-    get_oidc_client(GetOidcClientRequest) -> GetOidcClientResponse: client;
-    list_oidc_clients(ListOidcClientsRequest) -> ListOidcClientsResponse: list_clients;
-    delete_oidc_client(DeleteOidcClientRequest) -> DeleteOidcClientResponse: delete_client;
-    delete_all(DeleteAllRequest) -> DeleteAllResponse: delete_everything;
+        Self::delete_connector;
+    create_oidc_client(CreateOidcClientRequest) -> CreateOidcClientResponse: Self::create_client;
+    update_oidc_client(UpdateOidcClientRequest) -> UpdateOidcClientResponse: Self::update_client;
+    get_oidc_client(GetOidcClientRequest) -> GetOidcClientResponse: Self::client;
+    list_oidc_clients(ListOidcClientsRequest) -> ListOidcClientsResponse: Self::list_clients;
+    delete_oidc_client(DeleteOidcClientRequest) -> DeleteOidcClientResponse: Self::delete_client;
+    delete_all(DeleteAllRequest) -> DeleteAllResponse: Self::delete_everything;
 }

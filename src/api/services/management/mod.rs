@@ -61,74 +61,89 @@ struct View<'a> {
     now: LogTime,
 }
 
-/// Implements each RPC. The caller is checked before the handler sees the request. A change gets the
-/// current state; a read runs outside the API's threads. A second function adds warnings.
-macro_rules! methods {
-    (
-        changes { $($change:ident($asked:ident) -> $done:ident: $handler:path $(, $of_change:path)?;)* }
-        reads { $($read:ident($question:ident) -> $answer:ident: $reader:path $(, $of_read:path)?;)* }
-    ) => {
-        impl management_server::Management for ManagementService {
-            $(async fn $change(&self, request: Request<$asked>) -> Result<Response<$done>, Status> {
-                let (_permit, call) = self.admission.admit(&request)?;
-                let (state, _) = self.admission.current_state(&call).await?;
-                require_management(&state)?;
-                let done = $handler(self, call, state, request.into_inner()).await?;
-                Ok(self.with_warnings(Response::new(done), &[$($of_change)?]))
-            })*
-
-            $(async fn $read(&self, request: Request<$question>) -> Result<Response<$answer>, Status> {
-                let (_permit, call) = self.admission.admit(&request)?;
-                let StateRead { state, age } = self.admission.requested_state(&call).await?;
-                let request = request.into_inner();
-                let answer = self.search(&call, state, move |view| $reader(view, &request)).await?;
-                Ok(self.with_warnings(response_with_age(answer, age), &[$($of_read)?]))
-            })*
-        }
-    };
-}
-
 methods! {
-    changes {
-        enroll(EnrollRequest) -> EnrollResponse: enrollment::enroll;
-        create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenResponse: enrollment::create_token;
-        revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse: enrollment::revoke_token;
-        set_policy(SetPolicyRequest) -> PolicyPlan: policies::set, policies::warnings;
-        remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
-        plan(PlanRequest) -> PlanResponse: plan::plan;
-        confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
-        lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
-        unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
-        release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
-        forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
-        list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
-        decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
-        rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
-        announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
-        refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
+    impl management_server::Management, for ManagementService;
+
+    // Changes.
+    |service, request, handler| {
+        let (_permit, call) = service.admission.admit(&request)?;
+        let state = service.state_for_change(&call).await?;
+        Box::pin(handler(service, call, state, request.into_inner())).await.map(Response::new)
     }
-    reads {
-        list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse: enrollment::list_tokens;
-        list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
-        get_access(GetAccessRequest) -> GetAccessResponse: access::of_principal, access::warnings;
-        describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
-        list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
-        list_users(ListUsersRequest) -> ListUsersResponse: users::list;
-        describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
-        get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse: clusters::license_delivery;
-        describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
-        list_access(ListAccessRequest) -> ListAccessResponse: review::list;
+    enroll(EnrollRequest) -> EnrollResponse: enrollment::enroll;
+    create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenResponse:
+        enrollment::create_token;
+    revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse:
+        enrollment::revoke_token;
+    remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
+    plan(PlanRequest) -> PlanResponse: plan::plan;
+    confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
+    lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
+    unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
+    release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
+    forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
+    list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
+    decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
+    rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
+    announce_ca(AnnounceCaRequest) -> AnnounceCaResponse: announced_ca::announce;
+    refresh_access(RefreshAccessRequest) -> RefreshAccessResponse: review::refresh;
+
+    // A change with warnings.
+    |service, request, functions| {
+        let (handler, warnings) = functions;
+        let (_permit, call) = service.admission.admit(&request)?;
+        let state = service.state_for_change(&call).await?;
+        let done = Box::pin(handler(service, call, state, request.into_inner())).await?;
+        Ok(service.with_warnings(Response::new(done), warnings))
     }
+    set_policy(SetPolicyRequest) -> PolicyPlan: (policies::set, policies::warnings);
+
+    // Reads.
+    |service, request, reader| { service.read(request, reader).await }
+    list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse:
+        enrollment::list_tokens;
+    list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
+    describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
+    list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
+    list_users(ListUsersRequest) -> ListUsersResponse: users::list;
+    describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
+    get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse:
+        clusters::license_delivery;
+    describe_ca(DescribeCaRequest) -> DescribeCaResponse: announced_ca::describe;
+    list_access(ListAccessRequest) -> ListAccessResponse: review::list;
+
+    // A read with warnings.
+    |service, request, functions| {
+        let (reader, warnings) = functions;
+        Ok(service.with_warnings(service.read(request, reader).await?, warnings))
+    }
+    get_access(GetAccessRequest) -> GetAccessResponse: (access::of_principal, access::warnings);
 }
 
 impl ManagementService {
-    fn with_warnings<T>(&self, mut response: Response<T>, sources: &[Warnings<T>]) -> Response<T> {
-        for source in sources {
-            let warnings = source(&self.server.reader.local(), response.get_ref());
-            for warning in warnings.iter().take(WARNINGS_MAX) {
-                let value = MetadataValue::from_bytes(warning.as_bytes());
-                response.metadata_mut().append_bin(WARNINGS, value);
-            }
+    async fn state_for_change(&self, call: &Call) -> Result<State, Status> {
+        let (state, _) = self.admission.current_state(call).await?;
+        require_management(&state)?;
+        Ok(state)
+    }
+
+    async fn read<Q: Send + 'static, T: Send + 'static>(
+        &self,
+        request: Request<Q>,
+        reader: fn(&View<'_>, &Q) -> Result<T, Status>,
+    ) -> Result<Response<T>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        let question = request.into_inner();
+        let answer = self.search(&call, state, move |view| reader(view, &question)).await?;
+        Ok(response_with_age(answer, age))
+    }
+
+    fn with_warnings<T>(&self, mut response: Response<T>, source: Warnings<T>) -> Response<T> {
+        let warnings = source(&self.server.reader.local(), response.get_ref());
+        for warning in warnings.iter().take(WARNINGS_MAX) {
+            let value = MetadataValue::from_bytes(warning.as_bytes());
+            response.metadata_mut().append_bin(WARNINGS, value);
         }
         response
     }

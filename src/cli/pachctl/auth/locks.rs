@@ -155,10 +155,10 @@ impl UserArgs {
             }
             return self.follow_change(server, invocation).await;
         }
-        output::data(&match self.remote.output {
-            Format::Table => format!("{} is not locked\n", self.user),
-            Format::Json => format!("{:#}\n", description_json(&DescribeLockResponse::default())),
-        })
+        self.remote.output.print(
+            || format!("{} is not locked\n", self.user),
+            || description_json(&DescribeLockResponse::default()),
+        )
     }
 
     async fn follow_change(&self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
@@ -188,10 +188,7 @@ impl UserArgs {
 
     /// Prints the lock, and fails unless all clusters have confirmed it.
     fn report(&self, found: &DescribeLockResponse) -> Result<(), Failure> {
-        output::data(&match self.remote.output {
-            Format::Table => description(found),
-            Format::Json => format!("{:#}\n", description_json(found)),
-        })?;
+        self.remote.output.print(|| description(found), || description_json(found))?;
         self.require_confirmed(found.status.clone().unwrap_or_default())
     }
 
