@@ -33,6 +33,9 @@ const CONNECTOR_TEXT_KEYS: &[&str] = &[
     "acrValues", "claimMapping", "clientID", "clientSecret", "issuer", "pkceChallenge",
     "promptType", "redirectURI", "rootCAs", "scopes", "userIDKey", "userNameKey",
     "claims", "delimiter", "filterGroupClaims", "hostedDomains", "prefix", "suffix",
+    "requireACR", "requireAMR",
+    // job
+    "audience", "jwksURL", "loginName",
     // saml
     "certificate", "clockSkew", "entityIssuer", "groupsAttr", "groupsDelim", "metadata",
     "metadataFile", "nameIDPolicyFormat", "privateKey", "requireAuthnContext", "ssoBinding",

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use muster_agent::{AgentCredentials, AgentRegistration, LicenseServerToken, Pachd, ServerTrust};
+use muster_agent::{
+    AgentCredentials, AgentRegistration, LicenseServerToken, Pachd, RecordError, ServerTrust,
+};
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial::TrustedCertificates;
 use muster_cli::environment::Environment;
@@ -272,10 +274,13 @@ impl AgentArgs {
 
     fn server_trust(&self, credentials: Option<&AgentCredentials>) -> Result<ServerTrust, Failure> {
         ServerTrust::read(&self.given_roots(credentials)?, &self.record).map_err(|error| {
-            Failure::new("cannot read which CAs Muster has announced")
-                .caused_by(&error)
-                .exit(Exit::Damaged)
-                .hint("move the file away, and give the agent Muster's present CA")
+            let failure =
+                Failure::new("cannot read which CAs Muster has announced").caused_by(&error);
+            if let RecordError::Damaged { .. } = error {
+                let hint = "move the file away, and give the agent Muster's present CA";
+                return failure.exit(Exit::Damaged).hint(hint);
+            }
+            failure.exit(Exit::Internal).hint("set --record to a file in a writable folder")
         })
     }
 

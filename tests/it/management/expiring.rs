@@ -66,7 +66,7 @@ async fn a_job_signs_in_to_muster_and_to_one_cluster_until_it_is_locked() {
     let login = ["login", &address.unwrap(), "--job", "deploy"];
     assert!(job.ok(&login).contains("user:deploy@jobs.muster.invalid"));
     assert!(job.ok(&["fleet", "list"]).contains("HEALTH"));
-    assert!(job.fails(&["auth", "list-locks"]).contains("not authorized"));
+    assert!(job.fails(&["auth", "get-robot-token", "x"]).contains("not authorized"));
 
     let token = |cluster| ["token", "--job", "deploy", "--cluster", cluster];
     let id = claims(&Value::from(job.ok(&token("a")).trim()));

@@ -96,7 +96,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         REPORTED ROLE  ON       CLUSTER  BOUND TO    GIVEN BY
         debugger       cluster  a        group:data  person, also policy readers
         repoReader     cluster  a        group:data  policy readers
-        The oldest of the clusters' reports was read 2s ago.
+        The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster fleet access --all names them
         $ fleet access group:data --cluster b
         principal: group:data
@@ -104,7 +104,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         no policy grants a role
 
         no cluster reports a role
-        The oldest of the clusters' reports was read 3s ago.
+        The oldest of the clusters' reports was read AGE
         $ fleet access ann@x.example
         principal: user:ann@x.example
         groups:    not known, so policies for the user's groups are not listed
@@ -116,7 +116,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         projectWriter   project default  a        allClusterUsers  person
         projectCreator  cluster          b        allClusterUsers  person
         projectWriter   project default  b        allClusterUsers  person
-        The oldest of the clusters' reports was read 3s ago.
+        The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster fleet access --all names them
         $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
         plan: change the policy readers

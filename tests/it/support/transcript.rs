@@ -69,6 +69,7 @@ fn with_placeholders(line: &str) -> String {
         ("last_heartbeat: 2", "TIME"),
         ("Token: ", "TOKEN"),
         ("session expires: ", "TIME"),
+        ("The oldest of the clusters' reports was read ", "AGE"),
         ("  \"cluster_deployment_id\": ", "DEPLOYMENT"),
     ] {
         if line.starts_with(key) && !line.contains("given") {

@@ -103,11 +103,17 @@ async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     let except_last = |status| {
         move |alert: &Alert| if alert.names(&marker(last)) { Status::Triggered } else { status }
     };
-    let listed: Value = serde_json::from_str(&group.ok("incident list -o json")).unwrap();
-    let incidents = listed["incidents"].as_array().unwrap().iter();
-    let others = incidents.filter(|it| !it.to_string().contains(&marker(last)));
-    let ids: Vec<String> = others.map(|it| it["id"].to_string()).collect();
-    group.ok(&format!("incident ack {}", ids.join(" ")));
+    // On a busy machine, an incident of Muster itself may be resolved between the two commands.
+    wait::until("the acknowledgement", || {
+        let listed: Value = serde_json::from_str(&group.ok("incident list -o json")).unwrap();
+        let incidents = listed["incidents"].as_array().unwrap().iter();
+        let others = incidents.filter(|it| !it.to_string().contains(&marker(last)));
+        let ids: Vec<String> = others.map(|it| it["id"].to_string()).collect();
+        let address = group.replicas.pachd_address(0);
+        let mut arguments = vec!["incident", "ack", "--address", &address];
+        arguments.extend(ids.iter().map(String::as_str));
+        (group.cli.run(&arguments).code == 0).then_some(())
+    });
     wait_alerts(&pager, except_last(Status::Acknowledged));
 
     group.ok("fleet set -l team=data --interval 1h --yes");
