@@ -1,13 +1,16 @@
 //! The brake holds a mass removal, which is more often a mistake than a mass departure.
 //!
 //! It holds [reasons](Reason), not accounts, so that a renamed group shields no leaver. A reason is held in
-//! three cases:
+//! four cases:
 //!
 //! 1. Its removals alone are a mass removal.
 //! 2. They are one together with those of the other reasons of its kind that are not held yet. Locks are
 //!    one kind, and lost groups are the other.
 //! 3. It was held before, and the directory has taken nothing back since, or is still doing so. The
 //!    repair of a mistake would otherwise release its last victims.
+//! 4. No review of the directory is recorded yet, and all reasons together are a mass removal. Below
+//!    feature level 6 the brake holds by this rule alone, and an upgrade must not decide for the operator.
+//!    The first review records these reasons, so that case 3 keeps them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,6 +121,11 @@ impl Tally<'_> {
             && self.login_count >= WHOLE_TEAM_MIN
             && self.pending_count(reason) == self.login_count
     }
+
+    fn is_mistake_as_a_whole(&self) -> bool {
+        let all: Vec<&Reason> = self.by_reason.keys().collect();
+        self.is_mass_removal(&all) || all.iter().any(|reason| self.misses_whole_team(reason))
+    }
 }
 
 impl State {
@@ -154,8 +162,12 @@ impl State {
 
     fn reasons_to_hold(&self, connector: &str, brake: Brake<'_>) -> Reasons {
         let Some(tally) = self.tally(connector, brake) else { return Reasons::new() };
-        let lasting = self.lasting_holds(connector, brake.now);
+        let is_reviewed = self.directory_status(connector).is_followed;
+        if !is_reviewed && tally.is_mistake_as_a_whole() {
+            return tally.by_reason.into_keys().collect();
+        }
 
+        let lasting = self.lasting_holds(connector, brake.now);
         let mut held = Reasons::new();
         let mut locks = Vec::new();
         let mut groups = Vec::new();

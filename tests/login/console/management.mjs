@@ -72,7 +72,7 @@ export function managementScenarios(site, pictures) {
       assert.match(await (await page.request.post(`${site.url}/policies/edit`, { form })).text(), /A policy with this name exists/);
       await follow(page, link(page, 'Cancel'));
       await follow(page, link(page, 'Remove'));
-      assert.match(await text(page), /withdraws? repoReader on project images .* in 2 clusters/);
+      assert.match(await text(page), /withdraws repoReader on project images .* lab-2.*no longer grants repoReader on project images .* lab-1/s);
       assert.deepEqual((await policy('lab')).roles, ['repoReader']);
       await follow(page, button(page, 'Remove the policy'));
       assert.equal(await page.getByRole('status').innerText(), 'The policy lab is removed.');

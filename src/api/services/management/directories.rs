@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use muster_actors::context::ServerContext;
 use muster_actors::directory::FollowedConnector;
@@ -24,6 +25,7 @@ use muster_state::identity::addresses::current_address;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use prost::Message as _;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::users::count;
@@ -34,6 +36,10 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 const SUBJECTS_BYTES_MAX: usize = 256 << 10;
 const UNMATCHED_MAX: usize = 10_000;
 const REASONS_MAX: usize = 1000;
+
+/// The leader looks for due removals twice a second.
+const DUE_WAIT_MAX: Duration = Duration::from_secs(2);
+const DUE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) async fn list(
     service: &ManagementService,
@@ -234,6 +240,7 @@ pub(super) async fn decide(
         let named = Reason::named(&request.reason);
         reason = Some(named.ok_or_else(|| Status::invalid_argument("there is no such reason"))?);
     }
+    wait_for_due_removals(service, &call, state, &request.connector).await?;
 
     let command = DecideRemovals {
         reason: reason.as_ref().map(Reason::to_message),
@@ -243,4 +250,32 @@ pub(super) async fn decide(
     };
     service.server.directory.send(call, command).await?;
     Ok(DecideRemovalsResponse {})
+}
+
+/// A decision is refused unless it covers exactly the pending removals, but the operator has seen only the
+/// held ones. So it waits until the leader has carried out the others, such as a leaver of the last second.
+async fn wait_for_due_removals(
+    service: &ManagementService,
+    call: &Call,
+    mut state: State,
+    connector: &str,
+) -> Result<(), Status> {
+    let server = service.server;
+    let all = server.followed_connectors(&state);
+    let Some(followed) = all.into_iter().find(|it| it.record.id == connector) else {
+        return Ok(());
+    };
+
+    let until = Instant::now() + DUE_WAIT_MAX;
+    while Instant::now() < until {
+        let followed = followed.clone();
+        let has_due =
+            move |view: &View<'_>| Ok(!followed.review(server, view.state).due.is_empty());
+        if !service.search(call, state, has_due).await? {
+            break;
+        }
+        sleep(DUE_POLL_INTERVAL).await;
+        state = server.reader.local();
+    }
+    Ok(())
 }

@@ -13,7 +13,13 @@ use super::site::{Login, Site};
 
 /// All users are in all groups. Each of them but `staff` has a role.
 fn company(users: u32, groups: &[&str]) -> (Site, Vec<String>) {
-    let mut site = Site::new(level::NEWEST);
+    let (mut site, tokens) = company_at(level::NEWEST, users, groups);
+    site.remove_due();
+    (site, tokens)
+}
+
+fn company_at(level: u32, users: u32, groups: &[&str]) -> (Site, Vec<String>) {
+    let mut site = Site::new(level);
     for group in groups.iter().filter(|group| **group != "staff") {
         site.run(&format!("bind group:{group} fleetViewer"));
     }
@@ -130,4 +136,26 @@ fn a_hold_lasts_until_the_repair_has_ended() {
     site.find(Vec::new());
     assert_eq!(site.groups_of(&tokens[12]), None);
     assert_eq!(site.count_valid(&tokens), 13);
+}
+
+#[test]
+fn an_upgrade_releases_nothing_that_the_operator_has_yet_to_decide() {
+    let (mut site, tokens) = company_at(5, 14, &["admins"]);
+    let findings = [leaving(1..12, &["admins"]), many(0..1, Absence::NotFound)].concat();
+    assert_eq!(site.apply(Kind::RecordFindings(site.findings(findings))), "done");
+    assert_eq!(site.review().held.len(), 12);
+    assert!(site.review().due.is_empty());
+
+    site.replica.state.raise_level(level::NEWEST);
+    site.remove_due();
+    site.replica.now += 3600;
+    site.remove_due();
+    assert_eq!(site.held_names(), ["not-found", "group:admins"]);
+    assert_eq!(site.count_valid(&tokens), 14);
+
+    site.decide_reason("not-found", true);
+    assert_eq!(site.groups_of(&tokens[0]), None);
+    site.find(many(13..14, Absence::NotFound));
+    assert_eq!(site.groups_of(&tokens[13]), None);
+    assert_eq!(site.held_names(), ["group:admins"]);
 }
