@@ -13,7 +13,13 @@ ALL_VALUES = load(f"""
 fullnameOverride: agent
 image: {{repository: registry.example/muster, digest: "sha256:{"0" * 64}", pullPolicy: Always, pullSecrets: [pull]}}
 credentials: {{existingSecret: enrolled}}
-enrollment: {{id: payroll, url: "https://payroll.example", redirect: "https://a.example/b", replaceLogin: true}}
+enrollment:
+  id: payroll
+  url: https://payroll.example
+  redirect: https://a.example/b
+  replaceLogin: true
+  console: true
+  consoleRedirect: https://a.example/c
 server: {{address: "grpcs://muster.example:443", caCertKey: ca.crt}}
 pachd: {{address: "grpcs://pachd.data:30650", caCertKey: cluster-ca.crt}}
 persistence: {{storageClass: fast, size: 2Gi}}

@@ -23,13 +23,13 @@ def pachd(cluster, installation, release):
         service = {
             "apiVersion": "v1",
             "kind": "Service",
-            "metadata": {"name": "pachd"},
-            "spec": {"ports": [{"port": 30650}]},
+            "metadata": {"name": "pachd-peer"},
+            "spec": {"ports": [{"port": 30653}]},
         }
         endpoints = {
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
-            "metadata": {"name": "pachd", "labels": {"kubernetes.io/service-name": "pachd"}},
+            "metadata": {"name": "pachd-peer", "labels": {"kubernetes.io/service-name": "pachd-peer"}},
             "addressType": "IPv4",
             "endpoints": [{"addresses": [pachd.address]}],
             "ports": [{"port": pachd.port}],
@@ -44,7 +44,7 @@ def muster(installation, *arguments):
 
 
 def enroll(installation, release):
-    create_token, create_secret, install_agent, _ = guide.commands("## Enroll a cluster", PAGE)
+    create_token, generate_secret, create_secret, install_agent, _ = guide.commands("## Enroll a cluster", PAGE)
 
     guide.run(installation, f"kubectl exec muster-0 -- {create_token}")
     release.write("enrollment-token", installation.read("enrollment-token"))
@@ -53,6 +53,7 @@ def enroll(installation, release):
     (release.folder / "deploy").symlink_to(ROOT / "deploy")
 
     guide.run(release, f"kubectl config set-context --current --namespace {release.namespace}")
+    guide.run(release, generate_secret)
     guide.run(release, create_secret)
     # Pods cannot resolve the guide's host name, so the agent gets the address of Muster's Service.
     guide.run(release, install_agent.replace(f"{guide.HOST}:443", f"pach-enterprise.{guide.NAMESPACE}:31650"))

@@ -21,6 +21,7 @@ service:
 trustedProxies: [10.1.0.0/24, "2001:db8::/64"]
 license:
   key: {existingSecret: license}
+  publicKeySecret: license
 tls: {plaintextLogin: true}
 identity: {host: "login.example:8443", https: true}
 gateway:

@@ -109,6 +109,7 @@ license:
   key: {value: "", existingSecret: ""}
   enterpriseSecret: {value: "", existingSecret: ""}
   publicKeys: []
+  publicKeySecret: ""
 auth:
   enabled: true
   rootToken: {value: "", existingSecret: ""}
