@@ -1,6 +1,6 @@
 """Draws the chart of etcd.sh: throughput and p99 latency of Muster beside etcd.
 
-Usage: chart.py <MEDIANS >CHART.svg
+Usage: chart.py ETCD-VERSION <MEDIANS >CHART.svg
 Each line of MEDIANS has: clients, etcd's requests per second, its p99 in ms, and the same two figures of Muster.
 """
 
@@ -12,7 +12,8 @@ from collections.abc import Callable
 WIDTH, HEIGHT = 880, 360
 # The plotting area of a panel.
 PANEL_WIDTH, TOP, BOTTOM = 350, 92, 304
-SERIES = (("etcd, puts", "#8c959f"), ("Muster, heartbeats", "#0969da"))
+# Of etcd, and of Muster.
+COLOURS = ("#8c959f", "#0969da")
 # The chart has its own background, because an image cannot know the colours of the page.
 BACKGROUND, TEXT, GRID = "#ffffff", "#1f2328", "#d8dee4"
 
@@ -60,34 +61,37 @@ def draw_panel(panel: Panel) -> list[str]:
     for number, (clients, values) in enumerate(panel.groups):
         middle = panel.left + (number + 0.5) * group_width
         parts.append(text(middle, BOTTOM + 20, f"{clients} client{'' if clients == 1 else 's'}"))
-        for x, value, (_, colour) in zip((middle - bar_width - 1, middle + 1), values, SERIES, strict=True):
+        for x, value, colour in zip((middle - bar_width - 1, middle + 1), values, COLOURS, strict=True):
             y = BOTTOM - value * scale
             parts.append(rectangle(x, y, bar_width, BOTTOM - y, colour))
             parts.append(text(x + bar_width / 2, y - 6, panel.label(value), attributes=outline))
     return parts
 
 
-def draw(rows: list[list[float]]) -> str:
+def draw(etcd_version: str, rows: list[list[float]]) -> str:
     rates = [(int(clients), (etcd, muster)) for clients, etcd, _, muster, _ in rows]
     tails = [(int(clients), (etcd, muster)) for clients, _, etcd, _, muster in rows]
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{HEIGHT}" viewBox="0 0 {WIDTH} {HEIGHT}"'
         f' role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="{TEXT}">',
-        "<title>Throughput and p99 latency of Muster and etcd</title>",
+        f"<title>Throughput and p99 latency of Muster and etcd {etcd_version}</title>",
         f'<rect width="{WIDTH}" height="{HEIGHT}" rx="8" fill="{BACKGROUND}"/>',
         *draw_panel(Panel("Throughput", "requests per second; higher is better", 72, rates, "{:,.0f}".format)),
         *draw_panel(Panel("p99 latency", "milliseconds; lower is better", 510, tails, "{:.1f}".format)),
     ]
-    for x, (name, colour) in zip((WIDTH / 2 - 120, WIDTH / 2), SERIES, strict=True):
+    names = (f"etcd {etcd_version}, puts", "Muster, heartbeats")
+    for x, name, colour in zip((WIDTH / 2 - 150, WIDTH / 2), names, COLOURS, strict=True):
         parts += [rectangle(x, HEIGHT - 23, 12, 12, colour), text(x + 18, HEIGHT - 12, name, "start")]
     return "\n".join([*parts, "</svg>"])
 
 
 def main() -> None:
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
     rows = [[float(word) for word in line.split()] for line in sys.stdin if line.strip()]
     if not rows or any(len(row) != 5 or min(row) <= 0 for row in rows):
         sys.exit(f"each line of the input needs five positive numbers\n\n{__doc__}")
-    print(draw(rows))
+    print(draw(sys.argv[1], rows))
 
 
 if __name__ == "__main__":

@@ -8,10 +8,11 @@
 #        tests/bench/etcd.sh --kill [ROUNDS]
 #          kills the leaders of both in turn with 16 clients, and prints the longest time without a response
 # The leader is the first target, so that a single client sends no request to a follower.
-# Needs Debian's etcd-server (or ETCD=path), curl and python3; builds the profile `dist` (or uses MUSTER=path).
+# Needs etcd (in PATH, or ETCD=path; the published figures use 3.7), curl and python3; builds the profile `dist` (or uses MUSTER=path).
 set -euo pipefail
 etcd=${ETCD:-$(command -v etcd || true)}
 [[ -n $etcd ]] || { echo "no etcd found: install etcd-server or set ETCD" >&2; exit 2; }
+etcd_version=$("$etcd" --version | sed -n 's/^etcd Version: //p')
 # shellcheck source=tests/bench/measure.sh
 source "$(dirname "$0")/measure.sh"
 
@@ -101,7 +102,7 @@ print_row() {
 }
 
 echo 'Latencies are in ms; "servers" and "client" are microseconds of CPU time per request.'
-printf '%-14s | %-36s | %-36s | %s\n' '' etcd Muster 'Muster / etcd'
+printf '%-14s | %-36s | %-36s | %s\n' '' "etcd $etcd_version" Muster 'Muster / etcd'
 columns=$(printf '%7s %6s %6s %7s %6s' rate/s p50 p99 servers client)
 printf '%-7s %-6s | %s | %s | %5s %5s %5s\n' clients round "$columns" "$columns" rate p50 p99
 for c in "${clients[@]}"; do
@@ -116,5 +117,5 @@ for c in "${clients[@]}"; do
   print_row "$c" median <<<"$medians"
   awk -v clients="$c" '{print clients, $1, $3, $7, $9}' <<<"$medians" >>"$work/medians"
 done
-python3 tests/bench/chart.py <"$work/medians" | install -D -m 644 /dev/stdin "$chart"
+python3 tests/bench/chart.py "$etcd_version" <"$work/medians" | install -D -m 644 /dev/stdin "$chart"
 echo "chart: $chart"

@@ -90,8 +90,8 @@ class Group:
                 print("\n".join(log.read_text().splitlines()[-60:]))
         shutil.rmtree(self.folder, ignore_errors=True)
 
-    def run(self, *arguments, text=""):
-        """Runs a command with this standard input, which must succeed, and returns its standard output."""
+    def run(self, *arguments, text="", codes=(0,)):
+        """Runs a command with this standard input, which must exit with one of the codes, and returns its output."""
         done = subprocess.run(
             [self.muster, *arguments],
             env=self.environment,
@@ -100,7 +100,7 @@ class Group:
             text=True,
             check=False,
         )
-        if done.returncode != 0:
+        if done.returncode not in codes:
             raise RuntimeError(f"muster {arguments}: {done.returncode}: {done.stderr}")
         return done.stdout
 

@@ -33,11 +33,12 @@ class Site(Group):
         )
         super().launch(at)
 
-    def set_up(self):
+    def set_up(self, connector_type="mockCallback", config=None):
         api = f"{self.url}/api"
         activate(api, self.license())
         request(f"{api}/identity_v2.API/SetIdentityServerConfig", {"config": {"issuer": f"{self.url}/dex"}})
-        connector = {"id": "company", "name": "Company", "type": "mockCallback", "config": {"scimToken": TOKEN}}
+        config = config or {"scimToken": TOKEN}
+        connector = {"id": "company", "name": "Company", "type": connector_type, "config": config}
         request(f"{api}/identity_v2.API/CreateIDPConnector", {"connector": connector})
         (self.folder / "root-token").write_text(ROOT_TOKEN)
         self.environment |= {"MUSTER_ADDRESS": self.address(0), "MUSTER_TOKEN_FILE": str(self.folder / "root-token")}
