@@ -410,8 +410,7 @@ pub const ENTRY_CHANGES_PER_COMMAND_MAX: usize = 100;
 pub const SAMPLED_ACCOUNTS_MAX: usize = 20;
 /// Findings about accounts in one command.
 pub const FINDINGS_PER_COMMAND_MAX: usize = 1000;
-/// Accounts that one command marks as removed from their directory. Locking each one searches all
-/// sessions, and heartbeats wait meanwhile.
+/// Accounts that one command marks as removed from their directory. Heartbeats wait meanwhile.
 pub const REMOVALS_PER_COMMAND_MAX: usize = 25;
 
 /// SCIM users and groups of one connector, their size, and their memberships.

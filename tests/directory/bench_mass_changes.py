@@ -14,9 +14,10 @@ import json
 import multiprocessing
 import pathlib
 import sys
+import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing.connection import Connection
 from urllib.parse import urlencode, urljoin, urlsplit
 
@@ -39,19 +40,27 @@ BRAKE_PERCENT = 1
 
 def send_heartbeats(port: int, parent: Connection) -> None:
     """Runs until the parent sends anything, and then sends it the latencies in seconds."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-    body = json.dumps({"id": "c0", "secret": "pachd", "version": "2.11.6"}).encode()
-    latencies = []
-    due = time.monotonic()
-    while not parent.poll():
-        due += 1 / HEARTBEATS_PER_SECOND
-        time.sleep(max(0.0, due - time.monotonic()))
-        connection.request("POST", "/api/license_v2.API/Heartbeat", body, {"Content-Type": "application/json"})
-        response = connection.getresponse()
+    own = threading.local()
+
+    def send(number: int, due: float) -> float:
+        if not hasattr(own, "connection"):
+            own.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        body = json.dumps({"id": f"c{number % CLUSTERS}", "secret": "pachd", "version": "2.11.6"}).encode()
+        own.connection.request("POST", "/api/license_v2.API/Heartbeat", body, {"Content-Type": "application/json"})
+        response = own.connection.getresponse()
         answer = response.read()
         assert response.status == 200, answer
-        latencies.append(time.monotonic() - due)
-    parent.send(latencies)
+        return time.monotonic() - due
+
+    latencies: list[Future[float]] = []
+    due = time.monotonic()
+    # Like real clusters, no sender waits for the response to another one.
+    with ThreadPoolExecutor(CLUSTERS) as pool:
+        while not parent.poll():
+            due += 1 / HEARTBEATS_PER_SECOND
+            time.sleep(max(0.0, due - time.monotonic()))
+            latencies.append(pool.submit(send, len(latencies), due))
+    parent.send([latency.result() for latency in latencies])
 
 
 @contextlib.contextmanager

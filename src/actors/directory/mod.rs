@@ -27,7 +27,7 @@ use muster_state::directory::reason::{Reason, Reasons};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
 use muster_state::{State, limits};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::problems::ReportDirectories;
 use self::round::{GroupProgress, Round};
@@ -39,6 +39,13 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(20);
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const MATCH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Heartbeats and logins wait while a batch is applied. So a batch takes about as long as a heartbeat, and the
+/// log is free for them in between.
+const REMOVALS_PER_BATCH: usize = 10;
+const BATCH_PAUSE: Duration = Duration::from_millis(5);
+const PASS_DURATION_MAX: Duration = Duration::from_secs(1);
+const _: () = assert!(REMOVALS_PER_BATCH <= limits::REMOVALS_PER_COMMAND_MAX);
 
 /// A command ends with the item that exceeds this size.
 const COMMAND_BYTES_TARGET: usize = 256 << 10;
@@ -225,15 +232,7 @@ async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
         let followed = FollowedConnector { record: record.clone(), connector };
         let review = if is_followed { followed.review(server, &state) } else { Review::default() };
 
-        for user_ids in review.due.chunks(limits::REMOVALS_PER_COMMAND_MAX) {
-            let command = RemoveAccess {
-                connector_id: record.id.clone(),
-                user_ids: user_ids.to_vec(),
-                reviewed_index: state.index(),
-                held: held_among(&state, &record.id, user_ids, &review.held_reasons),
-            };
-            server.proposer().execute(own_call(Internal::AuthServer), command).await?;
-        }
+        carry_out(server, &state, &record.id, &review).await?;
 
         let held = review.held_reasons.iter().take(limits::HELD_REASONS_MAX);
         let command = ReviewDirectory {
@@ -245,6 +244,32 @@ async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
         if state.has(Feature::DirectoryCoverage) && state.is_new_review(&command) {
             server.proposer().execute(own_call(Internal::AuthServer), command).await?;
         }
+    }
+    Ok(())
+}
+
+/// Carries out due removals for at most [`PASS_DURATION_MAX`]. The next tick continues with a new review,
+/// which puts a leaver who has appeared meanwhile before the rest of a large group.
+async fn carry_out(
+    server: &ServerContext,
+    state: &State,
+    connector: &str,
+    review: &Review,
+) -> Result<(), CallError> {
+    let until = Instant::now() + PASS_DURATION_MAX;
+    for user_ids in review.due.chunks(REMOVALS_PER_BATCH) {
+        let command = RemoveAccess {
+            connector_id: connector.to_owned(),
+            user_ids: user_ids.to_vec(),
+            reviewed_index: state.index(),
+            held: held_among(state, connector, user_ids, &review.held_reasons),
+        };
+        server.proposer().execute(own_call(Internal::AuthServer), command).await?;
+
+        if Instant::now() >= until {
+            break;
+        }
+        sleep(BATCH_PAUSE).await;
     }
     Ok(())
 }

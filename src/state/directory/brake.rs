@@ -45,6 +45,7 @@ pub struct Brake<'a> {
 #[derive(Debug, Default)]
 pub struct Review {
     /// The user IDs of the accounts whose removals are to be carried out, except for their held part.
+    /// Leavers come before those who only lose a group.
     pub due: Vec<String>,
     pub held: Vec<HeldRemoval>,
     pub held_reasons: Reasons,
@@ -134,6 +135,7 @@ impl State {
         let Some(directory) = self.directory(connector) else { return Review::default() };
         let held_reasons = self.reasons_to_hold(connector, brake);
         let mut review = Review::default();
+        let mut due_for_groups = Vec::new();
 
         for (user_id, removal) in &directory.pending {
             let finding = self.pending_finding(AccountRef { connector, user_id });
@@ -149,7 +151,11 @@ impl State {
             let may_be_held_later =
                 directory.status.expects_more && waiting_reasons(removal, &finding) != kept;
             if !may_be_held_later && (kept.is_empty() || kept != all) {
-                review.due.push(user_id.clone());
+                if finding.absence() == Absence::None {
+                    due_for_groups.push(user_id.clone());
+                } else {
+                    review.due.push(user_id.clone());
+                }
             }
             if !kept.is_empty() {
                 let since = LogTime(removal.since_us);
@@ -157,6 +163,7 @@ impl State {
                 review.held_reasons.extend(kept);
             }
         }
+        review.due.append(&mut due_for_groups);
         review
     }
 

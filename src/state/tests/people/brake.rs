@@ -159,3 +159,11 @@ fn an_upgrade_releases_nothing_that_the_operator_has_yet_to_decide() {
     assert_eq!(site.groups_of(&tokens[13]), None);
     assert_eq!(site.held_names(), ["group:admins"]);
 }
+
+#[test]
+fn a_leaver_does_not_wait_for_the_members_of_a_group() {
+    let (mut site, _) = company(4, &["staff"]);
+    let findings = [leaving(0..3, &["staff"]), many(3..4, Absence::Disabled)].concat();
+    site.apply(Kind::RecordFindings(site.findings(findings)));
+    assert_eq!(site.review().due, ["id-of-u3", "id-of-u0", "id-of-u1", "id-of-u2"]);
+}
