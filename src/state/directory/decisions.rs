@@ -103,7 +103,15 @@ impl ReplicatedCommand for DecideRemovals {
             state.decide_about(&finding.user_id, self);
         }
         if self.approves {
-            state.directory_mut(&self.connector_id).status.approved_us = state.time.0;
+            let now = state.time;
+            let status = &mut state.directory_mut(&self.connector_id).status;
+            status.approved_us = now.0;
+            // The holds end now and not with the leader's next review. A leaver who arrived in between
+            // would be held, and would keep the hold alive for all later ones.
+            match &self.reason {
+                Some(_) => status.holds.retain(|hold| hold.reason != self.reason),
+                None => status.holds.clear(),
+            }
         }
         Ok(DONE)
     }

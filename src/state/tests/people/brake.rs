@@ -167,3 +167,21 @@ fn a_leaver_does_not_wait_for_the_members_of_a_group() {
     site.apply(Kind::RecordFindings(site.findings(findings)));
     assert_eq!(site.review().due, ["id-of-u3", "id-of-u0", "id-of-u1", "id-of-u2"]);
 }
+
+#[test]
+fn a_leaver_right_after_an_approval_is_not_held() {
+    for reason in [None, Reason::named("not-found")] {
+        let (mut site, tokens) = Site::with_users(20);
+        site.find(many(0..12, Absence::NotFound));
+        let decision = DecideRemovals {
+            connector_id: "ldap".to_owned(),
+            version: site.held_version(),
+            approves: true,
+            reason: reason.as_ref().map(Reason::to_message),
+        };
+        assert_eq!(site.apply(Kind::DecideRemovals(decision)), "done");
+
+        site.find(many(12..13, Absence::NotFound));
+        assert_eq!(site.count_valid(&tokens), 7);
+    }
+}
