@@ -35,7 +35,7 @@ pub struct RestorableSnapshot {
 impl RestorableSnapshot {
     /// Whether it has neither a license nor clusters, as the first backup of a new group.
     pub fn is_empty(&self) -> bool {
-        self.state.licensing().record().is_none() && self.state.fleet().is_empty()
+        self.state.is_empty()
     }
 }
 

@@ -242,6 +242,11 @@ impl State {
         self.time
     }
 
+    /// Whether there is neither a license nor a cluster, as in a new group.
+    pub fn is_empty(&self) -> bool {
+        self.licensing.record().is_none() && self.fleet.is_empty()
+    }
+
     pub fn licensing(&self) -> &StoredLicense {
         &self.licensing
     }

@@ -24,6 +24,7 @@ use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_cluster::types::{GroupId, Timestamp};
 use muster_replica::health::{Check, Problem, ProblemKind, lacks_majority};
+use muster_state::State;
 use tokio::time::{Instant, timeout};
 
 use self::presence::{CheckPresence, Presence};
@@ -59,8 +60,6 @@ pub struct BackupActor {
     wanted_since: i64,
     /// `None` unless the last attempt has failed.
     retry: Option<Retry>,
-    /// The group had neither a license nor clusters when this replica last looked.
-    was_empty: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -74,7 +73,7 @@ struct Retry {
 #[derive(Clone, Copy, Default)]
 struct StoreStatus {
     /// The last backup that this replica has verified.
-    verified: Option<BackupName>,
+    verified: Option<VerifiedBackup>,
     /// Whether the newest backups were compared with the log. A rollback restarts the process, so once
     /// is enough.
     has_looked_for_rollback: bool,
@@ -82,6 +81,17 @@ struct StoreStatus {
     has_logged_protection: bool,
     /// When this replica last logged that a deletion failed.
     deletion_failure_logged_at: Option<Instant>,
+}
+
+/// A backup that was read back and loaded.
+#[derive(Clone, Copy)]
+struct VerifiedBackup {
+    name: BackupName,
+    bytes: u64,
+    /// By the clock of the store, or of the group if this replica has just written it.
+    written: Timestamp,
+    /// It has neither a license nor a cluster.
+    is_empty: bool,
 }
 
 /// The backups of this group.
@@ -140,7 +150,6 @@ impl Handler<BackUpIfDue> for BackupActor {
     type Result = ResponseActFuture<Self, ()>;
 
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
-        self.watch_for_first_content();
         let backups = self.backups;
         let mut store_status = self.store_status;
         let wanted_since = self.wanted_since;
@@ -191,21 +200,7 @@ impl BackupActor {
             presence: Presence::new(),
             wanted_since: 0,
             retry: None,
-            was_empty: false,
         }
-    }
-
-    /// The first backup of a new group is empty, and must not stay the newest until the next hour or day.
-    fn watch_for_first_content(&mut self) {
-        let server = self.backups.server;
-        let is_empty = server
-            .reader
-            .with_local(|state| state.licensing().record().is_none() && state.fleet().is_empty());
-        if self.was_empty && !is_empty {
-            self.wanted_since = self.backups.now() + 1;
-        }
-        // A replica that is still reading its log only seems empty.
-        self.was_empty = is_empty && (self.was_empty || server.replica.unready_reason().is_none());
     }
 
     /// Whether this replica must attempt a backup. If not, the result of `Check::Backups` is also
@@ -216,9 +211,10 @@ impl BackupActor {
         let has_failed = replica
             .is_failing(Check::Backups)
             .unwrap_or_else(|| replica.has_incident(&unwritable("")));
-        let verified = self.store_status.verified;
-        let is_current =
-            verified.is_some() && self.backups.due_after(verified, self.wanted_since).is_none();
+        let is_current = self.store_status.verified.is_some_and(|newest| {
+            self.backups.due_after(Some(newest.name), self.wanted_since).is_none()
+                && self.backups.due_after_empty(newest).is_none()
+        });
         let is_due = has_failed || (replica.is_leader() && !is_current);
 
         if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable("")) {
@@ -254,6 +250,19 @@ impl Backups {
         self.options.schedule.due(newest, self.now())
     }
 
+    /// The first backup of a new group is empty, and must not stay the newest until the next hour or
+    /// day. Returns the time in the name of its successor as soon as there is something to keep.
+    fn due_after_empty(&self, newest: VerifiedBackup) -> Option<i64> {
+        if !newest.is_empty || self.server.reader.with_local(State::is_empty) {
+            return None;
+        }
+
+        // A scheduled time comes first, because a later name would skip it.
+        let now = self.now();
+        let scheduled = self.options.schedule.due(Some(newest.name.seconds), now);
+        Some(scheduled.unwrap_or(now.max(newest.name.seconds + 1)))
+    }
+
     /// Writes the backup that is due, if any.
     async fn back_up(
         &self,
@@ -276,10 +285,10 @@ impl Backups {
 
         // The previous leader may have stopped between writing and verifying the newest backup.
         if let Some((name, written)) = newest
-            && Some(name) != store_status.verified
+            && store_status.verified.is_none_or(|verified| verified.name != name)
         {
             match self.verify(&store, name, written).await {
-                Ok(_) => store_status.verified = Some(name),
+                Ok(verified) => store_status.verified = Some(verified),
                 Err(error) => {
                     due = due.or_else(|| self.replacement_time(name, &error));
                     if due.is_none() {
@@ -292,10 +301,17 @@ impl Backups {
             }
         }
 
+        if due.is_none()
+            && let Some(verified) = store_status.verified
+        {
+            due = self.due_after_empty(verified);
+        }
+
         if let Some(seconds) = due {
             let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
-            backups.push(self.write(&store, name).await?);
-            store_status.verified = Some(name);
+            let verified = self.write(&store, name).await?;
+            backups.push(StoredBackup { name, bytes: verified.bytes, written: verified.written });
+            store_status.verified = Some(verified);
         }
         self.delete_expired(&store, &backups, store_status).await;
         Ok(())
@@ -351,22 +367,23 @@ impl Backups {
         &self,
         store: &BackupStore,
         name: BackupName,
-    ) -> Result<StoredBackup, BackupError> {
+    ) -> Result<VerifiedBackup, BackupError> {
         let started = Instant::now();
         let content = self.snapshot().await?;
         let is_new = store.write(name, content.into()).await?;
         let written = self.server.replica.time();
-        let bytes = self.verify(store, name, written).await?;
+        let verified = self.verify(store, name, written).await?;
 
         if is_new {
             metrics::counter!("muster_backups_total").increment(1);
             metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
             let destination = &self.options.destination;
             let key = self.server.config.backup_keys.id().map(tracing::field::display);
+            let bytes = verified.bytes;
             tracing::info!(%name, %destination, bytes, key, "backup written and verified");
             self.server.monitor.notify(BackupWritten(name.to_string()));
         }
-        Ok(StoredBackup { name, bytes, written })
+        Ok(verified)
     }
 
     /// A snapshot with all acknowledged writes, also if this replica is no longer the leader.
@@ -378,16 +395,17 @@ impl Backups {
         tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))
     }
 
-    /// Verifies the newest backup, updates the metrics and returns its size. A damaged one is renamed,
-    /// so that the next attempt writes it again.
+    /// Verifies the newest backup and updates the metrics. A damaged one is renamed, so that the next
+    /// attempt writes it again.
     async fn verify(
         &self,
         store: &BackupStore,
         name: BackupName,
         written: Timestamp,
-    ) -> Result<u64, BackupError> {
-        let bytes = match store.load_with_size(name).await.map(|(_, bytes)| bytes) {
-            Ok(bytes) => bytes,
+    ) -> Result<VerifiedBackup, BackupError> {
+        let loaded = store.load_with_size(name).await;
+        let (is_empty, bytes) = match loaded.map(|(snapshot, bytes)| (snapshot.is_empty(), bytes)) {
+            Ok(facts) => facts,
             Err(error) if error.is_damage() => {
                 store.mark_damaged(name).await.map_err(|refusal| BackupError::NotRenamed {
                     damage: error.to_string(),
@@ -401,7 +419,7 @@ impl Backups {
             .set(Duration::from_micros(written.0));
         metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
         set_due_gauge(self.options.schedule.after(name.seconds));
-        Ok(bytes)
+        Ok(VerifiedBackup { name, bytes, written, is_empty })
     }
 
     /// Failures do not delay backups: the deletion is repeated after the next one.

@@ -62,19 +62,29 @@ async fn change_leaders(replicas: &mut Replicas, cli: &Cli, to: &str) {
     assert_eq!(written.iter().collect::<BTreeSet<_>>().len(), written.len(), "{written:?}");
     let names = list(cli, to);
     assert!(written.iter().all(|name| names.contains(name)), "{written:?} {names:?}");
-    let times: Vec<i64> = names.iter().map(|it| BackupName::parse(it).unwrap().seconds).collect();
-    assert!(times.windows(2).all(|pair| pair[1] - pair[0] == 2), "{names:?}");
+
+    let times = names.iter().map(|it| BackupName::parse(it).unwrap().seconds);
+    let (scheduled, additional): (Vec<i64>, Vec<i64>) = times.partition(|time| time % 2 == 0);
+    assert!(scheduled.windows(2).all(|pair| pair[1] - pair[0] == 2), "{names:?}");
+    // The first backup may be older than the license, and then gets a successor at once.
+    assert!(additional.len() <= 1, "{names:?}");
     cli.ok(&["backup", "verify", "--all", "--from", to]);
 }
 
-/// Restores a backup to a new replica, which must accept the heartbeat of the cluster `a`.
-pub(super) async fn restore_and_send_heartbeat(cli: &Cli, from: &str, backup: &str, secret: &str) {
+/// Restores a backup to a new replica.
+fn restore(cli: &Cli, from: &str, backup: &str) -> Replicas {
     let mut restored = Replicas::prepare(1, Setup::default());
     let data = restored.data_folder(0);
     let data = data.to_str().unwrap();
     cli.ok(&["backup", "restore", backup, "--from", from, "--data", data, "--name", "r0"]);
     restored.launch(0);
     restored.wait_ready();
+    restored
+}
+
+/// The restored replica must accept the heartbeat of the cluster `a`.
+pub(super) async fn restore_and_send_heartbeat(cli: &Cli, from: &str, backup: &str, secret: &str) {
+    let restored = restore(cli, from, backup);
     restored.client(0).heartbeat("a", secret, "2.11.6").await.unwrap();
 }
 
@@ -134,6 +144,29 @@ async fn backups_in_s3_survive_a_missing_bucket_and_leader_changes() {
     let replicas = Replicas::start_with(1, setup);
     let deleted = wait::until("a deletion", || logged(&replicas, "expired backup deleted").pop());
     assert!(!list(&cli, to).contains(&deleted));
+}
+
+/// As with the chart, the license is stored in the moment in which the replica becomes ready.
+#[tokio::test]
+async fn an_empty_backup_gets_one_successor_as_soon_as_there_is_a_license() {
+    let cli = Cli::new();
+    let folder = cli.home().join("backups");
+    let to = folder.to_str().unwrap();
+    let mut replicas = Replicas::start_with(1, setup("0 0 29 2 *", to, &[]));
+    replicas.wait_log_line(0, &[WRITTEN]);
+
+    replicas.kill(0);
+    let license = code();
+    let mut command = replicas.command(0);
+    command.env("LICENSE_KEY", &license).env("ENTERPRISE_SECRET", "a secret of the environment");
+    replicas.launch_command(0, &mut command);
+    wait::until("a second backup", || (logged(&replicas, WRITTEN).len() == 2).then_some(()));
+
+    replicas.restart(0);
+    wait::until("the verification", || replicas.metric(0, "muster_backup_size_bytes"));
+    assert_eq!(list(&cli, to).len(), 2);
+    let restored = restore(&cli, to, "latest");
+    assert_eq!(restored.client(0).license().await.unwrap().activation_code, license);
 }
 
 /// Two processes with copies of one data folder are leaders of the same group at the same time.
