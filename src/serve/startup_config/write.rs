@@ -180,9 +180,10 @@ async fn apply_identity_config(
     }
     let clients = command.clients.iter_mut().filter_map(|it| it.client.as_mut());
     for client in clients.filter(|it| it.settings.is_some() && !state.has(Feature::SignInRecords)) {
-        tracing::warn!(
+        // This is no warning, because every new group passes through it. `environment` repeats the step.
+        tracing::info!(
             id = client.id,
-            "ignoring the settings of an OIDC client until all replicas are upgraded"
+            "the settings of an OIDC client wait until all replicas have reported a version with them"
         );
         client.settings = None;
     }
