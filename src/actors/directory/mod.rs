@@ -94,18 +94,21 @@ impl FollowedConnector {
 impl ServerContext {
     /// Leaves out a connector that this replica cannot open; the checks of connectors report it.
     pub fn followed_connectors(&self, state: &State) -> Vec<FollowedConnector> {
+        let records = state.identity().connectors().iter();
+        records.filter_map(|record| self.followed_connector(state, &record.id)).collect()
+    }
+
+    pub fn followed_connector(&self, state: &State, id: &str) -> Option<FollowedConnector> {
         if !state.has(Feature::Directories) {
-            return Vec::new();
+            return None;
         }
-        let mut followed = Vec::new();
-        for record in state.identity().connectors().iter() {
-            if let Some(connector) = self.open_connector(record)
-                && connector.directory().is_followed()
-            {
-                followed.push(FollowedConnector { record: record.clone(), connector });
-            }
+
+        let record = state.identity().connectors().get(id)?;
+        let connector = self.open_connector(record)?;
+        if !connector.directory().is_followed() {
+            return None;
         }
-        followed
+        Some(FollowedConnector { record: record.clone(), connector })
     }
 }
 
@@ -257,7 +260,11 @@ async fn carry_out(
     review: &Review,
 ) -> Result<(), CallError> {
     let until = Instant::now() + PASS_DURATION_MAX;
-    for user_ids in review.due.chunks(REMOVALS_PER_BATCH) {
+    for (number, user_ids) in review.due.chunks(REMOVALS_PER_BATCH).enumerate() {
+        if number > 0 {
+            sleep(BATCH_PAUSE).await;
+        }
+
         let command = RemoveAccess {
             connector_id: connector.to_owned(),
             user_ids: user_ids.to_vec(),
@@ -269,7 +276,6 @@ async fn carry_out(
         if Instant::now() >= until {
             break;
         }
-        sleep(BATCH_PAUSE).await;
     }
     Ok(())
 }

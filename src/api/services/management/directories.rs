@@ -261,10 +261,7 @@ async fn wait_for_due_removals(
     connector: &str,
 ) -> Result<(), Status> {
     let server = service.server;
-    let all = server.followed_connectors(&state);
-    let Some(followed) = all.into_iter().find(|it| it.record.id == connector) else {
-        return Ok(());
-    };
+    let Some(followed) = server.followed_connector(&state, connector) else { return Ok(()) };
 
     let until = Instant::now() + DUE_WAIT_MAX;
     while Instant::now() < until {

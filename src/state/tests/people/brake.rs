@@ -161,6 +161,21 @@ fn an_upgrade_releases_nothing_that_the_operator_has_yet_to_decide() {
 }
 
 #[test]
+fn an_upgrade_releases_a_group_without_roles_and_the_leaver_who_waited_for_it() {
+    let (mut site, tokens) = company_at(5, 14, &["staff"]);
+    let findings = [leaving(1..12, &["staff"]), many(0..1, Absence::NotFound)].concat();
+    assert_eq!(site.apply(Kind::RecordFindings(site.findings(findings))), "done");
+
+    // Release 0.5 counts every group, and so holds all twelve.
+    site.replica.state.raise_level(level::NEWEST);
+    site.remove_due();
+    assert!(site.review().held.is_empty());
+    assert_eq!(site.groups_of(&tokens[0]), None);
+    assert_eq!(site.groups_of(&tokens[1]).unwrap(), [""; 0]);
+    assert_eq!(site.groups_of(&tokens[12]).unwrap(), ["staff"]);
+}
+
+#[test]
 fn a_leaver_does_not_wait_for_the_members_of_a_group() {
     let (mut site, _) = company(4, &["staff"]);
     let findings = [leaving(0..3, &["staff"]), many(3..4, Absence::Disabled)].concat();

@@ -117,3 +117,41 @@ async fn a_group_with_another_name_ends_and_returns_in_the_same_browser() {
         json!(["/data/ops"])
     );
 }
+
+#[tokio::test]
+async fn a_leaver_of_the_last_moment_does_not_spoil_an_approval() {
+    let (site, provider) = start(1).await;
+    site.set_scim_tokens(&TOKENS);
+    let mut paths = Vec::new();
+    let mut sessions = Vec::new();
+    for number in 0..14 {
+        let address = format!("u{number}@example.com");
+        set_user(&provider, &format!("u{number}"), &address, true);
+        let tokens = site.log_in(&mut Browser::default()).await;
+        sessions.push(site.exchange(&tokens).await.unwrap());
+        let (_, user) = site.scim(0, "POST", "Users", &json!({"userName": address}));
+        paths.push(format!("Users/{}", user["id"].as_str().unwrap()));
+    }
+
+    let deactivate = json!({"Operations": [{"op": "Replace", "path": "active", "value": false}]});
+    for path in &paths[..12] {
+        assert_eq!(site.scim(0, "PATCH", path, &deactivate).0, 200);
+    }
+    wait::until("the hold", || {
+        site.admin.ok(&["incident", "list"]).find("directory company waits for approval")
+    });
+    let client = site.replicas.client(0);
+    who_am_i(&client, &sessions[11]).await.unwrap();
+
+    // The deletion has another reason, so it is not held. The leader needs a moment to carry it out.
+    assert_eq!(site.scim(0, "DELETE", &paths[12], &Value::Null).0, 204);
+    let approved = site.admin.ok(&["directory", "approve", "company", "--yes"]);
+    assert!(approved.contains("u11@") && !approved.contains("u12@"), "{approved}");
+
+    wait::until("the removals", || {
+        (describe(&site.admin, "company")["removed"]["total"] == 13).then_some(())
+    });
+    who_am_i(&client, &sessions[11]).await.unwrap_err();
+    who_am_i(&client, &sessions[12]).await.unwrap_err();
+    who_am_i(&client, &sessions[13]).await.unwrap();
+}
