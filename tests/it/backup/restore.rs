@@ -8,7 +8,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::support::authority::code;
+use super::scheduled::list;
+use crate::support::backups::activate_and_wait_for_backups;
 use crate::support::cli::Cli;
 use crate::support::operator::Operator;
 use crate::support::process::{EXIT_DAMAGED, EXIT_REJECTED};
@@ -75,13 +76,9 @@ impl Site {
     /// Registers a cluster, and returns the name of a backup that has it.
     async fn back_up_with(&self, cluster: &str, flags: &[&str]) -> String {
         let leader = self.replicas.leader().await;
-        let client = self.replicas.client(leader);
-        client.activate(&code()).await.unwrap();
-        client.add(cluster, "grpc://a:30650").await.unwrap();
-        wait::until("a scheduled backup", || {
-            (0..self.replicas.len())
-                .find_map(|at| self.replicas.metric(at, "muster_backup_size_bytes"))
-        });
+        activate_and_wait_for_backups(&self.replicas, leader).await;
+        self.replicas.client(leader).add(cluster, "grpc://a:30650").await.unwrap();
+
         let address = self.replicas.pachd_address(leader);
         let run = ["backup", "run", "--to=backups", "--address", &address];
         self.cli.ok(&[&run, flags].concat()).trim().to_owned()
@@ -225,7 +222,9 @@ async fn a_failed_restore_names_the_cause_and_can_be_corrected() {
         assert!(copied.unwrap().success());
     }
     damage(&home.join("damaged").join(&name));
-    fs::remove_file(home.join("empty").join(&name)).unwrap();
+    for later in &list(&site.cli, "empty")[1..] {
+        fs::remove_file(home.join("empty").join(later)).unwrap();
+    }
     fs::write(home.join("several/muster-20010101T000000Z-00000000000000ab.snap"), "").unwrap();
 
     let key = "--backup-key-file=join";

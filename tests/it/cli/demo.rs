@@ -5,12 +5,16 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::support::cli::Cli;
 use crate::support::process::Process;
 use crate::support::replicas::muster;
 use crate::support::webhook_server::WebhookServer;
 use crate::support::{ports, wait};
+
+/// The steps of the demo take most of a minute on an idle machine.
+const STORY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A demo that leads its own process group, so that no replica outlives a failed test.
 struct Demo(Process);
@@ -75,7 +79,9 @@ fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
     command.args(["demo", "--verbose", "--notify", &receiver.url]).env("HOME", user.home());
     let mut demo = Demo(Process::spawn("demo", command.process_group(0), &log));
     let wait_for = |part: &str| {
-        wait::until(part, || fs::read_to_string(&log).ok().filter(|text| text.contains(part)))
+        wait::within(STORY_TIMEOUT, part, || {
+            fs::read_to_string(&log).ok().filter(|text| text.contains(part))
+        })
     };
     wait_for("is LATE");
     let listed = Command::new("ps").args(["-Aww", "-o", "ppid=,pid=,args="]).output().unwrap();
@@ -112,7 +118,7 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     command.args(["demo", "--data", data, "--notify", &receiver.url, "--notify-kind", "teams"]);
     command.env("HOME", user.home()).current_dir(user.home());
     let mut demo = Demo(Process::spawn("demo", command.process_group(0), &log));
-    let shown = wait::until("the instructions", || {
+    let shown = wait::within(STORY_TIMEOUT, "the instructions", || {
         fs::read_to_string(&log).ok().filter(|text| text.contains("muster user describe"))
     });
     // One line reports the receiver of this test.

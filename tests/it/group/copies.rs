@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use crate::support::authority::code;
+use crate::support::backups::activate_and_wait_for_backups;
 use crate::support::cli::Cli;
 use crate::support::process::EXIT_DAMAGED;
 use crate::support::replicas::{Replicas, Setup};
@@ -175,7 +176,7 @@ async fn a_newer_backup_shows_that_the_disk_has_gone_back() {
     let to = backups.path().to_str().unwrap();
     let setup = Setup::with_flags(&["--backup-schedule", "0 0 1 1 *", "--backup-to", to]);
     let mut replicas = Replicas::start_with(1, setup);
-    replicas.client(0).activate(&code()).await.unwrap();
+    activate_and_wait_for_backups(&replicas, 0).await;
     let cli = Cli::connected(&replicas.pachd_address(0));
     let old = replicas.copy_data_folder(0, "old");
     register(&replicas, 0, "lost").await;

@@ -3,7 +3,7 @@
 use tonic::Code;
 
 use super::administrator::Administrator;
-use crate::support::authority::code;
+use crate::support::backups::activate_and_wait_for_backups;
 use crate::support::cli::Cli;
 use crate::support::process::EXIT_REJECTED;
 use crate::support::replicas::{Replicas, Setup};
@@ -19,7 +19,7 @@ async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
     admin.write("other", &"o".repeat(32));
     admin.relaunch(0, settings);
     admin.replicas.client(0).wait_newest_level().await;
-    admin.cli.ok_with(&["license", "activate"], &code());
+    activate_and_wait_for_backups(&admin.replicas, 0).await;
     admin.ok("license add-cluster --id a --address grpc://a.example:30650 --secret s");
     let receiver = WebhookServer::start(|_| Some(200));
     admin.ok(&format!("notification add slack pager {} --min-severity critical", receiver.url));

@@ -3,6 +3,7 @@
 pub(crate) mod alertmanager;
 pub(crate) mod auth;
 pub(crate) mod authority;
+pub(crate) mod backups;
 pub(crate) mod bundle;
 pub(crate) mod cli;
 pub(crate) mod client;
