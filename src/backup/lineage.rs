@@ -150,7 +150,7 @@ pub async fn most_advanced<F: Future<Output = Option<u64>>>(
 /// The backups of a group that may have its highest log index.
 fn most_advanced_candidates(group: u64, backups: &[StoredBackup]) -> Vec<&StoredBackup> {
     let group_backups = backups.iter().filter(|backup| backup.name.group == group);
-    let (scheduled, manual): (Vec<_>, Vec<_>) =
+    let (scheduled, manual): (Vec<&StoredBackup>, Vec<&StoredBackup>) =
         group_backups.partition(|backup| backup.name.kind == BackupKind::Scheduled);
     let candidates = [
         scheduled.iter().copied().max_by_key(|backup| backup.name),

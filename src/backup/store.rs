@@ -77,7 +77,7 @@ impl From<object_store::Error> for BackupError {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct StoredBackup {
     pub name: BackupName,
     pub bytes: u64,

@@ -86,10 +86,7 @@ struct StoreStatus {
 /// A backup that was read back and loaded.
 #[derive(Clone, Copy)]
 struct VerifiedBackup {
-    name: BackupName,
-    bytes: u64,
-    /// By the clock of the store, or of the group if this replica has just written it.
-    written: Timestamp,
+    stored: StoredBackup,
     /// It has neither a license nor a cluster.
     is_empty: bool,
 }
@@ -211,9 +208,9 @@ impl BackupActor {
         let has_failed = replica
             .is_failing(Check::Backups)
             .unwrap_or_else(|| replica.has_incident(&unwritable("")));
-        let is_current = self.store_status.verified.is_some_and(|newest| {
-            self.backups.due_after(Some(newest.name), self.wanted_since).is_none()
-                && self.backups.due_after_empty(newest).is_none()
+        let verified = self.store_status.verified;
+        let is_current = verified.is_some_and(|newest| {
+            self.backups.due_after(Some(newest.stored), verified, self.wanted_since).is_none()
         });
         let is_due = has_failed || (replica.is_leader() && !is_current);
 
@@ -242,25 +239,29 @@ impl BackupActor {
 
 impl Backups {
     /// The time in the name of the backup that is due, if any.
-    fn due_after(&self, newest: Option<BackupName>, wanted_since: i64) -> Option<i64> {
-        let newest = newest.map(|name| name.seconds);
-        if newest.is_some_and(|seconds| seconds < wanted_since) {
-            return Some(wanted_since.max(self.now()));
-        }
-        self.options.schedule.due(newest, self.now())
-    }
-
-    /// The first backup of a new group is empty, and must not stay the newest until the next hour or
-    /// day. Returns the time in the name of its successor as soon as there is something to keep.
-    fn due_after_empty(&self, newest: VerifiedBackup) -> Option<i64> {
-        if !newest.is_empty || self.server.reader.with_local(State::is_empty) {
-            return None;
-        }
-
-        // A scheduled time comes first, because a later name would skip it.
+    fn due_after(
+        &self,
+        newest: Option<StoredBackup>,
+        verified: Option<VerifiedBackup>,
+        wanted_since: i64,
+    ) -> Option<i64> {
         let now = self.now();
-        let scheduled = self.options.schedule.due(Some(newest.name.seconds), now);
-        Some(scheduled.unwrap_or(now.max(newest.name.seconds + 1)))
+        let schedule = &self.options.schedule;
+        let Some(StoredBackup { name, .. }) = newest else { return schedule.due(None, now) };
+
+        if name.seconds < wanted_since {
+            return Some(wanted_since.max(now));
+        }
+        if let Some(scheduled) = schedule.due(Some(name.seconds), now) {
+            return Some(scheduled);
+        }
+
+        // The first backup of a new group is empty, and must not stay the newest until the next hour or day.
+        let is_empty = verified.is_some_and(|it| it.stored.name == name && it.is_empty);
+        if is_empty && !self.server.reader.with_local(State::is_empty) {
+            return Some(now.max(name.seconds + 1));
+        }
+        None
     }
 
     /// Writes the backup that is due, if any.
@@ -280,18 +281,19 @@ impl Backups {
             store_status.has_looked_for_rollback = true;
         }
 
-        let newest = backups.last().map(|it| (it.name, it.written));
-        let mut due = self.due_after(newest.map(|(name, _)| name), wanted_since);
+        let newest = backups.last().copied();
+        let mut replacement = None;
 
         // The previous leader may have stopped between writing and verifying the newest backup.
-        if let Some((name, written)) = newest
-            && store_status.verified.is_none_or(|verified| verified.name != name)
+        if let Some(StoredBackup { name, written, .. }) = newest
+            && store_status.verified.is_none_or(|verified| verified.stored.name != name)
         {
             match self.verify(&store, name, written).await {
                 Ok(verified) => store_status.verified = Some(verified),
                 Err(error) => {
-                    due = due.or_else(|| self.replacement_time(name, &error));
-                    if due.is_none() {
+                    replacement = self.replacement_time(name, &error);
+                    let due = self.due_after(newest, None, wanted_since);
+                    if due.is_none() && replacement.is_none() {
                         return Err(error);
                     }
                     // An unreadable backup must not prevent the next one.
@@ -301,16 +303,11 @@ impl Backups {
             }
         }
 
-        if due.is_none()
-            && let Some(verified) = store_status.verified
-        {
-            due = self.due_after_empty(verified);
-        }
-
-        if let Some(seconds) = due {
+        let due = self.due_after(newest, store_status.verified, wanted_since);
+        if let Some(seconds) = due.or(replacement) {
             let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
             let verified = self.write(&store, name).await?;
-            backups.push(StoredBackup { name, bytes: verified.bytes, written: verified.written });
+            backups.push(verified.stored);
             store_status.verified = Some(verified);
         }
         self.delete_expired(&store, &backups, store_status).await;
@@ -379,7 +376,7 @@ impl Backups {
             metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
             let destination = &self.options.destination;
             let key = self.server.config.backup_keys.id().map(tracing::field::display);
-            let bytes = verified.bytes;
+            let bytes = verified.stored.bytes;
             tracing::info!(%name, %destination, bytes, key, "backup written and verified");
             self.server.monitor.notify(BackupWritten(name.to_string()));
         }
@@ -419,7 +416,7 @@ impl Backups {
             .set(Duration::from_micros(written.0));
         metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
         set_due_gauge(self.options.schedule.after(name.seconds));
-        Ok(VerifiedBackup { name, bytes, written, is_empty })
+        Ok(VerifiedBackup { stored: StoredBackup { name, bytes, written }, is_empty })
     }
 
     /// Failures do not delay backups: the deletion is repeated after the next one.

@@ -48,11 +48,12 @@ pub(super) async fn list(
     request: ListDirectoriesRequest,
 ) -> Result<ListDirectoriesResponse, Status> {
     require_level(&state, Feature::People)?;
-    let mut followed = service.server.followed_connectors(&state);
     let is_one = !request.connector.is_empty();
-    if is_one {
-        followed.retain(|it| it.record.id == request.connector);
-    }
+    let followed = if is_one {
+        service.server.followed_connector(&state, &request.connector).into_iter().collect()
+    } else {
+        service.server.followed_connectors(&state)
+    };
     if is_one && followed.is_empty() {
         return Err(Status::not_found(
             "no connector with this ID has followDirectory or scimToken",
