@@ -40,10 +40,16 @@ const FOURTH: Release = Release {
     refusal: "but this release supports only up to 4",
 };
 /// Version 0.5.0.
-const PREVIOUS: Release = Release {
+const FIFTH: Release = Release {
     commit: "7696487",
     feature_level: 5,
     refusal: "but this release supports only up to 5",
+};
+/// Version 0.6.0.
+const PREVIOUS: Release = Release {
+    commit: "c90c932",
+    feature_level: 6,
+    refusal: "but this release supports only up to 6",
 };
 
 impl Release {
@@ -243,7 +249,7 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 }
 
 mod older_releases {
-    use super::{FIRST, FOURTH, SECOND, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
+    use super::{FIFTH, FIRST, FOURTH, SECOND, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
@@ -263,6 +269,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_fourth_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&FOURTH).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_fifth_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&FIFTH).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
