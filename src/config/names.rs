@@ -13,6 +13,7 @@ const OTHER_VARIABLES: [&str; 7] = [
     "MUSTER_TOKEN_FILE",
 ];
 const AGENT_PREFIX: &str = "MUSTER_AGENT_";
+const TEST_PREFIX: &str = "MUSTER_TEST_";
 /// The minimum similarity of a suggestion, from 0 to 1 (equal).
 const SIMILARITY_MIN: f64 = 0.7;
 
@@ -31,6 +32,7 @@ pub(super) fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<
     let is_known = |name: &str| {
         OTHER_VARIABLES.contains(&name)
             || name.starts_with(AGENT_PREFIX)
+            || name.starts_with(TEST_PREFIX)
             || SETTINGS.iter().any(|key| variable(key.name) == name)
     };
     let mut unknown: Vec<String> = names

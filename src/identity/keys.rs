@@ -33,7 +33,7 @@ pub enum SigningKeyError {
 
 /// Generates a key. Takes 0.1 s or more.
 pub fn generate(kid: String, data_key: &DataKey) -> Result<SigningKey, SigningKeyError> {
-    let pair = KeyPair::generate(KeySize::Rsa2048).map_err(|_| SigningKeyError::Library)?;
+    let pair = new_key_pair()?;
     let private = pair.as_der().map_err(|_| SigningKeyError::Library)?;
     let public = pair.public_key().as_der().map_err(|_| SigningKeyError::Library)?;
     let (modulus, exponent) = components(public.as_ref()).ok_or(SigningKeyError::Library)?;
@@ -44,6 +44,14 @@ pub fn generate(kid: String, data_key: &DataKey) -> Result<SigningKey, SigningKe
         exponent: exponent.into(),
         private_sealed: private_sealed.into(),
     })
+}
+
+fn new_key_pair() -> Result<KeyPair, SigningKeyError> {
+    #[cfg(debug_assertions)]
+    if let Some(pair) = crate::test_keys::next() {
+        return Ok(pair);
+    }
+    KeyPair::generate(KeySize::Rsa2048).map_err(|_| SigningKeyError::Library)
 }
 
 /// Whether `data_key` decrypts the private key.
@@ -144,7 +152,7 @@ impl TokenSigner {
 
     /// A signer with a new key that is not stored, to measure the rate of signatures.
     pub fn temporary() -> Result<TokenSigner, SigningKeyError> {
-        let pair = KeyPair::generate(KeySize::Rsa2048).map_err(|_| SigningKeyError::Library)?;
+        let pair = new_key_pair()?;
         Ok(TokenSigner { kid: String::new(), pair })
     }
 

@@ -14,5 +14,7 @@ pub mod protobuf_struct;
 pub mod scim;
 pub mod secrets;
 pub mod subject;
+#[cfg(debug_assertions)]
+mod test_keys;
 pub mod token_exchange;
 pub mod validation;

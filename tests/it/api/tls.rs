@@ -217,7 +217,7 @@ fn pem_files_of_authorities_may_have_any_bytes_outside_their_blocks() {
     let (cli, folder) = (Cli::new(), tempfile::tempdir().unwrap());
     let path = |name: &str| folder.path().join(name).display().to_string();
     cli.ok(&["tls", "init", "--out", &path("tls"), "--replica", "a=localhost"]);
-    cli.ok(&["license", "keygen", "--out", &path("authority")]);
+    cli.ok(&["license", "keygen", "--bits=2048", "--out", &path("authority")]);
     let files = ["tls/peer-ca.crt", "tls/peer-ca.key", "tls/api-ca.crt", "tls/api-ca.key"];
     for file in files.into_iter().chain(["authority.key", "authority.pub"]) {
         add_other_bytes(path(file).as_ref());

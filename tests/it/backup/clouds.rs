@@ -5,7 +5,6 @@ use std::fs;
 use std::net::TcpListener;
 
 use aws_lc_rs::encoding::AsDer as _;
-use aws_lc_rs::rsa::{KeyPair, KeySize};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use muster_backup::BackupName;
@@ -18,6 +17,7 @@ use super::scheduled::{
     wait_for_more_backups,
 };
 use crate::support::cli::Cli;
+use crate::support::keys;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::s3_server::{S3Server, s3_environment};
 use crate::support::{http, ports, wait};
@@ -107,8 +107,7 @@ async fn backups_go_to_azure_blob_storage() {
 async fn backups_go_to_google_cloud_storage() {
     let mock = MockBucket::start();
     mock.state().objects.insert("prod/Icon&#13;".to_owned(), Vec::new());
-    let key =
-        STANDARD.encode(KeyPair::generate(KeySize::Rsa2048).unwrap().as_der().unwrap().as_ref());
+    let key = STANDARD.encode(keys::parse(keys::OTHER).as_der().unwrap().as_ref());
     let account = json!({
         "type": "service_account",
         "client_email": "muster@project.example",

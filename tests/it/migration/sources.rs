@@ -284,7 +284,7 @@ fn connectors_of_all_types_are_migrated_with_their_files() {
     postgres.execute("dex", &sql);
 
     let cli = operator();
-    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+    let key = rcgen::KeyPair::from_pem(crate::support::keys::OTHER).unwrap();
     let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap().pem();
     let account = json!({"client_email": "secret-of-google", "private_key": key.serialize_pem()});
     for (name, text) in [

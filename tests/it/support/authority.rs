@@ -5,19 +5,21 @@ use std::sync::LazyLock;
 
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::rsa::{KeyPair, KeySize};
+use aws_lc_rs::rsa::KeyPair;
 use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
+
+use super::keys;
 
 /// The expiry of valid licenses.
 pub(crate) const VALID_EXPIRY: &str = "2099-01-31T22:13:42.101Z";
 pub(crate) const VALID_EXPIRY_SECONDS: i64 = 4_073_580_822;
 pub(crate) const PAST_EXPIRY: &str = "2020-02-29T00:00:00Z";
 
-static TRUSTED: LazyLock<Authority> = LazyLock::new(Authority::generate);
-static UNTRUSTED: LazyLock<Authority> = LazyLock::new(Authority::generate);
+static TRUSTED: LazyLock<Authority> = LazyLock::new(|| Authority::new(keys::AUTHORITY));
+static UNTRUSTED: LazyLock<Authority> = LazyLock::new(|| Authority::new(keys::OTHER));
 
 pub(crate) struct Authority {
     key: KeyPair,
@@ -34,8 +36,8 @@ impl Authority {
         &UNTRUSTED
     }
 
-    fn generate() -> Authority {
-        Authority { key: KeyPair::generate(KeySize::Rsa2048).unwrap() }
+    fn new(private_key: &str) -> Authority {
+        Authority { key: keys::parse(private_key) }
     }
 
     /// PEM of the `SubjectPublicKeyInfo`.

@@ -9,6 +9,7 @@ pub(crate) mod cli;
 pub(crate) mod client;
 pub(crate) mod http;
 pub(crate) mod identity_admin;
+pub(crate) mod keys;
 pub(crate) mod ldap_server;
 pub(crate) mod mock_oidc_provider;
 pub(crate) mod mock_pachd;

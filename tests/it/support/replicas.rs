@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::authority::{Authority, code};
 use super::client::Client;
 use super::process::{Process, tail};
-use super::{http, ports, wait};
+use super::{http, keys, ports, wait};
 
 const TOKEN: &str = "a-token-that-all-replicas-of-the-tests-share";
 
@@ -408,5 +408,6 @@ pub(crate) fn muster() -> Command {
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     // No load balancer has to notice a shutdown.
     command.env("MUSTER_DRAIN_DELAY", "0s");
+    command.env("MUSTER_TEST_SIGNING_KEYS", keys::DIRECTORY);
     command
 }

@@ -1,5 +1,6 @@
 //! Tests that cannot run on this machine.
 
+use std::io::Write as _;
 use std::process::Command;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/skip");
@@ -11,7 +12,9 @@ pub(crate) fn skip(remedy: &str) {
     let ran = Command::new(SCRIPT).args([test, remedy]).output().unwrap();
     let report = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success(), "{report}");
-    eprint!("{report}");
+
+    // The test harness would capture `eprint!`, and show only "ok".
+    std::io::stderr().write_all(&ran.stderr).unwrap();
 }
 
 #[test]

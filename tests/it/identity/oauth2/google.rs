@@ -1,13 +1,13 @@
 //! The type `google`.
 
 use aws_lc_rs::encoding::{AsDer as _, Pkcs8V1Der};
-use aws_lc_rs::rsa::{KeyPair, KeySize};
 use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use serde_json::{Value, json};
 
 use super::server::{RefreshTokens, Reply, Server, TokenEndpoint};
 use super::{ALL, Fixture, NOTHING, assert_error, login_request, names};
+use crate::support::keys;
 use crate::support::provider::claims;
 
 const GROUPS: &str = "/api/admin/directory/v1/groups";
@@ -29,7 +29,7 @@ fn set_user(server: &Server, email: &str, is_verified: bool, domain: Option<&str
 
 /// Adds the Directory API, and returns the key file of a service account.
 fn add_directory(server: &Server) -> String {
-    let key = KeyPair::generate(KeySize::Rsa2048).unwrap();
+    let key = keys::parse(keys::OTHER);
     let public = key.public_key().as_ref().to_vec();
     server.state().other_grants = Some(Box::new(move |request| {
         let assertion = request.form()["assertion"].clone();

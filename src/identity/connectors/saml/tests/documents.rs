@@ -6,7 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bergshamra::core::ns::DSIG;
 use bergshamra::keys::loader;
 use bergshamra::{DsigContext, Key, KeysManager};
-use rcgen::{CertificateParams, KeyPair, PKCS_RSA_SHA256, SignatureAlgorithm};
+use rcgen::{CertificateParams, KeyPair, SignatureAlgorithm};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -19,11 +19,11 @@ pub(super) const DAY: u64 = 24 * 60 * 60;
 pub(super) const CALLBACK: &str = "https://login.example/callback";
 pub(super) const STATE: &str = "state";
 
-pub(super) static IDP: LazyLock<Signer> = LazyLock::new(|| Signer::new(&PKCS_RSA_SHA256, 100));
+pub(super) static IDP: LazyLock<Signer> = LazyLock::new(|| Signer::rsa("signing-0", 100));
 /// A stranger's key, or the provider's next one.
-pub(super) static OTHER: LazyLock<Signer> = LazyLock::new(|| Signer::new(&PKCS_RSA_SHA256, 400));
+pub(super) static OTHER: LazyLock<Signer> = LazyLock::new(|| Signer::rsa("signing-1", 400));
 /// The connector's key.
-pub(super) static OWN: LazyLock<Signer> = LazyLock::new(|| Signer::new(&PKCS_RSA_SHA256, 200));
+pub(super) static OWN: LazyLock<Signer> = LazyLock::new(|| Signer::rsa("signing-2", 200));
 
 pub(super) struct Signer {
     pub(super) key: Key,
@@ -34,11 +34,21 @@ pub(super) struct Signer {
 impl Signer {
     /// With a certificate that expires `days` after [`NOW`].
     pub(super) fn new(algorithm: &'static SignatureAlgorithm, days: u64) -> Signer {
-        let pair = KeyPair::generate_for(algorithm).unwrap();
+        Signer::with_key(&KeyPair::generate_for(algorithm).unwrap(), days)
+    }
+
+    /// Uses a key from `tests/keys`, because RSA keys are slow to generate.
+    fn rsa(name: &str, days: u64) -> Signer {
+        let path = format!("{}/../../tests/keys/{name}.pem", env!("CARGO_MANIFEST_DIR"));
+        let pem = std::fs::read_to_string(path).unwrap();
+        Signer::with_key(&KeyPair::from_pem(&pem).unwrap(), days)
+    }
+
+    fn with_key(pair: &KeyPair, days: u64) -> Signer {
         let mut params = CertificateParams::default();
         let end = i64::try_from(NOW + days * DAY).unwrap();
         params.not_after = OffsetDateTime::from_unix_timestamp(end).unwrap();
-        let (certificate, private_pem) = (params.self_signed(&pair).unwrap(), pair.serialize_pem());
+        let (certificate, private_pem) = (params.self_signed(pair).unwrap(), pair.serialize_pem());
         let mut key = loader::load_pem_auto(private_pem.as_bytes(), None).unwrap();
         key.x509_chain = vec![certificate.der().to_vec()];
         Signer { key, private_pem, certificate_pem: certificate.pem() }
