@@ -13,8 +13,8 @@ from release import PODS, SERVERS, TIMEOUT, Release, identities
 from rendering import HELM_3, VALUES, guide_values
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
-RELEASED_LEVEL = 5
-LEVEL = 6
+RELEASED_LEVEL = 6
+LEVEL = 7
 SHORT_DELAYS = {
     "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s"},
     "upgrade": {"minReadySeconds": 0},

@@ -31,7 +31,7 @@ for component in components:
 
 # The binary has the source paths of its crates, for panic messages.
 linked = {name.decode() for name in re.findall(rb"/registry/src/[^/\0]+/([\w.+-]+)/src/", binary)}
-# Only a build with the tests has this lexer, because tests/features enables the text format of prost-reflect.
+# Only a build with the tests has this lexer, because tests/workspace-hack enables the text format of prost-reflect.
 linked = {name for name in linked if not name.startswith("logos-")}
 listed = {f"{component['name']}-{component['version']}" for component in components}
 assert len(linked) > 100, linked

@@ -4,7 +4,7 @@ Usage: share_dependencies.py SOURCE
 
 Cargo compiles a dependency again if its features differ, and unifies the features of all members of a workspace. So
 this adds an empty member that has the dependencies of the current workspace. The released code does not use it.
-It also adds the current optimization levels of dependencies.
+It also replaces the optimization levels of dependencies with the current ones.
 """
 
 import json
@@ -36,8 +36,9 @@ member.mkdir(exist_ok=True)
 (member / "lib.rs").touch()
 manifest = source / "Cargo.toml"
 text = manifest.read_text().replace("members = [", 'members = ["features", ', 1)
-profiles = re.findall(r"^(\[profile\.dev\.package\..*\])\n((?:.+\n)*)", Path("Cargo.toml").read_text(), re.MULTILINE)
-manifest.write_text(text + "".join(f"\n{title}\n{body}" for title, body in profiles if title not in text))
+profile = re.compile(r"^\[profile\.dev\.package\..*\]\n(?:.+\n)*", re.MULTILINE)
+current_profiles = profile.findall(Path("Cargo.toml").read_text())
+manifest.write_text("\n".join([profile.sub("", text), *current_profiles]))
 shutil.copy("Cargo.lock", source)
 
 # Release 8638f01 has this unused dependency, for which cargo would compile tonic, tokio and rustls a second time.

@@ -18,9 +18,9 @@ fn packages(selection: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn the_tests_of_one_crate_reuse_all_dependencies_of_the_workspace() {
-    let (all, one) = (packages(&["--workspace"]), packages(&["--package=muster-features"]));
+    let (all, one) = (packages(&["--workspace"]), packages(&["--package=muster-workspace-hack"]));
     let missing: Vec<_> = all.difference(&one).filter(|line| !line.starts_with("muster")).collect();
-    assert!(missing.is_empty(), "add to tests/features/Cargo.toml: {missing:#?}");
+    assert!(missing.is_empty(), "add to tests/workspace-hack/Cargo.toml: {missing:#?}");
 }
 
 /// Cargo compiles a crate twice if build scripts and the program need it with different features.
@@ -39,7 +39,7 @@ fn build_scripts_and_the_program_share_their_dependencies() {
     let accepted = ["lazy_static", "winnow"];
     assert_eq!(
         compiled_twice, accepted,
-        "give both the same features in tests/features/Cargo.toml"
+        "give both the same features in tests/workspace-hack/Cargo.toml"
     );
 }
 
@@ -74,9 +74,19 @@ fn the_tests_reuse_the_build_of_the_demo() {
 }
 
 #[test]
+fn plain_cargo_test_selects_every_crate() {
+    let all = packages(&["--workspace", "--depth=0"]);
+    assert_eq!(packages(&["--depth=0"]), all, "add the crate to default-members in Cargo.toml");
+}
+
+#[test]
 fn all_crates_of_the_shipped_binary_are_optimized() {
     let manifest: toml::Table = include_str!("../../../Cargo.toml").parse().unwrap();
     let overrides = |profile: &str| manifest["profile"][profile]["package"].as_table().unwrap();
+
+    for (package, settings) in overrides("release") {
+        assert_ne!(settings.get("opt-level"), Some(&0.into()), "{package} is not optimized");
+    }
 
     let mut effective = overrides("release").clone();
     effective.extend(overrides("dist").clone());
