@@ -1,6 +1,7 @@
 """Follows docs/guides/installation.md from the packages to a restore, with the mishaps of a first year."""
 
 import re
+import sys
 import time
 from pathlib import Path
 
@@ -203,6 +204,10 @@ def main():
     try:
         step(install, replicas)
         pachd = step(clients.enroll_cluster)
+        if "--short" in sys.argv:
+            step(lose_host, replicas[-1], pachd)
+            return
+
         step(mistype_setting, replicas)
         step(change_settings, replicas)
         step(upgrade_and_reboot, replicas[1])
