@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shlex
 import subprocess
 
 import guide
@@ -10,29 +11,46 @@ import pytest
 from cluster import until
 from members import Members
 from release import PODS, SERVERS, Release
+from rendering import ROOT
 
 RESTORED_KINDS = "serviceaccounts,secrets,configmaps,services,statefulsets"
+NODE_EXEC = shlex.split(os.environ.get("MUSTER_TEST_NODE_EXEC", ""))
+# With this annotation, a provisioner creates the volume of a claim without waiting for a pod.
+SELECTED_NODE = "volume.kubernetes.io/selected-node"
+
+
+def on_node(*command):
+    return subprocess.check_output([*NODE_EXEC, *command], stdin=subprocess.DEVNULL, text=True).strip()
+
+
+@pytest.fixture
+def backup_folder():
+    folder = on_node("mktemp", "--directory")
+    yield folder
+    on_node("rm", "--recursive", folder)
 
 
 def folder_of(release, claim):
-    volume = release.field(f"pvc/{claim}", ".spec.volumeName")
-    folder = release.field(f"pv/{volume}", ".spec.local.path")
-    if not os.path.isdir(folder):
-        pytest.skip("the volumes of the cluster are not folders of this machine")
+    volume = until(f"the volume of {claim}", lambda: release.field(f"pvc/{claim}", ".spec.volumeName"))
+    folder = release.field(f"pv/{volume}", ".spec.local.path") or release.field(f"pv/{volume}", ".spec.hostPath.path")
+    if not folder or not (NODE_EXEC or os.path.isdir(folder)):
+        remedy = "use a cluster with local or hostPath volumes, and set MUSTER_TEST_NODE_EXEC"
+        subprocess.run([ROOT / "tests/skip", "restored volumes", remedy], check=True)
+        pytest.skip(remedy)
     return folder
 
 
 def copy_folder(source, target):
-    subprocess.run(["find", target, "-mindepth", "1", "-delete"], check=True)
-    subprocess.run(["cp", "--archive", f"{source}/.", target], check=True)
+    on_node("find", target, "-mindepth", "1", "-delete")
+    on_node("cp", "--archive", f"{source}/.", target)
 
 
-def back_up_volumes(release):
+def back_up_volumes(release, backup_folder):
     """One after the other, while the group runs. Returns the folder of each claim."""
     folders = {}
     for claim in (f"data-{pod}" for pod in PODS):
-        folders[claim] = release.folder / claim
-        folders[claim].mkdir()
+        folders[claim] = f"{backup_folder}/{claim}"
+        on_node("mkdir", folders[claim])
         copy_folder(folder_of(release, claim), folders[claim])
     return folders
 
@@ -52,13 +70,13 @@ def recreate(release, item):
 
 def restore_beside(production, drill, folders):
     drill.create_namespace()
-    volumes = [it for it in items(drill, "pv") if it["status"]["phase"] == "Available"]
-    volumes = [it for it in volumes if it["spec"]["storageClassName"] == "standard"]
-    for claim, volume in zip(items(production, "pvc"), volumes, strict=False):
-        if claim["metadata"]["name"] in folders:
-            copy_folder(folders[claim["metadata"]["name"]], volume["spec"]["local"]["path"])
-        claim["spec"]["volumeName"] = volume["metadata"]["name"]
+    for claim in items(production, "pvc"):
+        del claim["spec"]["volumeName"]
         recreate(drill, claim)
+        if node := claim["metadata"].get("annotations", {}).get(SELECTED_NODE):
+            drill.kubectl("annotate", "pvc", claim["metadata"]["name"], f"{SELECTED_NODE}={node}")
+    for claim, folder in folders.items():
+        copy_folder(folder, folder_of(drill, claim))
 
     for item in items(production, RESTORED_KINDS):
         if item["metadata"]["name"] not in ("default", "kube-root-ca.crt"):
@@ -77,11 +95,11 @@ def incidents(release):
     return release.attempt(*release.command("incident", "list", "--output=json")).stdout
 
 
-def test_restored_volumes_beside_production_and_in_place(cluster, release):
+def test_restored_volumes_beside_production_and_in_place(cluster, release, backup_folder):
     release.create_secrets()
     release.upgrade(**guide.backup_values(), settings={"drain-delay": "1s"}, license=release.issue_license())
     members = Members(release).register()
-    folders = back_up_volumes(release)
+    folders = back_up_volumes(release, backup_folder)
 
     with contextlib.closing(Release(cluster, f"{release.namespace}-drill")) as drill, members:
         restore_beside(release, drill, folders)
