@@ -21,16 +21,21 @@ jobs:
       MUSTER_TEST_KUBECONFIG: /tmp/kind.kubeconfig
       MUSTER_TEST_CONTEXT: kind-test
       MUSTER_TEST_LOAD_IMAGE: kind load image-archive --name test
+      MUSTER_TEST_NODE_EXEC: docker exec test-control-plane
     steps:
+      # GitHub guarantees only 14 GB, which the builds and the images can exceed.
+      - name: Free disk space
+        if: runner.environment == 'github-hosted'
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - uses: actions/checkout@v5
         with:
           # The test of an upgrade builds an earlier commit.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

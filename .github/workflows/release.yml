@@ -23,6 +23,9 @@ env:
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
+  tests:
+    uses: ./.github/workflows/all.yml
+
   binary:
     strategy:
       matrix:
@@ -73,7 +76,7 @@ jobs:
   # Only this job can write, and it runs no code of dependencies.
   publish:
     if: github.event_name == 'push'
-    needs: package
+    needs: [tests, package]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -1,4 +1,4 @@
-# Checks whose result can change without a commit: new seeds, and new advisories. The long Kubernetes suite runs here, too.
+# All suites, and the checks whose result can change without a commit: new seeds, and new advisories.
 name: scheduled
 
 on:
@@ -10,32 +10,17 @@ permissions:
   contents: read
 
 jobs:
-  seeds:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 150
-    # The faults of real processes need namespaces.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
-    env:
-      BOLERO_RANDOM_SEED: ${{ github.run_id }}
-      MUSTER_CHAOS_FROM: ${{ github.run_id }}
-      MUSTER_CHAOS_SEEDS: 400
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - uses: Swatinem/rust-cache@v2
-      - run: tests/run unit simulations faults
+  all:
+    uses: ./.github/workflows/all.yml
 
-  kubernetes-long:
-    uses: ./.github/workflows/kubernetes.yml
+  seeds:
+    uses: ./.github/workflows/linux.yml
     with:
-      long: true
+      command: >-
+        BOLERO_RANDOM_SEED=${{ github.run_id }} MUSTER_CHAOS_FROM=${{ github.run_id }} MUSTER_CHAOS_SEEDS=400
+        tests/run unit simulations faults
+      cache: seeds
+      timeout-minutes: 150
 
   advisories:
     runs-on: ubuntu-24.04
@@ -46,7 +31,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
