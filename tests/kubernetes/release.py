@@ -22,6 +22,7 @@ class Release:
     def __init__(self, cluster, namespace):
         self.namespace = namespace
         self.helm_binary = "helm"
+        self.chart = CHART
         self.values = {"image": {"repository": REPOSITORY, "pullPolicy": "Never"}}
         self.certificate = "muster-secrets/tls/muster-0/api.crt"
         self.has_failed = False
@@ -103,7 +104,8 @@ class Release:
     def start_upgrade(self, *flags, **values):
         """Installs or upgrades the release."""
         self.values |= values
-        self.run(*self.helm("upgrade", "--install", "muster", CHART, *flags, "-f", "-"), text=json.dumps(self.values))
+        command = self.helm("upgrade", "--install", "muster", self.chart, *flags, "-f", "-")
+        self.run(*command, text=json.dumps(self.values))
 
     def wait_rollout(self):
         self.kubectl("rollout", "status", "statefulset/muster", TIMEOUT)
@@ -111,14 +113,15 @@ class Release:
     def refused_upgrade(self, **values):
         """The log of the hook that refuses an upgrade before it changes anything."""
         before = self.field("statefulset/muster", ".metadata.generation")
-        done = self.attempt(*self.helm("upgrade", "muster", CHART, "-f", "-"), text=json.dumps(self.values | values))
+        command = self.helm("upgrade", "muster", self.chart, "-f", "-")
+        done = self.attempt(*command, text=json.dumps(self.values | values))
         assert done.returncode != 0
         assert self.field("statefulset/muster", ".metadata.generation") == before
         return self.log(CHECK)
 
     def template(self, file):
         options = ["--show-only", f"templates/{file}", "-f", "-"]
-        return load(self.run(*self.helm("template", "muster", CHART, *options), text=json.dumps(self.values)))
+        return load(self.run(*self.helm("template", "muster", self.chart, *options), text=json.dumps(self.values)))
 
     def run_check(self, exit_code=0, **pod_spec):
         """Runs the upgrade check alone and returns its log, which Helm would delete after a success."""

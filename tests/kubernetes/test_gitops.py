@@ -36,6 +36,14 @@ def notes(values):
     return subprocess.check_output(command, input=json.dumps(values), text=True).split("\nNOTES:\n")[1]
 
 
+def test_finalization_is_deferred_by_a_variable():
+    """Release 0.6.0 only warns about an unknown variable, but would reject a flag."""
+    deferred = {"upgrade": {"deferFinalization": True}}
+    assert variables(render(deferred))["MUSTER_DEFER_FINALIZATION"] == "true"
+    assert "muster upgrade finalize" in notes(deferred)
+    assert "MUSTER_DEFER_FINALIZATION" not in variables(render({}))
+
+
 def test_chart_has_no_links_and_current_copies():
     assert [path for path in CHART.rglob("*") if path.is_symlink()] == []
     for readme in CHART.parent.glob("*/README.md"):

@@ -9,10 +9,11 @@ import guide
 import pytest
 from cluster import MUSTER, REPOSITORY, VERSION, until
 from members import Members
-from release import PODS, SERVERS, TIMEOUT, Release, identities
-from rendering import HELM_3, VALUES, guide_values
+from release import CHECK, PODS, SERVERS, TIMEOUT, Release, identities
+from rendering import CHART, HELM_3, ROOT, VALUES, guide_values
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
+RELEASED_COMMIT = "c90c932"
 RELEASED_LEVEL = 6
 LEVEL = 7
 SHORT_DELAYS = {
@@ -36,9 +37,6 @@ def test_upgrade_from_the_previous_release_and_drain(cluster, release):
     release.run_check()
     assert release.wait_voters(3)["leader"] != before["replicas"][2]["id"]
 
-    def levels():
-        return {it["status"]["feature_level"] for it in release.wait_voters(3)["replicas"]}
-
     policies = {key: VALUES["company"][key] for key in ("ipv6", "commonLabels", "commonAnnotations", "serviceAccount")}
     with Members(release).register():
         with release.orderly_rollout():
@@ -47,7 +45,7 @@ def test_upgrade_from_the_previous_release_and_drain(cluster, release):
         assert identities(release.wait_voters(3)) == identities(before)
 
         # A release with a lower feature level cannot return.
-        until("the newest feature level", lambda: levels() == {LEVEL})
+        until("the newest feature level", lambda: reported(release, "feature_level") == {LEVEL})
         if RELEASED and RELEASED_LEVEL < LEVEL:
             release.refused_upgrade(image=released)
 
@@ -56,6 +54,56 @@ def test_upgrade_from_the_previous_release_and_drain(cluster, release):
         until("the first eviction", lambda: evict(release, "muster-0").returncode == 0)
         assert "disruption budget" in evict(release, "muster-1").stderr
         until("the next pod", lambda: release.uid("muster-0") != first and release.is_ready("muster-0"))
+
+
+@pytest.mark.skipif(not RELEASED, reason="MUSTER_TEST_RELEASED does not name the previous release")
+def test_rollback_until_the_upgrade_is_finalized(cluster, release):
+    cluster.load_image(RELEASED, "released")
+    current = release.values["image"]
+    release.chart = released_chart(release)
+    release.create_secrets()
+    release.upgrade(**SHORT_DELAYS, image=current | {"tag": "released"}, license=release.issue_license())
+    before = release.wait_voters(3)
+    released_versions = reported(release, "version")
+    rollback = release.helm("rollback", "muster", "1")
+
+    release.chart = CHART
+    release.upgrade(image=current, upgrade=SHORT_DELAYS["upgrade"] | {"deferFinalization": True})
+    release.test()
+    Members(release).register()
+    release.run(*release.command("auth", "lock", "user:leaver@example.com", "--ignore-unmanaged"))
+    assert reported(release, "version") == {VERSION}
+    assert reported(release, "feature_level") == {RELEASED_LEVEL}
+
+    with release.orderly_rollout():
+        release.run(*rollback)
+        release.wait_rollout()
+    assert reported(release, "version") == released_versions
+    assert identities(release.wait_voters(3)) == identities(before)
+    assert "member-1" in release.run(*release.command("fleet", "list"))
+    assert "leaver@example.com" in release.run(*release.command("auth", "list-locks"))
+
+    release.upgrade()
+    assert reported(release, "feature_level") == {RELEASED_LEVEL}
+    release.run(*release.command_in("muster-0", "upgrade", "finalize", "--yes"))
+    until("the newest feature level", lambda: reported(release, "feature_level") == {LEVEL})
+    if RELEASED_LEVEL < LEVEL:
+        assert release.attempt(*rollback).returncode != 0
+        assert f"the group uses feature level {LEVEL}" in release.log(CHECK)
+        assert reported(release, "version") == {VERSION}
+
+
+def released_chart(release):
+    """A rollback runs the hooks of this chart, with its image."""
+    archive = release.folder / "released.tgz"
+    tree = f"{RELEASED_COMMIT}:deploy/helm"
+    release.run("git", "--git-dir", ROOT / ".git", "archive", "--output", archive, tree, "muster")
+    return archive
+
+
+def reported(release, field):
+    """The values of a field in the status of the three replicas."""
+    return {it["status"][field] for it in release.wait_voters(3)["replicas"]}
 
 
 def evict(release, pod):

@@ -312,6 +312,9 @@ persistence:
   annotations: {}
 
 upgrade:
+  # Keep helm rollback possible after an upgrade, until you run `muster upgrade finalize`. Recommended.
+  # Turning this off finalizes a pending upgrade.
+  deferFinalization: false
   # Before an upgrade or rollback, check that the group is healthy, and make pod 0 the leader.
   check: true
   # How long that check waits for a healthy group. Replicas that do not respond can add a few minutes.

@@ -34,7 +34,7 @@ identity:
   clients: {existingSecret: clients}
 persistence: {size: 50Gi, storageClass: fast}
 zoneSpread: DoNotSchedule
-upgrade: {partition: 4, minReadySeconds: 30, timeout: 3m}
+upgrade: {deferFinalization: true, partition: 4, minReadySeconds: 30, timeout: 3m}
 resources:
   requests: {cpu: "1", memory: 4Gi}
   limits: {memory: 4Gi}

@@ -169,6 +169,7 @@ persistence:
   labels: {}
   annotations: {}
 upgrade:
+  deferFinalization: false
   check: true
   timeout: 1m
   partition: 0

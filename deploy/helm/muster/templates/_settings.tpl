@@ -25,6 +25,7 @@ auto-join-token-file: /etc/muster/keys/join-token
 bootstrap-token-file: /etc/muster/keys/bootstrap-token
 # A StatefulSet runs at most one pod of each name, so the previous one does not return.
 replace-after: 10s
+defer-finalization: {{ .Values.upgrade.deferFinalization }}
 
 data-key-file: /etc/muster/keys/data-key
 {{- if .Values.previousDataKey }}
