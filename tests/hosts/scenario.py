@@ -94,6 +94,21 @@ def upgrade_and_reboot(host):
     wait_until_ready(host)
 
 
+def start_agent_unit(host):
+    """With the example settings, the agent runs and waits for a valid enrollment token."""
+    host.run("cp /usr/share/doc/muster/examples/agent.environment /etc/muster")
+    # The files that it names are missing. A busy machine may not find that out within the unit's three seconds.
+    until("a failed start", lambda: attempt(f"ssh {host.name} systemctl restart muster-agent").returncode != 0)
+
+    store = "install -D -o muster -m 400 /dev/stdin /etc/muster/agent"
+    shell(f"cat {clients.CA} | ssh {host.name} {store}/ca.crt")
+    for name in ("enrollment-token", "root-token"):
+        shell(f"openssl rand -hex 32 | ssh {host.name} {store}/{name}")
+    host.run("systemctl enable --now muster-agent")
+    host.run("systemctl is-active muster-agent")
+    host.run("systemctl disable --now muster-agent")
+
+
 def spare_the_quorum(host):
     """Another host is dead."""
     process = host.process_id()
@@ -217,6 +232,7 @@ def main():
         step(renew, replicas)
         step(wait_for_backups)
         step(restore, replicas, pachd)
+        step(start_agent_unit, replicas[1])
     except Exception:
         print_logs([*replicas, balancer])
         raise
