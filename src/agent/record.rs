@@ -4,8 +4,8 @@
 //! with a checksum, and replaces the file atomically. A managing agent has a second such file for
 //! its management record.
 //!
-//! The checksum is verified by serializing the parsed record again. So a new field must be left out
-//! while it is empty, or the files of earlier releases would count as damaged.
+//! The checksum covers the stored text, and unknown fields are ignored, so an agent can be rolled back.
+//! Release 0.6.0 rejects unknown fields: add none while it is the previous release.
 
 use std::fs;
 use std::io::{self, Write};
@@ -18,6 +18,7 @@ use muster_text::parse_error;
 use prost_types::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 const FORMAT: u32 = 1;
@@ -77,7 +78,6 @@ impl AgentLicense {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct AgentRecord {
     /// The ID that `InspectCluster` returns. It is generated at the first start, and is unrelated
     /// to the ID in `credentials`.
@@ -161,13 +161,14 @@ pub enum RecordError {
     },
     #[error("the agent's state {path} is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
+    #[error("the agent's state {path} has format {format} of a later release")]
+    LaterFormat { path: PathBuf, format: u32 },
     #[error("the agent's state {path} is in use by another agent")]
     InUse { path: PathBuf },
 }
 
 /// The content of the file, with a checksum.
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct ChecksummedRecord<R> {
     format: u32,
     /// The hexadecimal digest of `record` as compact JSON.
@@ -180,19 +181,36 @@ impl<R: Clone + Serialize> ChecksummedRecord<R> {
         let sha256 = hex::encode(Sha256::digest(serde_json::to_vec(record)?));
         Ok(ChecksummedRecord { format: FORMAT, sha256, record: record.clone() })
     }
+}
 
-    /// Returns the record if its format and checksum are right.
-    fn verify(self) -> Result<R, String> {
-        if self.format != FORMAT {
-            return Err(format!("unknown format {}", self.format));
-        }
-
-        let expected = ChecksummedRecord::new(&self.record).map_err(|error| error.to_string())?;
-        if expected.sha256 != self.sha256 {
+impl ChecksummedRecord<Box<RawValue>> {
+    /// Returns the record if its checksum is right.
+    fn verify<R: DeserializeOwned>(&self) -> Result<R, String> {
+        let text = self.record.get();
+        if hex::encode(Sha256::digest(compact(text))) != self.sha256 {
             return Err("checksum mismatch".to_owned());
         }
-        Ok(self.record)
+        serde_json::from_str(text).map_err(|error| parse_error::json(&error))
     }
+}
+
+/// Removes the white space between the tokens of valid JSON, and keeps the order of its fields.
+fn compact(json: &str) -> String {
+    let mut result = String::new();
+    let mut is_in_string = false;
+    let mut characters = json.chars();
+    while let Some(character) = characters.next() {
+        if character.is_ascii_whitespace() && !is_in_string {
+            continue;
+        }
+        result.push(character);
+        match character {
+            '"' => is_in_string = !is_in_string,
+            '\\' => result.extend(characters.next()),
+            _ => {}
+        }
+    }
+    result
 }
 
 /// The file that stores one record of type `R`.
@@ -218,8 +236,14 @@ impl<R: Clone + Serialize + DeserializeOwned> RecordFile<R> {
         };
 
         let damaged = |reason: String| RecordError::Damaged { path: self.path.clone(), reason };
-        let content: ChecksummedRecord<R> =
+        let content: ChecksummedRecord<Box<RawValue>> =
             serde_json::from_slice(&text).map_err(|error| damaged(parse_error::json(&error)))?;
+        if content.format != FORMAT {
+            return Err(RecordError::LaterFormat {
+                path: self.path.clone(),
+                format: content.format,
+            });
+        }
         content.verify().map(Some).map_err(damaged)
     }
 
@@ -343,7 +367,17 @@ mod tests {
         assert!(matches!(file.read(), Err(RecordError::Damaged { .. })));
         let newer = ChecksummedRecord { format: 2, ..ChecksummedRecord::new(&record()).unwrap() };
         fs::write(&path, serde_json::to_string(&newer).unwrap()).unwrap();
-        assert!(matches!(file.read(), Err(RecordError::Damaged { .. })));
+        assert!(matches!(file.read(), Err(RecordError::LaterFormat { .. })));
+    }
+
+    #[test]
+    fn fields_of_a_later_release_are_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("agent.json");
+        let mut later = serde_json::to_value(record()).unwrap();
+        later["later"] = serde_json::json!({"text": "a \" b \\", "list": [1, 2]});
+        RecordFile::new(path.clone()).write(&later).unwrap();
+        assert_eq!(RecordFile::new(path).read().unwrap(), Some(record()));
     }
 
     #[test]

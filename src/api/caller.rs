@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 pub(super) use muster_base::net::metadata::TOKEN;
+use muster_base::release::Release;
 use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller};
 use muster_replica::{Call, CallOrigin, ResponseIndex, staleness};
@@ -34,6 +35,7 @@ impl RequestTimeout {
             consistency: staleness::requested_freshness(metadata)?,
             origin: CallOrigin::default(),
             response_index: ResponseIndex::default(),
+            client_release: client_release(metadata),
         })
     }
 
@@ -45,6 +47,10 @@ impl RequestTimeout {
         let wait = given.map_or(self.0, |given| given.min(self.0));
         wait.saturating_sub((wait / 10).min(Duration::from_millis(250)))
     }
+}
+
+pub(super) fn client_release(metadata: &MetadataMap) -> Option<Release> {
+    Release::of_user_agent(metadata.get("user-agent")?.to_str().ok()?)
 }
 
 fn caller(metadata: &MetadataMap) -> Result<Caller, Status> {

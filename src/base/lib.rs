@@ -3,5 +3,6 @@
 pub mod calendar;
 pub mod license;
 pub mod net;
+pub mod release;
 pub mod runtime;
 pub mod secrets;

@@ -1,7 +1,8 @@
 //! `muster doctor`: prints the server's checks.
 
 use clap::Args;
-use muster_proto::v1::{DoctorCheck, DoctorRequest};
+use muster_base::release::Release;
+use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorRequest};
 use muster_text::escape::escape_line;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -12,12 +13,16 @@ use crate::output::{self, Exit, Failure};
 
 /// Check whether Muster is ready for production. Each finding has a remedy.
 ///
-/// The exit code is 7 if there are findings, and 8 if no replica responds.
+/// The exit code is 7 if there are findings, and 8 if no replica responds. Advice that was added after
+/// release 0.5.0 changes the exit code only with --strict, so that an upgrade does not fail your scripts.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Leave out a check whose findings you accept, such as `tls` in a service mesh. Can be repeated.
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     ignore: Vec<String>,
+    /// Exit with 7 for every finding, including advice that a later release has added.
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     remote: Remote,
 }
@@ -26,19 +31,23 @@ impl Doctor {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let mut checks = self.fetch(invocation).await?;
         let names: Vec<&str> = checks.iter().map(|check| check.name.as_str()).collect();
-        if let Some(unknown) = self.ignore.iter().find(|name| !names.contains(&name.as_str())) {
-            return Err(Failure::new(format!("there is no check {unknown:?}"))
-                .hint(names.join(", "))
-                .exit(Exit::Usage));
+        // A script may name a check of another release.
+        for unknown in self.ignore.iter().filter(|name| !names.contains(&name.as_str())) {
+            output::write_stderr_line(&format!(
+                "warning: this server has no check {unknown:?}; it has {}",
+                names.join(", ")
+            ));
         }
         checks.retain(|check| !self.ignore.contains(&check.name));
 
-        let failed = checks.iter().filter(|check| !check.findings.is_empty()).count();
+        let failed = self.count_failed(&checks, Release::V0_6);
+        // This field has always included the advice of 0.6.0.
+        let is_ready = self.count_failed(&checks, Release::V0_7) == 0;
         self.remote.output.print(
             || output::lines(checks.iter().flat_map(lines)),
             || {
                 let checks: Vec<Value> = checks.iter().map(check_json).collect();
-                json!({"ready": failed == 0, "checks": checks})
+                json!({"ready": is_ready, "checks": checks})
             },
         )?;
         if failed > 0 {
@@ -49,6 +58,15 @@ impl Doctor {
             .exit(Exit::Degraded));
         }
         Ok(())
+    }
+
+    /// The checks with findings. Advice from `optional_since` or a later release counts only with `--strict`.
+    fn count_failed(&self, checks: &[DoctorCheck], optional_since: Release) -> usize {
+        let counts = |finding: &DoctorFinding| {
+            self.strict
+                || Release::parse(&finding.added_in).is_none_or(|added| added < optional_since)
+        };
+        checks.iter().filter(|check| check.findings.iter().any(counts)).count()
     }
 
     async fn fetch(&self, invocation: &Invocation) -> Result<Vec<DoctorCheck>, Failure> {
@@ -96,6 +114,7 @@ fn check_json(check: &DoctorCheck) -> Value {
             "text": finding.text,
             "remedy": finding.remedy,
             "command": finding.command,
+            "added_in": finding.added_in,
         })
     });
     json!({"name": check.name, "goal": check.goal, "findings": findings.collect::<Vec<_>>()})

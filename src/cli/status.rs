@@ -13,7 +13,8 @@ use muster_proto::v1::{
 };
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::{STATES, state_name};
-use muster_views::group_health::findings::has_outside_failure;
+use muster_views::group_health::findings::including_outside_failures;
+use muster_views::upgrade::PendingUpgrade;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
@@ -75,10 +76,7 @@ impl ShowStatus {
             Err(status) => return self.show_without_group(&server, &status).await,
         };
         let of_replicas = health_of(&group);
-        let mut health = of_replicas.clone();
-        if health.level() == HealthLevel::Healthy && has_outside_failure(&health) {
-            health.set_level(HealthLevel::Degraded);
-        }
+        let health = including_outside_failures(of_replicas.clone());
         if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);
         }
@@ -215,13 +213,16 @@ pub fn format_status(
     fleet: Option<&SummaryResponse>,
     incidents: Option<&ListIncidentsResponse>,
 ) -> String {
-    let text = properties(&[
+    let mut lines = vec![
         ("group", group_text(group, health)),
         ("survives", survives_text(health)),
         ("license", license_text(license_seconds_left)),
         ("clusters", fleet.map_or_else(|| "unknown".to_owned(), fleet_text)),
-    ]);
-    text + &problems_text(&problems(health, fleet, incidents))
+    ];
+    if let Some(upgrade) = PendingUpgrade::of(group) {
+        lines.push(("upgrade", upgrade.text()));
+    }
+    properties(&lines) + &problems_text(&problems(health, fleet, incidents))
 }
 
 fn problems_text(problems: &[Problem]) -> String {
@@ -399,6 +400,16 @@ pub fn status_json(
         "license_seconds_left": license_seconds_left,
         "clusters": fleet.map(fleet_json),
         "open_incidents": incidents.map(list_json),
+        "pending_upgrade": PendingUpgrade::of(group).as_ref().map(upgrade_json),
+    })
+}
+
+fn upgrade_json(upgrade: &PendingUpgrade) -> Value {
+    json!({
+        "feature_level": upgrade.current_level,
+        "target_feature_level": upgrade.target_level,
+        "deferred": upgrade.deferred_since.is_some(),
+        "obstacles": upgrade.obstacles,
     })
 }
 

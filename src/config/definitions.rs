@@ -189,6 +189,11 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "UID of the Kubernetes pod. With auto-join, a new pod that finds the data of a removed \
          replica renames that directory to `DIR.removed`, and joins again.",
     ),
+    switch(
+        "defer-finalization",
+        "Manual finalization of upgrades. While any replica has this setting, the group keeps its \
+         feature level, and can be rolled back, until you run `muster upgrade finalize`.",
+    ),
     single(
         "promote-after",
         "DURATION",

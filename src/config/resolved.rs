@@ -54,6 +54,7 @@ pub struct Config {
     /// With it, other replicas can join automatically.
     pub auto_join_token: Option<Secret>,
     pub promote_after: Duration,
+    pub defer_finalization: bool,
     pub replace_after: Duration,
     pub bootstrap_token: Option<Secret>,
     pub data_key: Option<DataKey>,

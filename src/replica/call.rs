@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use muster_base::license::CodeError;
+use muster_base::release::Release;
 use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller, Context, Internal, Rejection};
 use parking_lot::Mutex;
@@ -24,6 +25,8 @@ pub struct Call {
     pub origin: CallOrigin,
     /// The log index of the response.
     pub response_index: ResponseIndex,
+    /// `None` unless the client is Muster's command line or agent.
+    pub client_release: Option<Release>,
 }
 
 /// The log index of a response, which reflects all entries up to it. Clones share the value.
@@ -164,6 +167,11 @@ impl CallOrigin {
 }
 
 impl Call {
+    /// Whether the client is an older Muster program, which ignores the fields that `release` added.
+    pub fn is_client_before(&self, release: Release) -> bool {
+        self.client_release.is_some_and(|client| client < release)
+    }
+
     /// A request without credentials.
     pub fn anonymous(deadline: Instant) -> Call {
         let caller = Caller { who: Some(Who::Anonymous(Anonymous {})) };
@@ -184,6 +192,7 @@ impl Call {
             consistency: ReadConsistency::Linearizable,
             origin: CallOrigin::default(),
             response_index: ResponseIndex::default(),
+            client_release: None,
         }
     }
 

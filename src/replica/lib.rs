@@ -155,6 +155,8 @@ pub struct ReplicaInfo {
     /// may only jump there after an operator has accepted it.
     pub unaccepted_clock_us: Option<u64>,
     pub feature_level: u32,
+    /// If this replica defers finalization: since when it runs a release with its feature level.
+    pub deferred_since: Option<prost_types::Timestamp>,
     pub election_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub api_port: u16,
@@ -216,6 +218,7 @@ impl Replica {
             state_digest: self.state_digest(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
+            deferred_since: self.group.upgrade_deferred_since().map(clock::to_message),
             election_timeout: status.election_timeout,
             heartbeat_interval: status.heartbeat_interval,
             api_port: self.identity.api_port,

@@ -12,6 +12,8 @@ use std::time::Duration;
 use muster_base::net::rate_limits::retry;
 use muster_log::{LicenseState, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
+use muster_state::State;
+use muster_state::level::{Feature, HOW_TO_RAISE};
 use tonic::{Code, Status};
 
 use super::staleness;
@@ -105,6 +107,15 @@ fn not_done_status(reason: NotDone) -> Status {
     }
 }
 
+/// Refuses a request while the group lacks its feature. `what` names that feature for the user.
+pub fn require_feature(state: &State, feature: Feature, what: &str) -> Result<(), Status> {
+    if state.has(feature) {
+        return Ok(());
+    }
+    let level = feature.level();
+    Err(Status::failed_precondition(format!("{what} needs feature level {level}: {HOW_TO_RAISE}")))
+}
+
 #[expect(clippy::too_many_lines, reason = "a few lines for each rejection")]
 fn rejection_status(rejection: &Rejection) -> Status {
     let subject = &rejection.subject;
@@ -112,8 +123,7 @@ fn rejection_status(rejection: &Rejection) -> Status {
     let (code, text) = match rejection.kind() {
         RejectionKind::Unspecified | RejectionKind::CommandIncomplete => (
             Code::FailedPrecondition,
-            "a replica of an older version does not support this request: upgrade all replicas"
-                .to_owned(),
+            format!("the feature level of the group does not support this request: {HOW_TO_RAISE}"),
         ),
         RejectionKind::CommandTooLarge => {
             (Code::ResourceExhausted, format!("a request may have at most {limit} items"))

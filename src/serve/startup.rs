@@ -404,6 +404,7 @@ pub(super) async fn start_group(
         placement: config.placement.clone(),
         snapshot: snapshot_policy(config),
         membership_timers: membership_timers(config),
+        defers_upgrade: config.defer_finalization,
         seed: entropy::seed(),
         clock: Arc::new(|| SystemClock.now()),
         on_excluded,

@@ -12,6 +12,10 @@ pub const OLDEST: u32 = 1;
 
 pub const NEWEST: u32 = 7;
 
+/// What an operator must do to get a feature that the group's level lacks.
+pub const HOW_TO_RAISE: &str =
+    "upgrade all replicas, and run `muster upgrade finalize` if finalization is deferred";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// The audit log aggregates repeated commands that change nothing or that need no role.

@@ -209,6 +209,7 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Membership/Replace", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Membership/SetLeaderPreference", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Membership/SetTimeouts", OPERATOR_CHANGE, Always, USUAL, General),
+    rpc("/muster.v1.Membership/FinalizeUpgrade", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Notification/Check", SetReceiver::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Notification/List", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Notification/Remove", RemoveReceiver::ACCESS, Always, USUAL, General),

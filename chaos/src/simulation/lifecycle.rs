@@ -57,6 +57,7 @@ impl Simulation {
             initial_voters: founders,
             members,
             state_format: <Machine as StateMachine>::FORMAT,
+            defers_upgrade: false,
             seed,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: 2,

@@ -118,6 +118,7 @@ impl Process {
             initial_voters: members.clone(),
             members,
             state_format: <Machine as StateMachine>::FORMAT,
+            defers_upgrade: false,
             seed: id.0,
             election_ticks: 10,
             heartbeat_ticks: 2,

@@ -11,6 +11,8 @@ pub struct CoreConfig {
     /// All members according to the settings; used only until the log contains the membership.
     pub members: Vec<GroupMember>,
     pub state_format: u32,
+    /// The leader must not upgrade the formats of an existing group automatically.
+    pub defers_upgrade: bool,
     /// Seeds the election timeouts. Cores with equal seed, id and inputs behave identically.
     pub seed: u64,
     /// Minimum election timeout; the random timeout is up to twice as long. The group record may

@@ -1,7 +1,6 @@
-//! Upgrades the formats of the log once every voter supports newer ones.
+//! Upgrades the formats of the log once every voter supports newer ones, unless a member defers that.
 
 use super::Core;
-use super::message::MemberHealthReport;
 use crate::core::CoreError;
 use crate::members::{self, Formats, MembershipCommand};
 
@@ -26,17 +25,21 @@ impl Core {
         if !conf.learners.is_empty() && self.ticks_as_leader() <= self.election_ticks() {
             return None;
         }
-        let said = |id| {
-            let own = (id == self.config.me).then(|| self.supported_formats());
-            own.or_else(|| self.controller.health_report(id).map(MemberHealthReport::formats))
-        };
+
         let mut common = self.supported_formats();
-        for id in conf.voters.union(&conf.outgoing) {
-            common = common.common(said(*id)?);
+        let mut is_deferred = self.config.defers_upgrade;
+        let voters = conf.voters.union(&conf.outgoing);
+        let learners = conf.learners.iter().filter(|id| self.is_in_contact(**id));
+        for id in voters.chain(learners).filter(|id| **id != self.config.me) {
+            let report = self.controller.health_report(*id)?;
+            common = common.common(report.formats());
+            is_deferred |= report.defers_upgrade;
         }
-        for id in conf.learners.iter().filter(|id| self.is_in_contact(**id)) {
-            // Without a health report, it is about to arrive.
-            common = common.common(said(*id)?);
+
+        // A new group starts with the first formats, and has no earlier release to roll back to.
+        let is_new_group = self.membership.record.formats == Formats::default();
+        if is_deferred && !is_new_group {
+            return None;
         }
         let formats = common.newest(self.membership.record.formats);
         (formats != self.membership.record.formats)

@@ -263,6 +263,9 @@ pub struct MemberHealthReport {
     /// [`Impairment`], as the application has set it.
     #[prost(uint32, tag = "8")]
     pub impairment: u32,
+    /// [`super::CoreConfig::defers_upgrade`].
+    #[prost(bool, tag = "9")]
+    pub defers_upgrade: bool,
 }
 
 impl MemberHealthReport {

@@ -132,6 +132,7 @@ impl Core {
             round_trip_us: self.longest_round_trip(),
             reaches_quorum: self.config.probe_ticks > 0 && self.reaches_quorum(),
             impairment: self.impairment.0,
+            defers_upgrade: self.config.defers_upgrade,
             ..MemberHealthReport::new(self.supported_formats(), self.disk, self.now.wall)
         };
         out.push(Output::control(to, Kind::HealthReport(report)));

@@ -48,6 +48,7 @@ pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) record: watch::Sender<Arc<GroupRecord>>,
     pub(crate) configured_members: Vec<GroupMember>,
+    pub(crate) upgrade_deferred_since: Option<Timestamp>,
     pub(crate) inbox: Inbox,
     pub(super) core: CoreLock<Runner<M>>,
     pub(crate) apply_jobs: ApplyJobs,

@@ -63,6 +63,7 @@ pub(crate) async fn start<M: StateMachine>(
         placement,
         snapshot,
         membership_timers,
+        defers_upgrade,
         seed,
         clock,
         on_excluded,
@@ -71,6 +72,7 @@ pub(crate) async fn start<M: StateMachine>(
     let group = identity.group;
     let me = identity.replica;
     data.raise_incarnation_to(clock())?;
+    let upgraded_at = data.record_release(clock())?;
     let incarnation = data.incarnation();
     if members.iter().all(|member| member.id != me) {
         return Err(StartError::NotAMember(me));
@@ -83,6 +85,7 @@ pub(crate) async fn start<M: StateMachine>(
         initial_voters,
         members: members.clone(),
         state_format: M::FORMAT,
+        defers_upgrade,
         seed,
         election_ticks: timers.election_ticks,
         heartbeat_ticks: timers.heartbeat_ticks,
@@ -127,6 +130,7 @@ pub(crate) async fn start<M: StateMachine>(
         group,
         record: watch::Sender::new(Arc::clone(opened.core.record())),
         configured_members: members,
+        upgrade_deferred_since: defers_upgrade.then_some(upgraded_at),
     });
 
     let member_list = shared.member_list(opened.core.record(), opened.core.persisted_removals());

@@ -145,6 +145,7 @@ impl GroupFixture {
             timers: Timers { tick: self.tick, election_ticks: 10, heartbeat_ticks: 2 },
             placement: crate::members::Placement::default(),
             snapshot: self.snapshot,
+            defers_upgrade: false,
             membership_timers: MembershipTimers {
                 stabilization: Duration::from_millis(200),
                 ..MembershipTimers::default()

@@ -135,6 +135,7 @@ pub struct DataFolder {
     join_info: Option<JoinInfo>,
     incarnation: u64,
     format: u32,
+    release: Option<ReleaseRecord>,
 }
 
 /// Creates a data folder and its missing parent folders, accessible only to the owner.
@@ -209,6 +210,7 @@ impl DataFolder {
             join_info,
             incarnation: 0,
             format: RECORD_FORMAT,
+            release: None,
         };
         folder.check_complete()?;
         Ok(folder)
@@ -434,7 +436,7 @@ impl DataFolder {
     pub(crate) fn raise_format(&mut self, format: u32) -> Result<(), FolderError> {
         let format = format.min(FORMAT);
         if self.format < format {
-            let record = IncarnationRecord { format, incarnation: self.incarnation };
+            let record = IncarnationRecord { format, ..self.incarnation_record() };
             write(&self.path.join(INCARNATION), &record)?;
             self.format = format;
         }
@@ -449,19 +451,39 @@ impl DataFolder {
             return Ok(());
         }
         self.incarnation = seconds;
-        let record = IncarnationRecord { format: self.format, incarnation: self.incarnation };
-        write(&self.path.join(INCARNATION), &record)
+        write(&self.path.join(INCARNATION), &self.incarnation_record())
+    }
+
+    /// Returns the time of the first start with a release that supports [`FORMAT`].
+    pub(crate) fn record_release(&mut self, now: Timestamp) -> Result<Timestamp, FolderError> {
+        if let Some(release) = self.release
+            && release.supports == FORMAT
+        {
+            return Ok(Timestamp(release.since_unix_micros));
+        }
+        self.release = Some(ReleaseRecord { supports: FORMAT, since_unix_micros: now.0 });
+        write(&self.path.join(INCARNATION), &self.incarnation_record())?;
+        Ok(now)
+    }
+
+    fn incarnation_record(&self) -> IncarnationRecord {
+        IncarnationRecord {
+            format: self.format,
+            incarnation: self.incarnation,
+            release: self.release,
+        }
     }
 
     fn increment_incarnation(&mut self) -> Result<(), FolderError> {
         let path = self.path.join(INCARNATION);
         let record = read::<IncarnationRecord>(&path, &self.path)?;
         let last = record.as_ref().map_or(0, |record| record.incarnation);
+        self.release = record.as_ref().and_then(|record| record.release);
         self.format = record.map_or(RECORD_FORMAT, |record| record.format);
         self.incarnation = last
             .checked_add(1)
             .ok_or_else(|| corrupt(&path, "the incarnation is at its maximum".to_owned()))?;
-        write(&path, &IncarnationRecord { format: self.format, incarnation: self.incarnation })
+        write(&path, &self.incarnation_record())
     }
 }
 
@@ -532,6 +554,16 @@ impl TryFrom<JoinInfoRecord> for JoinInfo {
 struct IncarnationRecord {
     format: u32,
     incarnation: u64,
+    /// Releases before 0.7.0 drop this field, so a rollback resets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    release: Option<ReleaseRecord>,
+}
+
+/// The newest format that the running release supports, and since when such a release runs here.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct ReleaseRecord {
+    supports: u32,
+    since_unix_micros: u64,
 }
 
 /// The first field of all records, read separately to detect unsupported formats.

@@ -22,8 +22,8 @@ use tokio::time::{Instant, timeout_at};
 use super::{Group, ProposeError};
 use crate::core::MembershipPolicy;
 use crate::members::{
-    GroupRecord, JoinDigest, JoinInfo, LeaderPreference, MembershipCommand, MembershipOutcome,
-    MembershipRejection, MembershipRequest, Timeouts,
+    self, Formats, GroupRecord, JoinDigest, JoinInfo, LeaderPreference, MembershipCommand,
+    MembershipOutcome, MembershipRejection, MembershipRequest, Timeouts,
 };
 use crate::state_machine::StateMachine;
 use crate::types::{ReplicaId, Timestamp};
@@ -266,6 +266,18 @@ impl<M: StateMachine> Group<M> {
         deadline: Instant,
     ) -> Result<(), MembershipError> {
         self.request_in_format_2(MembershipCommand::SetTimeouts(timeouts), deadline).await
+    }
+
+    /// Upgrades the log to the formats of this release. The caller must have checked that all voters
+    /// support them, because any other member stops at this entry.
+    pub async fn finalize_upgrade(&self, deadline: Instant) -> Result<(), MembershipError> {
+        let formats = Formats { group: members::FORMAT, state: M::FORMAT };
+        self.request_completed(MembershipCommand::RaiseFormats { formats }, deadline).await
+    }
+
+    /// If this replica defers upgrades: its first start with a release that has the current formats.
+    pub fn upgrade_deferred_since(&self) -> Option<Timestamp> {
+        self.inner.shared.upgrade_deferred_since
     }
 
     async fn request_in_format_2(

@@ -78,6 +78,8 @@ pub struct GroupOptions {
     pub placement: Placement,
     pub snapshot: SnapshotPolicy,
     pub membership_timers: MembershipTimers,
+    /// The group keeps its formats until [`Group::finalize_upgrade`] is called.
+    pub defers_upgrade: bool,
     /// Seed of the random election timeouts.
     pub seed: u64,
     pub clock: Clock,

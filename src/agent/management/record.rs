@@ -6,8 +6,7 @@
 //! *Groups* are the groups of a user. The *server's group* is something else: the replicas of
 //! Muster. A restore gives it a new ID, and *discards* the changes since the backup.
 //!
-//! The file's checksum covers the serialized record, so a new field must be left out while it is
-//! empty.
+//! Before you add a field, read in `crate::record` what a rollback of the agent requires.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Checks of who can use Muster and its clusters.
 
 use muster_actors::directory::gaps::{problem_of, wording};
+use muster_base::release::Release;
 use muster_config::Config;
 use muster_log::OidcConfig;
 use muster_proto::v1::DoctorFinding;
@@ -85,7 +86,7 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
 
     let uses_own_provider = state.identity().config().is_some_and(|own| own.issuer == login.issuer);
     if uses_own_provider && let Some(finding) = outdated_redirect(login, config) {
-        return vec![finding];
+        return vec![DoctorFinding { added_in: Release::V0_6.to_string(), ..finding }];
     }
     if !uses_own_provider || state.identity().connectors().for_people().next().is_some() {
         return Vec::new();

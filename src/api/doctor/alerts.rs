@@ -126,6 +126,7 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
         text: with_title(incident, &Problem::sentence(incident, incident.problem(), *now)),
         remedy: Problem::of_incident(incident).advice.to_owned(),
         command: format!("muster incident describe {}", incident.id),
+        added_in: String::new(),
     });
     of_group.chain(of_incidents).collect()
 }

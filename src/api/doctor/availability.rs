@@ -9,12 +9,16 @@ use muster_base::net::address::Address;
 use muster_base::net::place::Place;
 use muster_log::ManagedCluster;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
-use muster_state::State;
+use muster_state::{LogTime, State};
+use muster_views::upgrade::{FINALIZE_COMMAND, PendingUpgrade};
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
 
 /// With a longer time between two backups, a restore loses too many locks and enrollments.
 const BACKUP_GAP_SECONDS_MAX: i64 = 8 * 24 * 60 * 60;
+
+/// A week of ordinary work shows most regressions.
+const UPGRADE_TRIAL_DAYS: i64 = 7;
 
 /// An address that has worked and now fails as a whole is an incident instead.
 pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> Vec<DoctorFinding> {
@@ -53,6 +57,24 @@ pub(super) fn bundles(Facts { members_by_bundle, .. }: &Facts) -> Vec<DoctorFind
         "Pack the bundles from the current copy of the installation, and install them on all hosts.",
         "muster bundle installation",
     )]
+}
+
+pub(super) fn upgrade(Facts { group, now, .. }: &Facts) -> Vec<DoctorFinding> {
+    Vec::from_iter(PendingUpgrade::of(group).and_then(|upgrade| upgrade_reminder(&upgrade, *now)))
+}
+
+fn upgrade_reminder(upgrade: &PendingUpgrade, now: LogTime) -> Option<DoctorFinding> {
+    let days = (now.to_proto()?.seconds - upgrade.deferred_since?.seconds) / (24 * 60 * 60);
+    if days < UPGRADE_TRIAL_DAYS {
+        return None;
+    }
+    Some(advice(
+        &format!(
+            "The upgrade has not been finalized for {days} days, so some new features and fixes are off."
+        ),
+        "If the release works for you, finalize the upgrade. You cannot roll it back afterwards.",
+        FINALIZE_COMMAND,
+    ))
 }
 
 pub(super) fn voters(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
@@ -189,4 +211,23 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
 fn is_inside(folder: &Path, outer: &Path) -> bool {
     absolute(folder)
         .is_ok_and(|folder| absolute(outer).is_ok_and(|outer| folder.starts_with(outer)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deferred_upgrade_gets_a_reminder_after_a_week() {
+        let start = LogTime(1_000_000);
+        let upgrade = PendingUpgrade {
+            current_level: 6,
+            target_level: 7,
+            deferred_since: start.to_proto(),
+            obstacles: Vec::new(),
+        };
+        let after_hours = |hours: u64| upgrade_reminder(&upgrade, start.plus_seconds(hours * 3600));
+        assert_eq!(after_hours(7 * 24 - 1), None);
+        assert_eq!(after_hours(7 * 24).unwrap().command, "muster upgrade finalize");
+    }
 }

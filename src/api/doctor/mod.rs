@@ -8,6 +8,7 @@ mod availability;
 use std::collections::BTreeMap;
 
 use muster_actors::context::ServerContext;
+use muster_base::release::Release;
 use muster_config::Config;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
 use muster_replica::health::PublicAddress;
@@ -36,31 +37,34 @@ struct Facts {
 
 struct Check {
     name: &'static str,
+    /// Every new check needs this, so that an upgrade does not fail the scripts that run `doctor`.
+    added_in: Option<Release>,
     goal: &'static str,
     find: fn(&Facts) -> Vec<DoctorFinding>,
 }
 
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
-    Check { name: "license", goal: "There is a valid license", find: access::license },
-    Check { name: "auth", goal: "Auth is active", find: access::auth },
-    Check { name: "tls", goal: "Connections are encrypted", find: access::tls },
-    Check { name: "login", goal: "A login for users is set up", find: access::login },
-    Check { name: "administrators", goal: "Somebody besides root is an administrator", find: access::administrators },
-    Check { name: "agents", goal: "Every enrolled cluster has an agent", find: access::agents },
-    Check { name: "enrollments", goal: "No agent is known to lack a token for enrolling again", find: access::enrollments },
-    Check { name: "directories", goal: "No followed directory is known to miss a leaver", find: access::directories },
-    Check { name: "voters", goal: "The group has at least three voters", find: availability::voters },
-    Check { name: "zones", goal: "The voters are not known to share one zone", find: availability::zones },
-    Check { name: "bundles", goal: "No host has another bundle than the others", find: availability::bundles },
-    Check { name: "addresses", goal: "No managed cluster depends on one replica", find: availability::addresses },
-    Check { name: "public_address", goal: "No part of a public address is known to fail", find: availability::public_address },
-    Check { name: "backups", goal: "All replicas see a recent backup", find: availability::backups },
-    Check { name: "receivers", goal: "Problems of Muster reach somebody", find: alerts::receivers },
-    Check { name: "watchdog", goal: "A stop of all replicas reaches somebody", find: alerts::watchdog },
-    Check { name: "losses", goal: "The loss of each cluster reaches somebody", find: alerts::losses },
-    Check { name: "tiers", goal: "No tier only resembles production", find: alerts::tiers },
-    Check { name: "problems", goal: "No problem is open", find: alerts::problems },
+    Check { name: "license", added_in: None, goal: "There is a valid license", find: access::license },
+    Check { name: "auth", added_in: None, goal: "Auth is active", find: access::auth },
+    Check { name: "tls", added_in: None, goal: "Connections are encrypted", find: access::tls },
+    Check { name: "login", added_in: None, goal: "A login for users is set up", find: access::login },
+    Check { name: "administrators", added_in: None, goal: "Somebody besides root is an administrator", find: access::administrators },
+    Check { name: "agents", added_in: None, goal: "Every enrolled cluster has an agent", find: access::agents },
+    Check { name: "enrollments", added_in: Some(Release::V0_6), goal: "No agent is known to lack a token for enrolling again", find: access::enrollments },
+    Check { name: "directories", added_in: Some(Release::V0_6), goal: "No followed directory is known to miss a leaver", find: access::directories },
+    Check { name: "voters", added_in: None, goal: "The group has at least three voters", find: availability::voters },
+    Check { name: "zones", added_in: None, goal: "The voters are not known to share one zone", find: availability::zones },
+    Check { name: "bundles", added_in: Some(Release::V0_6), goal: "No host has another bundle than the others", find: availability::bundles },
+    Check { name: "upgrade", added_in: Some(Release::V0_7), goal: "No upgrade has waited a week for its finalization", find: availability::upgrade },
+    Check { name: "addresses", added_in: None, goal: "No managed cluster depends on one replica", find: availability::addresses },
+    Check { name: "public_address", added_in: Some(Release::V0_6), goal: "No part of a public address is known to fail", find: availability::public_address },
+    Check { name: "backups", added_in: None, goal: "All replicas see a recent backup", find: availability::backups },
+    Check { name: "receivers", added_in: None, goal: "Problems of Muster reach somebody", find: alerts::receivers },
+    Check { name: "watchdog", added_in: Some(Release::V0_6), goal: "A stop of all replicas reaches somebody", find: alerts::watchdog },
+    Check { name: "losses", added_in: None, goal: "The loss of each cluster reaches somebody", find: alerts::losses },
+    Check { name: "tiers", added_in: None, goal: "No tier only resembles production", find: alerts::tiers },
+    Check { name: "problems", added_in: None, goal: "No problem is open", find: alerts::problems },
 ];
 
 pub(crate) async fn examine(
@@ -84,15 +88,34 @@ pub(crate) async fn examine(
         public_address: server.replica.public_address(),
         members_by_bundle: server.replica.members_by_bundle(),
     };
-    let checks =
-        admission.search(call, move |_| CHECKS.iter().map(|check| check.run(&facts)).collect());
-    Ok(DoctorResponse { checks: checks.await? })
+    let run_all = move |_: &_| CHECKS.iter().map(|check| check.run(&facts)).collect();
+    let mut checks = admission.search(call, run_all).await?;
+    if call.is_client_before(Release::V0_7) {
+        omit_later_advice(&mut checks, call);
+    }
+    Ok(DoctorResponse { checks })
+}
+
+/// Command lines before 0.7.0 fail for any finding, so they get only the advice of their own release.
+fn omit_later_advice(checks: &mut Vec<DoctorCheck>, call: &Call) {
+    let is_later = |added_in: Option<Release>| added_in.is_some_and(|it| call.is_client_before(it));
+    for later in CHECKS.iter().filter(|check| is_later(check.added_in)) {
+        checks.retain(|check| check.name != later.name);
+    }
+    for check in checks {
+        check.findings.retain(|finding| !is_later(Release::parse(&finding.added_in)));
+    }
 }
 
 impl Check {
     fn run(&self, facts: &Facts) -> DoctorCheck {
         let mut findings = (self.find)(facts);
         findings.truncate(FINDINGS_MAX);
+        if let Some(release) = self.added_in {
+            for finding in &mut findings {
+                finding.added_in = release.to_string();
+            }
+        }
         DoctorCheck { name: self.name.to_owned(), goal: self.goal.to_owned(), findings }
     }
 }
@@ -103,6 +126,7 @@ fn advice(text: &str, remedy: &str, command: &str) -> DoctorFinding {
         text: text.to_owned(),
         remedy: remedy.to_owned(),
         command: command.to_owned(),
+        added_in: String::new(),
     }
 }
 

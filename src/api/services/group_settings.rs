@@ -10,6 +10,8 @@ use muster_proto::v1;
 use muster_proto::v1::{ConfigureMembershipRequest, ReencryptedSecrets};
 use muster_replica::Call;
 use muster_replica::status::partly_done;
+use muster_state::level;
+use muster_views::upgrade::PendingUpgrade;
 use prost_types::Timestamp;
 use tonic::Status;
 
@@ -23,6 +25,7 @@ pub(crate) enum GroupChange {
     DeadAfter { seconds: u64 },
     AcceptClock(Timestamp),
     ReencryptSecrets,
+    FinalizeUpgrade,
 }
 
 impl GroupChange {
@@ -53,6 +56,7 @@ impl GroupChange {
             GroupChange::DeadAfter { seconds } => format!("dead after {seconds} s"),
             GroupChange::AcceptClock(until) => format!("clocks accepted up to {until}"),
             GroupChange::ReencryptSecrets => "stored secrets re-encrypted".to_owned(),
+            GroupChange::FinalizeUpgrade => format!("upgrade to feature level {}", level::NEWEST),
         }
     }
 
@@ -63,6 +67,7 @@ impl GroupChange {
             GroupChange::AcceptClock(until) => return accepted_time(until).map(drop),
             GroupChange::TargetVoters(_)
             | GroupChange::DeadAfter { .. }
+            | GroupChange::FinalizeUpgrade
             | GroupChange::ReencryptSecrets => Ok(()),
         };
         checked.map_err(|rejection| membership_error(MembershipError::Rejected(rejection)))
@@ -87,6 +92,18 @@ impl GroupChange {
             }
             GroupChange::AcceptClock(until) => {
                 group.accept_clock(accepted_time(until)?, deadline).await
+            }
+            GroupChange::FinalizeUpgrade => {
+                let Some(upgrade) = PendingUpgrade::of(&service.group_status().await) else {
+                    return Ok(None);
+                };
+                if !upgrade.obstacles.is_empty() {
+                    return Err(Status::failed_precondition(format!(
+                        "all voters must run the new release first: {}",
+                        upgrade.obstacles.join(", ")
+                    )));
+                }
+                group.finalize_upgrade(deadline).await
             }
             GroupChange::ReencryptSecrets => return service.reencrypt(call).await.map(Some),
         };

@@ -10,9 +10,9 @@ use muster_cluster::members::{JoinDigest, MembershipCommand, MembershipRejection
 use muster_cluster::types::ReplicaId;
 use muster_log::ServedCall;
 use muster_proto::v1::{
-    AbandonRequest, AcceptClockRequest, ConfigureMembershipRequest, JoinRequest, JoinResponse,
-    MembershipResponse, MintJoinTokenRequest, MintJoinTokenResponse, PromoteRequest,
-    ReencryptSecretsRequest, ReencryptedSecrets, RemoveRequest, ReplaceRequest,
+    AbandonRequest, AcceptClockRequest, ConfigureMembershipRequest, FinalizeUpgradeRequest,
+    JoinRequest, JoinResponse, MembershipResponse, MintJoinTokenRequest, MintJoinTokenResponse,
+    PromoteRequest, ReencryptSecretsRequest, ReencryptedSecrets, RemoveRequest, ReplaceRequest,
     SetLeaderPreferenceRequest, SetTimeoutsRequest, membership_server,
 };
 use muster_replica::Call;
@@ -251,6 +251,14 @@ impl membership_server::Membership for MembershipService {
             change.ok_or_else(|| required("SetLeaderPreferenceRequest", "preference")),
         )
         .await
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        request: Request<FinalizeUpgradeRequest>,
+    ) -> Result<Response<MembershipResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.change(&call, Ok(GroupChange::FinalizeUpgrade)).await
     }
 
     async fn set_timeouts(

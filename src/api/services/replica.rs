@@ -8,6 +8,7 @@ use bytes::Bytes;
 use muster_actors::backup::BackUpSoon;
 use muster_actors::context::ServerContext;
 use muster_actors::identity::ReencryptSecrets;
+use muster_base::release::Release;
 use muster_cluster::group::{GroupMemberStatus, RaftRole};
 use muster_cluster::members::{GroupRecord, MembershipChangeKind};
 use muster_cluster::snapshot::SnapshotMeta;
@@ -20,7 +21,7 @@ use muster_proto::v1::{
 };
 use muster_proto::v1::{DoctorRequest, DoctorResponse};
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
-use muster_state::LogTime;
+use muster_state::{LogTime, level};
 use muster_views::group_health;
 use prost::Message as _;
 use tokio::fs::File;
@@ -109,7 +110,7 @@ impl ReplicaService {
         replicas
     }
 
-    async fn group_status(&self) -> GroupStatus {
+    pub(crate) async fn group_status(&self) -> GroupStatus {
         let local = self.server.replica.info();
         let replicas = self.member_reports(&local).await;
 
@@ -270,6 +271,8 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
             .map(|problem| problem.kind.label().to_owned())
             .collect(),
         feature_level: info.feature_level,
+        supported_feature_level: level::NEWEST,
+        finalization_deferred_since: info.deferred_since,
         timeouts: Some(RaftTimeouts {
             election_ms: millis(info.election_timeout),
             heartbeat_ms: millis(info.heartbeat_interval),
@@ -314,7 +317,13 @@ impl replica_server::Replica for ReplicaService {
     ) -> Result<Response<GroupStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         self.authorize_read(&call)?;
-        Ok(Response::new(self.group_status().await))
+
+        let mut group = self.group_status().await;
+        // Earlier command lines take their exit code from the level alone.
+        if call.is_client_before(Release::V0_6) {
+            group.health = group.health.map(group_health::findings::including_outside_failures);
+        }
+        Ok(Response::new(group))
     }
 
     async fn diagnostics(

@@ -92,9 +92,9 @@ pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure 
         Code::Unimplemented if is_auth_inactive(status) => {
             failure.hint("run muster auth activate --enterprise")
         }
-        Code::Unimplemented => {
-            failure.hint("this may be a Pachyderm server: name a Muster replica with --address")
-        }
+        Code::Unimplemented => failure
+            .hint("the server may run an older release of Muster: upgrade all replicas")
+            .hint("if it is a Pachyderm server, name a Muster replica with --address"),
         // The text of tonic for a connection that broke before the response.
         Code::Unknown if status.message() == "transport error" => {
             failure.hint("the connection broke: check whether the change was made, then retry")

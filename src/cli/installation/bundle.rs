@@ -80,7 +80,7 @@ impl Bundle {
         })
     }
 
-    fn unpack(input: impl Read) -> Option<Bundle> {
+    pub(super) fn unpack(input: impl Read) -> Option<Bundle> {
         let mut bytes = Vec::new();
         let mut input = input.take(BYTES_MAX);
         input.read_to_end(&mut bytes).ok()?;

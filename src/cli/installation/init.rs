@@ -188,8 +188,6 @@ impl Init {
             has_public_certificate: self.tls_cert.is_some(),
         };
         files::write(&folder.join(SETTINGS), shared.text())?;
-        files::write(&folder.join("README.txt"), include_str!("templates/README.txt"))?;
-        files::write(&folder.join(".gitignore"), include_str!("templates/gitignore"))?;
         installation.pack().map(drop)
     }
 

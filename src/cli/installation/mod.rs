@@ -2,9 +2,11 @@
 //! packs one archive for each host from it, and `muster install` unpacks such a bundle on its host.
 
 mod bundle;
+mod ca_change;
 mod connector;
 mod environment;
 mod files;
+mod git;
 mod init;
 mod install;
 mod license;
@@ -80,6 +82,11 @@ impl Installation {
         let shared = files::read(&self.0.join(SETTINGS))?;
         let site = Site::from_settings(&shared)?;
         self.require_secrets()?;
+        git::protect_secrets(&self.0)?;
+        let readme = self.0.join("README.txt");
+        if !readme.exists() {
+            files::write(&readme, include_str!("templates/README.txt"))?;
+        }
         public_certificate::verify(&self.tls_folder(), &site.url.host)?;
         let variables = files::read(&self.0.join(ENVIRONMENT)).unwrap_or_default();
         environment::variables(&variables)?;
@@ -87,6 +94,7 @@ impl Installation {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
 
+        let previous_issuers = ca_change::packed_issuers(self, &site);
         let mut bundles = Vec::new();
         for host in &site.hosts {
             self.complete(&site, host)?;
@@ -101,6 +109,7 @@ impl Installation {
         if !site.proxies.is_empty() {
             proxy::pack(self, &site)?;
         }
+        ca_change::warn_if_changed(&previous_issuers, &ca_change::packed_issuers(self, &site));
         Ok(site)
     }
 

@@ -20,6 +20,8 @@ struct Program {
     /// The name of that file on the proxy.
     installed_as: &'static str,
     template: &'static str,
+    /// A word from the latest correction of the template. A file without it is outdated.
+    latest_correction: &'static str,
     server_line: fn(&Host, u16) -> String,
     /// It does not start while a name in its file is missing from the DNS.
     needs_ip_addresses: bool,
@@ -31,6 +33,7 @@ const PROGRAMS: [Program; 2] = [
         file: "nginx.conf",
         installed_as: "muster.conf",
         template: include_str!("templates/nginx.conf"),
+        latest_correction: "keepalive_requests",
         server_line: |host, port| format!("    server {} fail_timeout=5s;", host.with_port(port)),
         needs_ip_addresses: true,
     },
@@ -39,6 +42,7 @@ const PROGRAMS: [Program; 2] = [
         file: "haproxy.cfg",
         installed_as: "haproxy.cfg",
         template: include_str!("templates/haproxy.cfg"),
+        latest_correction: "unready_replicas",
         server_line: |host, port| format!("    server {} {}", host.name, host.with_port(port)),
         needs_ip_addresses: false,
     },
@@ -57,6 +61,17 @@ pub(super) fn pack(installation: &Installation, site: &Site) -> Result<(), Failu
             files::write(&file, program.configuration(site))?;
         }
         let mut configuration = files::read(&file)?;
+        if !configuration.contains(program.latest_correction) {
+            // The user may have edited the file, so it is not replaced.
+            let current = file.with_added_extension("new");
+            files::write(&current, program.configuration(site))?;
+            output::write_stderr_line(&format!(
+                "warning: {} lacks corrections of this release: replace it with {}, keeping your own \
+                 changes, and run muster bundle again",
+                file.display(),
+                current.display()
+            ));
+        }
         if program.needs_ip_addresses {
             let updated = with_current_addresses(&configuration, |name| look_up(name, site));
             if updated != configuration {

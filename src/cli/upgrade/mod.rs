@@ -1,6 +1,7 @@
 //! `muster upgrade …`: replaces the replicas one by one, the leader last, each only while the group
 //! can do without it.
 
+mod finalize;
 mod presence;
 mod rolling;
 mod statefulset;
@@ -16,12 +17,14 @@ use crate::client::connect::Invocation;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Upgrade {
     Run(rolling::Run),
+    Finalize(finalize::Finalize),
     Prepare(statefulset::Prepare),
 }
 
 pub(crate) async fn run(command: Upgrade, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Upgrade::Run(command) => command.run(invocation).await,
+        Upgrade::Finalize(command) => command.run(invocation).await,
         Upgrade::Prepare(command) => command.run(invocation).await,
     }
 }

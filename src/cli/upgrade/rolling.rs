@@ -7,6 +7,7 @@ use clap::Args;
 use muster_proto::v1::{GroupStatus, Report};
 use muster_text::escape::escape;
 use muster_text::go_duration;
+use muster_views::upgrade::PendingUpgrade;
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -49,6 +50,9 @@ impl Run {
             let now = group.replicas.iter().find(|it| it.name == replica.name);
             let version = now.and_then(|it| it.status.as_ref()).map_or("", |it| &it.version);
             output::data(&format!("{name} is ready, version {}\n", escape(version)))?;
+            if let Some(upgrade) = PendingUpgrade::of(&group) {
+                output::write_stderr_line(&format!("the upgrade is {}", upgrade.text()));
+            }
             done.insert(replica.name.clone());
         }
         output::data("all replicas were restarted\n")

@@ -177,6 +177,7 @@ impl Check<'_> {
             shared_listen,
             shared_tls,
             allow_mock_connectors: self.switch("allow-mock-connectors"),
+            defer_finalization: self.switch("defer-finalization"),
             drill: self.switch("drill"),
             pod_uid: self.text("pod-uid"),
             new_issuer: self.text("new-issuer"),

@@ -188,6 +188,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/Replace: (off) clusterAdmin root
         /muster.v1.Membership/SetLeaderPreference: (off) clusterAdmin root
         /muster.v1.Membership/SetTimeouts: (off) clusterAdmin root
+        /muster.v1.Membership/FinalizeUpgrade: (off) clusterAdmin root
         /muster.v1.Notification/Check: (off) clusterAdmin root
         /muster.v1.Notification/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Notification/Remove: (off) clusterAdmin root

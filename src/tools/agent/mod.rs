@@ -122,6 +122,7 @@ fn agent_failure(error: &AgentError) -> Failure {
         AgentError::Record(RecordError::Damaged { .. }) => {
             failure.exit(Exit::Damaged).hint("move the file away and register the cluster again")
         }
+        AgentError::Record(RecordError::LaterFormat { .. }) => failure.hint("upgrade the agent"),
         AgentError::Record(RecordError::Io { .. }) => {
             failure.exit(Exit::Internal).hint("set --record to a file in a writable folder")
         }

@@ -2,7 +2,7 @@
 //!
 //! The kind of a replica's own problem is its label. The other kinds are named here.
 
-use muster_proto::v1::{GroupHealth, HealthEffect, HealthFinding};
+use muster_proto::v1::{GroupHealth, HealthEffect, HealthFinding, HealthLevel};
 
 pub const NO_QUORUM: &str = "no_quorum";
 /// A replica does not respond, or does not keep up with the leader.
@@ -63,4 +63,12 @@ fn finding(kind: &str, text: String, effect: HealthEffect) -> HealthFinding {
 /// Whether a connector, a directory or the public address fails.
 pub fn has_outside_failure(health: &GroupHealth) -> bool {
     health.findings.iter().any(|finding| finding.effect() == HealthEffect::Outside)
+}
+
+/// The health of the whole service, which a failure of another system degrades, too.
+pub fn including_outside_failures(mut health: GroupHealth) -> GroupHealth {
+    if health.level() == HealthLevel::Healthy && has_outside_failure(&health) {
+        health.set_level(HealthLevel::Degraded);
+    }
+    health
 }

@@ -138,3 +138,39 @@ fn a_mistake_in_the_arguments_leaves_nothing() {
         assert!(!cli.home().join("installation").exists());
     }
 }
+
+#[test]
+fn packing_brings_an_older_installation_up_to_date() {
+    let cli = Cli::new();
+    cli.ok(&["init", "--url=https://localhost:8443", "--proxy=127.0.0.1", "--replica=a=127.0.0.2"]);
+    let folder = cli.home().join("installation");
+    let git = |line: &str| {
+        let ran = Command::new("git").args(line.split(' ')).current_dir(&folder).output().unwrap();
+        String::from_utf8(ran.stdout).unwrap()
+    };
+    assert_eq!(cli.run(&["bundle", "installation"]).err, "");
+
+    fs::write(folder.join(".gitignore"), "*.swp").unwrap();
+    fs::write(folder.join("proxy/nginx.conf"), "upstream muster { server localhost:31660; }")
+        .unwrap();
+    git("init");
+    git("add root-token");
+    let warnings = cli.run(&["bundle", "installation"]).err;
+    assert!(warnings.contains("rm -r --cached root-token`"), "{warnings}");
+    assert!(warnings.contains("replace it with installation/proxy/nginx.conf.new"), "{warnings}");
+    assert_eq!(git("check-ignore keys/data-key a.swp"), "keys/data-key\na.swp\n");
+}
+
+#[test]
+fn packing_a_certificate_from_another_ca_names_the_procedure() {
+    let cli = Cli::new();
+    cli.ok(&["init", "--url=https://localhost:8443"]);
+    assert!(!cli.run(&["tls", "renew", "installation"]).err.contains("fleet ca"));
+
+    let new = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let tls = cli.home().join("installation/tls");
+    fs::write(tls.join("public.crt"), new.cert.pem()).unwrap();
+    fs::write(tls.join("public-ca.crt"), new.cert.pem()).unwrap();
+    fs::write(tls.join("public.key"), new.signing_key.serialize_pem()).unwrap();
+    assert!(cli.run(&["bundle", "installation"]).err.contains("Move the clusters to a new CA"));
+}

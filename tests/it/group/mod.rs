@@ -12,4 +12,4 @@ mod regions;
 mod restart_settings;
 mod sick_replica;
 mod stale_reads;
-mod upgrade;
+pub(crate) mod upgrade;

@@ -15,9 +15,9 @@ use crate::support::replicas::{Replicas, Setup};
 use crate::support::{skip, wait};
 
 /// An earlier release, from which groups are upgraded.
-struct Release {
+pub(crate) struct Release {
     commit: &'static str,
-    feature_level: u32,
+    pub(crate) feature_level: u32,
     /// The end of its message when it finds data of this release.
     refusal: &'static str,
 }
@@ -46,14 +46,14 @@ const FIFTH: Release = Release {
     refusal: "but this release supports only up to 5",
 };
 /// Version 0.6.0.
-const PREVIOUS: Release = Release {
+pub(crate) const PREVIOUS: Release = Release {
     commit: "c90c932",
     feature_level: 6,
     refusal: "but this release supports only up to 6",
 };
 
 impl Release {
-    fn binary(&self) -> Option<PathBuf> {
+    pub(crate) fn binary(&self) -> Option<PathBuf> {
         let target = Path::new(env!("CARGO_BIN_EXE_muster")).ancestors().nth(2).unwrap();
         let binary = target.join("released").join(self.commit).join("muster");
         if !binary.exists() {
@@ -64,7 +64,7 @@ impl Release {
     }
 
     /// Starts three replicas of this release with a license.
-    async fn start(&self, binary: &Path, setup: Setup) -> Replicas {
+    pub(crate) async fn start(&self, binary: &Path, setup: Setup) -> Replicas {
         let mut replicas = Replicas::prepare(3, setup);
         for at in 0..3 {
             let mut command = with_binary(binary, &replicas.command(at));
@@ -96,7 +96,7 @@ async fn feature_levels(replicas: &Replicas) -> Vec<u32> {
     levels
 }
 
-async fn wait_feature_level(replicas: &Replicas, level: u32) {
+pub(crate) async fn wait_feature_level(replicas: &Replicas, level: u32) {
     wait::until_ok(&format!("feature level {level}"), || async {
         let levels = feature_levels(replicas).await;
         if levels == [level; 3] { Ok(()) } else { Err(format!("{levels:?}")) }

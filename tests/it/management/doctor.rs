@@ -70,7 +70,7 @@ async fn the_commands_lead_from_a_bare_server_to_access_and_alerts() {
     admin.relaunch(0, "--data-key-file key --connector-check-interval 0s");
     admin.replicas.client(0).wait_newest_level().await;
     admin.fails("doctor", 7, "findings");
-    admin.fails("doctor --ignore tsl", 2, "no check");
+    admin.fails("doctor --ignore tsl", 7, "no check");
     admin.ok("status");
 
     for check in ["license", "auth", "administrators"] {
@@ -110,6 +110,8 @@ async fn the_commands_lead_from_a_bare_server_to_access_and_alerts() {
     admin.wait_finding("receivers", "No receiver");
     admin.apply_remedy("losses", &[("NAME", "all"), ("URL", &receiver.url)], "");
     admin.wait_json("doctor --ignore tls,voters,backups,watchdog", "/ready", true);
+    assert!(admin.ok("doctor --ignore tls,voters,backups,of-a-later-release").contains("ADVICE"));
+    admin.fails("doctor --ignore tls,voters,backups --strict", 7, "findings in 1 of");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,6 +16,7 @@ mod plans_after_restore;
 mod policies;
 mod review;
 mod review_benchmark;
+mod rollback;
 mod rotation;
 mod routine;
 mod self_enrollment;

@@ -58,6 +58,8 @@ async fn an_agent_follows_an_announced_ca_and_no_mistake_cuts_it_off() {
 
     serve_certificate_of(&mut admin, "new");
     admin.wait_json("fleet ca status", "/ready", 1);
+    admin.fails("fleet ca cancel", 1, "nothing was undone");
+    assert_eq!(admin.json("fleet ca status")["finished"], true);
     drop(agent);
     let _agent = Process::spawn("agent", &mut command, &folder.join("log"));
     let token = pachd.sign_in("ann@x.example", &[]);

@@ -10,6 +10,7 @@ use muster_pachyderm::identity_v2::{
     ListIdpConnectorsRequest, ListIdpConnectorsResponse, UpdateIdpConnectorRequest,
     UpdateIdpConnectorResponse,
 };
+use muster_replica::status::require_feature;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::State;
@@ -187,10 +188,8 @@ impl IdentityService {
 /// An older replica would offer a connector for jobs on its sign-in page, and would let other connectors
 /// assert the addresses of jobs.
 fn require_support(state: &State, checked: &CheckedConnector) -> Result<(), Status> {
-    if is_for_jobs(&checked.record) && !state.has(Feature::ExpiringAccess) {
-        return Err(Status::failed_precondition(
-            "the type job needs feature level 6: upgrade all replicas",
-        ));
+    if is_for_jobs(&checked.record) {
+        require_feature(state, Feature::ExpiringAccess, "the type job")?;
     }
     Ok(())
 }

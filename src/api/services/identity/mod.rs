@@ -24,6 +24,7 @@ use muster_pachyderm::identity_v2::{
     UpdateIdpConnectorResponse, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_feature;
 use muster_state::State;
 use muster_state::level::Feature;
 use tonic::{Request, Response, Status};
@@ -56,9 +57,8 @@ impl IdentityService {
     /// The current state, if all replicas support sessions and the settings of clients.
     async fn upgraded_state(&self, call: &Call) -> Result<State, Status> {
         let (state, _) = self.admission.current_state(call).await?;
-        let old =
-            || Status::failed_precondition("this needs feature level 3: upgrade all replicas");
-        state.has(Feature::SignInRecords).then_some(state).ok_or_else(old)
+        require_feature(&state, Feature::SignInRecords, "this request")?;
+        Ok(state)
     }
 
     async fn delete_everything(
@@ -88,6 +88,7 @@ fn setup_error(error: &ValidationError) -> Status {
     match error {
         ValidationError::Secret(_) => Status::failed_precondition(error.to_string()),
         ValidationError::InvalidIssuer
+        | ValidationError::IgnoredRestrictions(_)
         | ValidationError::InvalidDuration(_)
         | ValidationError::MissingField(_)
         | ValidationError::Connector(_) => Status::invalid_argument(error.to_string()),

@@ -10,6 +10,7 @@ use muster_proto::v1::{
     SubmitAccessRequest, SubmitAccessResponse, SubmitSecretsRequest, SubmitSecretsResponse,
     SyncRequest, SyncResponse, agent_server,
 };
+use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError, NotDone};
 use muster_state::State;
 use muster_state::level::Feature;
@@ -18,8 +19,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
 
+use super::client_secrets;
 use super::enrollment::{client_secret_sealed, secret_digest};
-use super::{client_secrets, require_level, require_management};
 use crate::caller::RequestTimeout;
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::CallerLimits;
@@ -142,7 +143,7 @@ impl agent_server::Agent for AgentService {
         let (_permit, call) = self.admission.admit(&request)?;
         let SubmitAccessRequest { id, secret, .. } = request.get_ref();
         let state = self.authenticate(&request, &call, id, secret).await?;
-        require_level(&state, Feature::AccessReports)?;
+        require_feature(&state, Feature::AccessReports, "the access report")?;
         drop(state);
         let SubmitAccessRequest { id, secret, digest, index, is_last, facts } =
             request.into_inner();
@@ -185,7 +186,10 @@ impl AgentService {
 
         let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
         let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);
-        let state = match read.and_then(|state| require_management(&state).map(|()| state)) {
+        let state = match read.and_then(|state| {
+            require_feature(&state, Feature::CentralManagement, "the management of clusters")
+                .map(|()| state)
+        }) {
             Ok(state) => state,
             Err(status) => {
                 attempt.finish(AttemptOutcome::NotChecked);

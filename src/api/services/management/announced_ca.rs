@@ -6,13 +6,14 @@ use muster_proto::v1::{
     AnnounceCaRequest, AnnounceCaResponse, ClusterCa, DescribeCaRequest, DescribeCaResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_feature;
 use muster_state::State;
 use muster_state::level::Feature;
 use muster_state::management::conditions::Verdict;
 use muster_text::pem;
 use tonic::Status;
 
-use super::{ManagementService, View, require_level};
+use super::{ManagementService, View};
 
 /// Of the clusters that are ready, and of the others.
 const LISTED_MAX: u64 = 1000;
@@ -23,9 +24,18 @@ pub(super) async fn announce(
     state: State,
     request: AnnounceCaRequest,
 ) -> Result<AnnounceCaResponse, Status> {
-    require_level(&state, Feature::AnnouncedCa)?;
+    require_feature(&state, Feature::AnnouncedCa, "announcing a CA")?;
     if request.finish && (request.public || !request.certificates.is_empty()) {
         return Err(Status::invalid_argument("finish excludes certificates and public"));
+    }
+
+    let is_cancellation = !request.finish && !request.public && request.certificates.is_empty();
+    if is_cancellation && state.management().announced_ca().is_some_and(|ca| ca.finished) {
+        return Err(Status::failed_precondition(
+            "nothing was undone: the change is finished, so agents trust only the new CA. To go back, \
+             run `muster fleet ca announce` with the previous CA, wait until all clusters are ready, \
+             install the previous certificate, and run `muster fleet ca finish`",
+        ));
     }
 
     let certificates = only_certificates(&request.certificates)

@@ -15,6 +15,7 @@ use muster_proto::v1::{
     ListDirectoriesRequest, ListDirectoriesResponse, Removal, Removals,
 };
 use muster_replica::Call;
+use muster_replica::status::require_feature;
 use muster_state::directory::brake::Review;
 use muster_state::directory::coverage::{Gap, GapKind};
 use muster_state::directory::decisions::version;
@@ -29,7 +30,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::users::count;
-use super::{ManagementService, View, require_level};
+use super::{ManagementService, View};
 
 /// Together these keep a response below 4 MiB.
 const LIST_BYTES_MAX: usize = 1 << 20;
@@ -47,7 +48,7 @@ pub(super) async fn list(
     state: State,
     request: ListDirectoriesRequest,
 ) -> Result<ListDirectoriesResponse, Status> {
-    require_level(&state, Feature::People)?;
+    require_feature(&state, Feature::People, "this request")?;
     let is_one = !request.connector.is_empty();
     let followed = if is_one {
         service.server.followed_connector(&state, &request.connector).into_iter().collect()
@@ -234,10 +235,10 @@ pub(super) async fn decide(
     state: State,
     request: DecideRemovalsRequest,
 ) -> Result<DecideRemovalsResponse, Status> {
-    require_level(&state, Feature::People)?;
+    require_feature(&state, Feature::People, "this request")?;
     let mut reason = None;
     if !request.reason.is_empty() {
-        require_level(&state, Feature::DirectoryCoverage)?;
+        require_feature(&state, Feature::DirectoryCoverage, "this request")?;
         let named = Reason::named(&request.reason);
         reason = Some(named.ok_or_else(|| Status::invalid_argument("there is no such reason"))?);
     }

@@ -18,6 +18,7 @@ use muster_proto::v1::{
     EnrollRequest, EnrollResponse, EnrollmentToken, ListEnrollmentTokensRequest,
     ListEnrollmentTokensResponse, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
 };
+use muster_replica::status::require_feature;
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::command::access_rule;
@@ -233,10 +234,8 @@ pub(super) async fn create_token(
     request: CreateEnrollmentTokenRequest,
 ) -> Result<CreateEnrollmentTokenResponse, Status> {
     let asked = request.token.unwrap_or_default();
-    if asked.reusable && !state.has(Feature::LastingEnrollments) {
-        return Err(Status::failed_precondition(
-            "reusable tokens need feature level 5: upgrade all replicas",
-        ));
+    if asked.reusable {
+        require_feature(&state, Feature::LastingEnrollments, "a reusable token")?;
     }
     let lifetime = match request.ttl {
         // A negative lifetime becomes 0, which the state rejects.

@@ -9,6 +9,7 @@ use muster_proto::v1::{
     LockState, LockStatus, LockUserRequest, LockUserResponse, ReleaseFromLockRequest,
     ReleaseFromLockResponse, UnlockUserRequest, UnlockUserResponse, UserLock,
 };
+use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_state::fleet::Cluster;
@@ -21,7 +22,7 @@ use muster_views::shell::quote;
 use tonic::Status;
 
 use super::enrollment::token_message;
-use super::{ManagementService, View, require_level};
+use super::{ManagementService, View};
 
 const PAGE_MAX: usize = 500;
 /// Clusters of each state in a description.
@@ -101,7 +102,7 @@ pub(super) async fn release(
     state: State,
     request: ReleaseFromLockRequest,
 ) -> Result<ReleaseFromLockResponse, Status> {
-    require_level(&state, Feature::People)?;
+    require_feature(&state, Feature::People, "releasing an account")?;
     let user = with_prefix(&request.user);
     let before = state.applying_lock(&user).cloned().unwrap_or_default();
     service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;

@@ -15,6 +15,7 @@ mod users;
 
 use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
+use muster_base::release::Release;
 use muster_proto::v1::{
     AnnounceCaRequest, AnnounceCaResponse, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, DecideRemovalsRequest,
@@ -32,6 +33,7 @@ use muster_proto::v1::{
     management_server,
 };
 use muster_replica::staleness::response_with_age;
+use muster_replica::status::require_feature;
 use muster_replica::{Call, StateRead};
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
@@ -40,6 +42,7 @@ use tonic::{Request, Response, Status};
 
 pub(crate) use self::agent::AgentService;
 pub(crate) use self::clusters::management_message;
+use crate::caller::client_release;
 use crate::middleware::admission::RequestAdmission;
 use crate::search::Search;
 
@@ -102,7 +105,6 @@ methods! {
     |service, request, reader| { service.read(request, reader).await }
     list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse:
         enrollment::list_tokens;
-    list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
     describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
     list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
     list_users(ListUsersRequest) -> ListUsersResponse: users::list;
@@ -118,12 +120,21 @@ methods! {
         Ok(service.with_warnings(service.read(request, reader).await?, warnings))
     }
     get_access(GetAccessRequest) -> GetAccessResponse: (access::of_principal, access::warnings);
+
+    // A read whose response has fields that clients before 0.6.0 would silently drop.
+    |service, request, functions| {
+        let (reader, warnings) = functions;
+        let is_old_client = client_release(request.metadata()).is_some_and(|it| it < Release::V0_6);
+        let response = service.read(request, reader).await?;
+        Ok(if is_old_client { service.with_warnings(response, warnings) } else { response })
+    }
+    list_policies(ListPoliciesRequest) -> ListPoliciesResponse: (policies::list, policies::hidden_ends);
 }
 
 impl ManagementService {
     async fn state_for_change(&self, call: &Call) -> Result<State, Status> {
         let (state, _) = self.admission.current_state(call).await?;
-        require_management(&state)?;
+        require_feature(&state, Feature::CentralManagement, "the management of clusters")?;
         Ok(state)
     }
 
@@ -158,24 +169,4 @@ impl ManagementService {
         let work = move |search: &Search| work(&View { search, state: &state, now });
         Box::pin(self.admission.search(call, work)).await?
     }
-}
-
-/// Replicas of the previous release would not execute the commands.
-fn require_management(state: &State) -> Result<(), Status> {
-    if state.has(Feature::CentralManagement) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(
-        "the management of clusters starts when all voters run this release: retry later",
-    ))
-}
-
-fn require_level(state: &State, feature: Feature) -> Result<(), Status> {
-    if state.has(feature) {
-        return Ok(());
-    }
-    let level = feature.level();
-    Err(Status::failed_precondition(format!(
-        "this needs feature level {level}: first upgrade all replicas"
-    )))
 }

@@ -23,10 +23,11 @@ pub(super) async fn plan(
 ) -> Result<PlanResponse, Status> {
     let PlanRequest { steps, after_id, last_id } = request;
     let key = service.server.data_key();
+    let planned_call = call.clone();
     let plan = move |run: &mut DryRun<'_>| {
         let mut failures = Vec::new();
         for (step, request) in run.search.scan((0..).zip(steps)) {
-            let Err(status) = rehearse(run, request, key) else { continue };
+            let Err(status) = rehearse(run, &planned_call, request, key) else { continue };
             if status.code() == Code::PermissionDenied {
                 return Err(status);
             }
@@ -44,12 +45,17 @@ pub(super) async fn plan(
     service.admission.dry_run(&call, &state, plan).await
 }
 
-fn rehearse(run: &mut DryRun<'_>, step: PlanStep, key: Option<&DataKey>) -> Result<(), Status> {
+fn rehearse(
+    run: &mut DryRun<'_>,
+    call: &Call,
+    step: PlanStep,
+    key: Option<&DataKey>,
+) -> Result<(), Status> {
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
         Step::StartMaintenance(request) => maintenance::rehearse_start(run, request).map(drop),
         Step::EndMaintenance(request) => maintenance::End::new(run, request).rehearse(run),
-        Step::SetPolicy(request) => run.execute(policies::command(run.before, request)?),
+        Step::SetPolicy(request) => run.execute(policies::command(run.before, call, request)?),
         Step::RemovePolicy(request) => run.execute(policies::removal(run.before, request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),
         Step::SetRoles(ServerRoles { principal, roles }) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_base::release::Release;
 use muster_log as log;
 use muster_log::{ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy};
 use muster_proto::v1::{
@@ -9,11 +10,12 @@ use muster_proto::v1::{
     ListPoliciesRequest, ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_replica::status::required;
+use muster_replica::status::{require_feature, required};
 use muster_replica::{Call, CallError, Command};
 use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State};
+use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 use tonic::Status;
 
@@ -27,7 +29,7 @@ pub(super) async fn set(
     request: SetPolicyRequest,
 ) -> Result<PolicyPlan, Status> {
     let name = request.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default();
-    let command = command(&state, request.clone())?;
+    let command = command(&state, &call, request.clone())?;
     let plan = plan(service, &call, state, name, command.clone()).await?;
     if request.dry_run {
         call.origin.set_plain_read();
@@ -37,16 +39,25 @@ pub(super) async fn set(
     Ok(plan)
 }
 
-pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAccessPolicy, Status> {
+pub(super) fn command(
+    state: &State,
+    call: &Call,
+    request: SetPolicyRequest,
+) -> Result<SetAccessPolicy, Status> {
     let AccessPolicy { name, selector, principals, roles, project, description, take_over, end } =
         request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
-    if take_over && !state.has(Feature::PolicyTakeover) {
-        return Err(Status::failed_precondition(
-            "taking over roles needs feature level 5: upgrade all replicas",
-        ));
+    if take_over {
+        require_feature(state, Feature::PolicyTakeover, "taking over roles")?;
     }
 
-    let end_us = end.map_or(Ok(0), |end| end_time(state, end))?;
+    let end_us = match end {
+        Some(end) => end_time(state, end)?,
+        // This client does not know that a policy can end, so it has not asked to remove the end.
+        None if call.is_client_before(Release::V0_6) => {
+            state.management().policies().get(&name).map_or(0, |stored| stored.definition.end_us)
+        }
+        None => 0,
+    };
     let policy = log::AccessPolicy {
         name,
         selector,
@@ -64,11 +75,7 @@ pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAcc
 }
 
 fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
-    if !state.has(Feature::ExpiringAccess) {
-        return Err(Status::failed_precondition(
-            "a policy with an end needs feature level 6: upgrade all replicas",
-        ));
-    }
+    require_feature(state, Feature::ExpiringAccess, "a policy with an end")?;
     // The time 0 would stand for a policy without an end.
     match u64::try_from(end.seconds) {
         Ok(seconds) if seconds > 0 && muster_text::format_time(end.seconds, 0).is_some() => {
@@ -88,6 +95,19 @@ pub(super) fn warnings(state: &State, plan: &PolicyPlan) -> Vec<String> {
     let Some(policy) = &plan.current else { return Vec::new() };
     let users = policy.principals.iter();
     users.filter_map(|user| spelling_warning(state, &policy.name, user)).collect()
+}
+
+/// Warnings for a client that lists or exports temporary policies as if they were permanent.
+pub(super) fn hidden_ends(_: &State, listed: &ListPoliciesResponse) -> Vec<String> {
+    let policies = listed.policies.iter().filter_map(|status| status.policy.as_ref());
+    let warning = |policy: &AccessPolicy| {
+        format!(
+            "policy {} ends at {}, which this older command line cannot show or export: upgrade it",
+            policy.name,
+            rfc3339(policy.end)
+        )
+    };
+    policies.filter(|policy| policy.end.is_some()).map(warning).collect()
 }
 
 pub(super) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {

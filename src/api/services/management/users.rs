@@ -8,6 +8,7 @@ use muster_proto::v1::{
     DescribeUserRequest, DescribeUserResponse, ForgetUsersRequest, ForgetUsersResponse,
     GetAccessRequest, ListUsersRequest, ListUsersResponse, UserAccount,
 };
+use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
@@ -23,7 +24,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::locks::{lock_message, with_prefix};
-use super::{ManagementService, View, access, directories, require_level};
+use super::{ManagementService, View, access, directories};
 
 const PAGE_MAX: usize = 500;
 /// A page ends with the account that exceeds this size.
@@ -185,7 +186,7 @@ pub(super) async fn forget(
     state: State,
     request: ForgetUsersRequest,
 ) -> Result<ForgetUsersResponse, Status> {
-    require_level(&state, Feature::People)?;
+    require_feature(&state, Feature::People, "forgetting users")?;
     let command = ForgetAccounts { connector_id: request.connector.clone() };
     let counted = service.admission.search(&call, move |search| {
         let accounts = search.scan(state.identity().sign_ins().accounts.iter());

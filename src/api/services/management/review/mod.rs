@@ -9,13 +9,14 @@ use muster_proto::v1::{
     ListAccessRequest, ListAccessResponse, RefreshAccessRequest, RefreshAccessResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_feature;
 use muster_state::level::Feature;
 use muster_state::{State, limits};
 use prost::Message as _;
 use tonic::Status;
 
 use self::rows::{ClusterAccess, RowFilter};
-use super::{ManagementService, View, require_level};
+use super::{ManagementService, View};
 use crate::services::fleet::Query;
 
 const PAGE_MAX: usize = 10_000;
@@ -95,7 +96,7 @@ pub(super) async fn refresh(
     state: State,
     request: RefreshAccessRequest,
 ) -> Result<RefreshAccessResponse, Status> {
-    require_level(&state, Feature::AccessReports)?;
+    require_feature(&state, Feature::AccessReports, "the access report")?;
     let query = Query::new(request.filter.as_ref(), "")?;
     let select = move |view: &View<'_>| {
         let managed = view.members().filter(|(id, _)| view.report(id).is_some());
