@@ -11,12 +11,14 @@ use arc_swap::ArcSwap;
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::{clock, supervisor};
 use muster_pachyderm::enterprise_v2::State;
+use muster_types::v1::ProbeOutcome;
 use prost_types::Timestamp;
 use tokio::sync::{Mutex, Notify};
 use tonic::Status;
 use tracing::{error, info, warn};
 
 use super::heartbeat::{self, AcceptedHeartbeat};
+use super::probes::PachdSession;
 use super::record::{AgentRecord, LicenseServerCredentials, RecordFile};
 use super::report::{HeartbeatContent, ReportSettings};
 use super::server_dialer::ServerDialer;
@@ -160,18 +162,31 @@ impl EnterpriseState {
     async fn heartbeat_content(&self) -> HeartbeatContent {
         let last_status = self.record.load().pachd.clone();
         let Some(pachd) = &self.report_settings.pachd else {
-            return self.report_settings.content(None, String::new());
+            return self.report_settings.content(None, String::new(), Vec::new());
         };
 
-        let status = match pachd.status(last_status.as_ref()).await {
-            Ok(status) => status,
+        let probes = &self.report_settings.probes;
+        let (channel, status) = match pachd.status(last_status.as_ref()).await {
+            Ok(connected) => connected,
             Err(problem) => {
                 warn!(address = %pachd.address, problem, "the cluster is not available");
-                return self.report_settings.content(last_status.as_ref(), problem);
+                return self.report_settings.content(
+                    last_status.as_ref(),
+                    problem,
+                    probes.skipped(),
+                );
             }
         };
 
-        let content = self.report_settings.content(Some(&status), String::new());
+        let session = PachdSession { channel, token: pachd.token(), has_auth: status.auth_enabled };
+        let results = Box::pin(probes.run(&session, self.now().seconds)).await;
+        let failure = results.iter().find(|result| result.outcome() == ProbeOutcome::Failed);
+        let problem = failure.map(|failure| failure.detail.clone()).unwrap_or_default();
+        if !problem.is_empty() {
+            warn!(address = %pachd.address, problem, "a probe of the cluster failed");
+        }
+
+        let content = self.report_settings.content(Some(&status), problem, results);
         if last_status.as_ref() != Some(&status) {
             // A failure to save is logged, and the next heartbeat tries again.
             let _unsaved = self.change(|record| record.pachd = Some(status)).await;

@@ -8,6 +8,7 @@ use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::HeartbeatRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient;
 use muster_types::heartbeat_metadata;
+use tokio::time::Instant;
 use tonic::{Request, Status};
 
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome};
@@ -86,11 +87,15 @@ pub(super) async fn send_heartbeats(
 ) {
     let mut interval = configured.unwrap_or(INTERVAL_DEFAULT);
     loop {
+        let started = Instant::now();
         let pause = match enterprise_state.send_heartbeat(DIAL_TIMEOUT).await {
             Ok(HeartbeatOutcome::NotActivated) => None,
             Ok(HeartbeatOutcome::Accepted(recommended)) => {
                 interval = configured.or(recommended).unwrap_or(INTERVAL_DEFAULT);
-                Some(with_jitter(interval, random_fraction()))
+                // Slow probes must not make the next heartbeat late.
+                let pause =
+                    with_jitter(interval, random_fraction()).saturating_sub(started.elapsed());
+                Some(pause.max(interval / 2))
             }
             Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction())),
             // `Err` means that the response could not be saved.

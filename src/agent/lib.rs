@@ -10,6 +10,7 @@
 
 mod credentials;
 mod enterprise_state;
+mod health_service;
 mod heartbeat;
 pub mod management;
 mod pachd;
@@ -32,6 +33,7 @@ use std::time::Duration;
 
 pub use credentials::{AgentCredentials, ROBOT};
 use enterprise_state::EnterpriseState;
+pub use health_service::serve_unready;
 pub use heartbeat::INTERVAL_MIN;
 use management::Manager;
 use muster_base::net::dial::MESSAGE_BYTES_MAX;
@@ -44,7 +46,8 @@ use muster_pachyderm::versionpb_v2::api_server::ApiServer as VersionServer;
 use muster_types::heartbeat_metadata;
 use muster_types::v1::AgentReport;
 pub use pachd::Pachd;
-pub use probes::serve_unready;
+use probes::Probes;
+pub use probes::{Probe, ProbeSettings};
 pub use record::RecordError;
 use record::{AgentRecord, LicenseServerCredentials, RecordFile};
 use registration::Registrar;
@@ -85,6 +88,8 @@ pub struct AgentOptions {
     pub attributes: AgentReport,
     /// The pachd of the cluster, whose version, auth state and problems are reported.
     pub pachd: Option<Pachd>,
+    /// They run only with a `pachd`.
+    pub probes: ProbeSettings,
     /// If `None`, the agent registers pachd's deployment ID, or a generated one if it has no pachd.
     pub deployment_id: Option<String>,
     /// For connections to the license server.
@@ -129,6 +134,7 @@ fn report_settings(options: &AgentOptions) -> ReportSettings {
         version: format_version(&options.version),
         report: AgentReport { interval, ..options.attributes.clone() },
         pachd: options.pachd.clone(),
+        probes: Probes::new(options.probes.clone()),
     }
 }
 
@@ -187,7 +193,7 @@ impl Agent {
             deployment_id: self.deployment_id.clone(),
             is_managing: self.manager.is_some(),
         };
-        let (readiness, health_service) = probes::service().await;
+        let (readiness, health_service) = health_service::service().await;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(muster_pachyderm::DESCRIPTORS)
             .build_v1()?;

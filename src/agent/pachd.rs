@@ -48,7 +48,7 @@ pub(super) const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";
 
 /// Parts of the errors that pachd returns only while auth is active: for a missing or unknown
 /// token, for an expired token, and for a license that is not active.
-const AUTH_ERRORS: [&str; 3] =
+pub(super) const AUTH_ERRORS: [&str; 3] =
     ["(try logging in", "token expiration is in the past", "Pachyderm Enterprise"];
 
 /// Part of tonic's text for an error page of a proxy.
@@ -82,24 +82,28 @@ pub struct Pachd {
 
 impl Pachd {
     /// Asks pachd for its version and whether auth is active. If the response does not show the
-    /// state of auth, the `previous` one is kept.
+    /// state of auth, the `previous` one is kept. Also returns the connection.
     ///
     /// # Errors
     /// Why the pachd cannot be used, for operators; at most [`PROBLEM_BYTES_MAX`].
     pub(super) async fn status(
         &self,
         previous: Option<&PachdStatus>,
-    ) -> Result<PachdStatus, String> {
+    ) -> Result<(Channel, PachdStatus), String> {
         self.read_status(previous).await.map_err(|problem| limit_text(&problem, PROBLEM_BYTES_MAX))
     }
 
-    async fn read_status(&self, previous: Option<&PachdStatus>) -> Result<PachdStatus, String> {
+    async fn read_status(
+        &self,
+        previous: Option<&PachdStatus>,
+    ) -> Result<(Channel, PachdStatus), String> {
         let connected = tokio::time::timeout(STEP_TIMEOUT, self.connect_and_read_version()).await;
         let (channel, version) = connected.map_err(|_| no_response_problem("timeout"))??;
 
-        let auth_enabled = self.check_database_and_auth(channel).await?;
+        let auth_enabled = self.check_database_and_auth(channel.clone()).await?;
         let was_auth_enabled = previous.is_some_and(|status| status.auth_enabled);
-        Ok(PachdStatus { version, auth_enabled: auth_enabled.unwrap_or(was_auth_enabled) })
+        let auth_enabled = auth_enabled.unwrap_or(was_auth_enabled);
+        Ok((channel, PachdStatus { version, auth_enabled }))
     }
 
     /// Also fails if pachd is paused, or if its license server has rejected it.
@@ -168,7 +172,7 @@ impl Pachd {
         }
     }
 
-    fn token(&self) -> Option<MetadataValue<Ascii>> {
+    pub(super) fn token(&self) -> Option<MetadataValue<Ascii>> {
         let Some(path) = &self.token_file else { return self.token.clone() };
         match read_token(path) {
             Ok(token) => Some(token),
@@ -223,6 +227,12 @@ pub(super) fn is_database_error(status: &Status) -> bool {
         && shows_active_auth(status).is_none()
 }
 
+/// Whether pachd lacks the RPC. At its main port, pachd 2.0 to 2.3 reports that with the code `Unknown`.
+pub(super) fn is_unsupported(status: &Status) -> bool {
+    let texts = ["no auth function for", "unknown service", "unknown method"];
+    status.code() == Code::Unimplemented || texts.iter().any(|text| status.message().contains(text))
+}
+
 pub(super) fn database_problem(reason: &str) -> String {
     format!("pachd cannot use its database: {reason}")
 }
@@ -248,7 +258,7 @@ fn no_response_problem(reason: &str) -> String {
     format!("pachd does not respond: {reason}")
 }
 
-fn reason(status: &Status) -> &str {
+pub(super) fn reason(status: &Status) -> &str {
     if status.message().is_empty() { status.code().description() } else { status.message() }
 }
 

@@ -1,8 +1,11 @@
 //! What the agent reports with its heartbeats.
 
-use muster_types::v1::AgentReport;
+use muster_types::heartbeat_metadata::REPORT_BYTES_MAX;
+use muster_types::v1::{AgentReport, ProbeResult};
+use prost::Message as _;
 
 use super::pachd::Pachd;
+use super::probes::Probes;
 use super::record::PachdStatus;
 
 /// The settings for the content of heartbeats.
@@ -13,6 +16,7 @@ pub(super) struct ReportSettings {
     /// The part of the report that never changes. Each heartbeat adds the current problem.
     pub(super) report: AgentReport,
     pub(super) pachd: Option<Pachd>,
+    pub(super) probes: Probes,
 }
 
 /// The content of one heartbeat, except for the credentials.
@@ -25,11 +29,21 @@ pub(super) struct HeartbeatContent {
 
 impl ReportSettings {
     /// `pachd` is the last known status. `problem` says why pachd cannot be used now, or is empty.
-    pub(super) fn content(&self, pachd: Option<&PachdStatus>, problem: String) -> HeartbeatContent {
+    pub(super) fn content(
+        &self,
+        pachd: Option<&PachdStatus>,
+        problem: String,
+        probes: Vec<ProbeResult>,
+    ) -> HeartbeatContent {
+        let mut report = AgentReport { problem, probes, ..self.report.clone() };
+        // Many labels may leave no room, and the server would ignore the problem with the whole report.
+        if report.encoded_len() > REPORT_BYTES_MAX {
+            report.probes.clear();
+        }
         HeartbeatContent {
             version: pachd.map_or(&self.version, |status| &status.version).clone(),
             auth_enabled: pachd.is_some_and(|status| status.auth_enabled),
-            report: AgentReport { problem, ..self.report.clone() },
+            report,
         }
     }
 }

@@ -174,6 +174,7 @@ impl TestEnvironment {
     fn options(&self) -> AgentOptions {
         let record = self.folder.path().join("agent.json");
         AgentOptions {
+            probes: ProbeSettings::default(),
             settings_problem: SettingsProblem::default(),
             listen: "127.0.0.1:0".parse().unwrap(),
             tls: None,

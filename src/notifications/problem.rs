@@ -1,11 +1,13 @@
 //! The name of each problem, and what an operator should do about it.
 
-use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
+use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind, Incident};
 use muster_replica::health::RecordedProblem;
 use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::management::conditions;
-use muster_state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_seconds};
+use muster_state::monitoring::sentences::{
+    LOCKED_OUT, event_sentence, format_seconds, silent_sender_note,
+};
 
 use crate::summary::{CertificateOwner, Summary};
 
@@ -20,8 +22,12 @@ pub struct Problem {
 }
 
 const CHECK_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster.";
-const CHECK_PACHD: &str =
-    "The agent reaches Muster. Check pachd for the problem that the agent reports.";
+const CHECK_SILENT_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster. \
+    Runbook: \"A cluster without an agent is silent\".";
+const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Check the component in \
+    the problem that the agent reports. Runbook: \"A cluster is down\".";
+const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
+    pachd may still be serving users. Runbook: \"An agent is silent\".";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
 const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
     the connector, and set it with muster idp update-connector.";
@@ -35,7 +41,7 @@ const CHECK_NETWORK: &str =
 
 /// The columns are the kind of the event, and the alert, title and advice of its [`Problem`].
 #[rustfmt::skip]
-const PROBLEMS: [(Kind, &str, &str, &str); 24] = [
+const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
@@ -44,6 +50,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 24] = [
     (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If it is not restarted, set the interval with muster fleet set."),
     (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
     (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Repair the condition that muster fleet describe shows as failed."),
+    (Kind::ClusterProbeWarning, "MusterClusterProbeWarning", "probe warning", "Open the URL of the cluster as a user would, and renew its certificate or repair its proxy."),
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
@@ -92,6 +99,12 @@ impl Problem {
             }
         } else if event.kind() == Kind::ClusterUnprotected {
             conditions::remedy(&event.current).unwrap_or(problem.advice)
+        } else if is_missing_or_lost && !has_reported_cause {
+            match event.cause() {
+                DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => CHECK_AGENT,
+                DowntimeCause::PachdSilent => CHECK_SILENT_CLUSTER,
+                DowntimeCause::Unspecified | DowntimeCause::Problem => problem.advice,
+            }
         } else if !has_reported_cause {
             problem.advice
         } else if event.reason == LOCKED_OUT {
@@ -112,8 +125,9 @@ impl Problem {
 
         if is_silent && is_missing_or_lost && problem.reason.is_empty() {
             let FleetEvent { subject, current, .. } = problem;
-            let seconds = duration_us / 1_000_000;
-            format!("cluster {subject} is {current}: no heartbeat for {}", format_seconds(seconds))
+            let duration = format_seconds(duration_us / 1_000_000);
+            let note = silent_sender_note(problem.cause());
+            format!("cluster {subject} is {current}: no heartbeat for {duration}{note}")
         } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
             event_sentence(&FleetEvent { duration_us, ..problem.clone() })
         } else {

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use muster_base::net::handshake;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_base::runtime::supervisor::Supervisor;
@@ -88,10 +89,9 @@ impl Expiry {
     /// The name of the certificate that clients get at the public address, wherever TLS ends.
     pub const PUBLIC_CERTIFICATE: &str = "the certificate of the public address";
 
-    /// How long before the expiry it is reported. Automatic renewals begin with a third of the
-    /// lifetime left.
+    /// How long before the expiry it is reported.
     pub fn warning_seconds(&self) -> i64 {
-        (self.lifetime_seconds.unwrap_or(i64::MAX) / 4).clamp(1, 30 * Self::DAY)
+        handshake::warning_seconds(self.lifetime_seconds.unwrap_or(i64::MAX))
     }
 
     pub fn critical_seconds(&self) -> i64 {

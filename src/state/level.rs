@@ -108,6 +108,8 @@ pub enum Feature {
     ExpiringAccess,
     /// The logins of a deleted client or connector end in batches.
     OrphanedLogins,
+    /// The results of probes are stored, their warnings open incidents, and downtimes have a cause.
+    Probes,
 }
 
 impl Feature {
@@ -155,6 +157,7 @@ impl Feature {
             | Self::DirectoryCoverage
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
+            Self::Probes => 7,
         }
     }
 }

@@ -323,6 +323,9 @@ pub const NOTE_BYTES_MAX: usize = 1024;
 /// Stored downtimes of a cluster: two each week for a year.
 pub const DOWNTIMES_MAX: usize = 100;
 
+/// Results in the report of an agent, which leaves room for the probes of later releases.
+pub const PROBES_MAX: usize = 8;
+
 /// Recent changes of clusters that are remembered, so that clients and the monitor can read only
 /// what is new. Fewer clusters than this change in the seconds between two reads.
 pub const CLUSTER_CHANGES_MAX: usize = 1 << 16;

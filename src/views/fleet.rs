@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{
     ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent, FleetIncident,
-    IntervalSource,
+    IntervalSource, ProbeOutcome,
 };
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
@@ -46,6 +46,7 @@ pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
         (cluster.secret_rejected, "sends a wrong secret"),
         (cluster.unobserved, "unobserved"),
         (cluster.restarting, "restarting"),
+        (cluster.probes.iter().any(|it| it.outcome() == ProbeOutcome::Warning), "probe warning"),
         (cluster.flapping, "flapping"),
         (cluster.maintenance_until.is_some(), "in maintenance"),
         (cluster.muted, "muted"),
@@ -61,6 +62,19 @@ pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)
 }
+
+pub fn probe_outcome_name(outcome: ProbeOutcome) -> &'static str {
+    match outcome {
+        ProbeOutcome::NotChecked => "not checked",
+        ProbeOutcome::Passed => "ok",
+        ProbeOutcome::Warning => "warning",
+        ProbeOutcome::Failed => "failed",
+    }
+}
+
+/// Why a cluster has no results of probes.
+pub const NO_PROBES: &str =
+    "not checked: this needs an agent of release 0.7.0 or later, and a finalized upgrade of Muster";
 
 /// Whether an agent applies policies and locks there.
 pub fn is_managed(cluster: &FleetCluster) -> bool {

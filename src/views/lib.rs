@@ -1,5 +1,6 @@
 //! What the API, the console and the command line derive alike from the messages of the API.
 
+pub mod availability;
 pub mod directory;
 pub mod effects;
 pub mod enrollment;

@@ -151,6 +151,8 @@ pub struct Manager {
     last_good_login_check: parking_lot::Mutex<Option<tokio::time::Instant>>,
     settings_problem: SettingsProblem,
     enrolls_itself: bool,
+    /// False if the login probe is turned off.
+    checks_login: bool,
     /// None in simulations, which have no TLS.
     ca_follower: Option<CaFollower>,
     /// None in simulations.
@@ -183,6 +185,7 @@ impl Manager {
             last_good_login_check: parking_lot::Mutex::default(),
             settings_problem: SettingsProblem::default(),
             enrolls_itself: false,
+            checks_login: true,
             ca_follower: None,
             access_reporter: None,
             credentials,
@@ -225,6 +228,7 @@ impl Manager {
             instance: entropy::uuid(),
             settings_problem: options.settings_problem.clone(),
             enrolls_itself: options.enrolls_itself,
+            checks_login: !options.probes.disabled.contains(&crate::Probe::Login),
             ca_follower: Some(CaFollower { trust: options.trust.clone(), dialer }),
             access_reporter: Some(access_reporter),
             ..manager

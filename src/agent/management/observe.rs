@@ -48,7 +48,7 @@ impl Manager {
 
         self.read_license(&mut observation).await?;
         self.read_login_config(&mut observation).await?;
-        if !observation.issuer.is_empty() {
+        if !observation.issuer.is_empty() && self.checks_login {
             observation.login_problem = self.login_problem().await.unwrap_or_default();
         }
         Ok(observation)
@@ -90,8 +90,8 @@ impl Manager {
         Ok(())
     }
 
-    /// Notices a pachd that no longer trusts Muster's CA, or cannot reach the issuer. Other errors
-    /// of the login are ignored.
+    /// Notices a pachd that no longer trusts Muster's CA, or cannot reach the issuer. The login probe
+    /// reports all other errors.
     async fn login_problem(&self) -> Option<String> {
         let last_success = *self.last_good_login_check.lock();
         if last_success.is_some_and(|time| time.elapsed() < LOGIN_CHECK_INTERVAL) {

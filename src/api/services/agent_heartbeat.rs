@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use muster_log::{AgentReport, Label};
+use muster_log::{AgentReport, Label, ProbeResult};
 use muster_proto::v1::AgentReport as WireReport;
 use muster_replica::Reader;
 use muster_state::State;
@@ -60,6 +60,9 @@ impl AgentHeartbeat {
 
         let report = report.ok().map(|mut report| {
             report.is_recommended &= state.has(Feature::Incidents);
+            if !state.has(Feature::Probes) {
+                report.probes.clear();
+            }
             with_known_region(report, id, state)
         });
         AgentHeartbeat { report, interval }
@@ -87,7 +90,13 @@ fn checked(report: WireReport, recommended: Duration) -> Result<AgentReport, Str
         }
     };
     let labels = report.labels.into_iter().map(|(key, value)| Label { key, value });
+    let probes = report.probes.into_iter().map(|probe| ProbeResult {
+        name: probe.name,
+        outcome: probe.outcome,
+        detail: probe.detail,
+    });
     let report = AgentReport {
+        probes: probes.collect(),
         region: report.region,
         labels: labels.collect(),
         interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
@@ -122,6 +131,7 @@ mod tests {
 
     fn report() -> WireReport {
         WireReport {
+            probes: Vec::new(),
             region: "eu".to_owned(),
             labels: [("team".to_owned(), "data".to_owned())].into(),
             interval: Some(prost_types::Duration { seconds: 2, nanos: 0 }),

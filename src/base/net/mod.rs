@@ -7,6 +7,7 @@ pub mod coalescing;
 pub mod connection_limits;
 pub mod dial;
 pub mod failover;
+pub mod handshake;
 pub mod http_client;
 pub mod metadata;
 pub mod outbound;

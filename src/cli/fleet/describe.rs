@@ -5,7 +5,8 @@ use muster_proto::v1::{
     DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
 use muster_views::fleet::{
-    csv_table, flags, interval_text, marked_labels, marked_region, state_name,
+    NO_PROBES, csv_table, flags, interval_text, marked_labels, marked_region, probe_outcome_name,
+    state_name,
 };
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -76,6 +77,7 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
         [health_lines(cluster, now), property_lines(cluster, now), management::lines(cluster, now)];
     let mut text = properties(&lines.concat());
 
+    text.extend(["\n", &probes_table(cluster)]);
     if let Some(drift) = management::drift_table(cluster, now) {
         text.extend(["\n", &drift]);
     }
@@ -89,6 +91,16 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
         text.extend(["\n", &table(event::COLUMNS, &rows)]);
     }
     text
+}
+
+fn probes_table(cluster: &FleetCluster) -> String {
+    if cluster.probes.is_empty() {
+        return properties(&[("probes", NO_PROBES.to_owned())]);
+    }
+    let rows = cluster.probes.iter().map(|probe| {
+        [&probe.name, probe_outcome_name(probe.outcome()), &probe.detail].map(or_dash)
+    });
+    table(["PROBE", "RESULT", "DETAIL"], &rows.collect::<Vec<_>>())
 }
 
 fn heartbeat_row(record: &HeartbeatRecord, now: Option<&Timestamp>) -> [String; 3] {
@@ -183,7 +195,12 @@ fn description_json(cluster: &FleetCluster, response: &DescribeResponse) -> Valu
         .heartbeats
         .iter()
         .map(|it| json!({ "time": time_json(it.time.as_ref()), "result": result_name(it) }));
+    let probes = cluster.probes.iter().map(|probe| {
+        let result = probe_outcome_name(probe.outcome());
+        json!({ "name": probe.name, "result": result, "detail": probe.detail })
+    });
     if let Some(fields) = value.as_object_mut() {
+        fields.insert("probes".to_owned(), probes.collect());
         fields.insert("heartbeats".to_owned(), heartbeats.collect());
         fields.insert("events".to_owned(), response.events.iter().map(event_json).collect());
     }

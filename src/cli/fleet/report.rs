@@ -1,12 +1,17 @@
 //! `muster fleet report`.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use clap::{Args, ValueEnum};
-use muster_proto::v1::{ReportRequest, ReportResponse};
+use muster_proto::v1::{ClusterFilter, ListRequest, ReportRequest, ReportResponse};
+use muster_views::availability::{csv_header, csv_rows, parse_month};
+use prost_types::Timestamp;
 use tonic::Code;
 
-use super::filter::Filter;
-use super::fleet_failure;
-use super::report_format::{report_csv, report_json, report_table};
+use super::filter::{Filter, Selection};
+use super::report_format::{downtimes_table, report_json, report_table};
+use super::{fleet_failure, list};
 use crate::arguments::past_time::PastTime;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -14,6 +19,12 @@ use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct Report {
+    /// Only these clusters. The table then also lists each downtime with its cause.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// A calendar month in UTC as the period, such as `2030-01`.
+    #[arg(long, value_parser = parse_month, conflicts_with_all = ["since", "until"])]
+    month: Option<Range<Timestamp>>,
     /// Start of the period: RFC 3339, or an age such as `7d`. Default: 30 days before its end.
     #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
     since: Option<PastTime>,
@@ -23,9 +34,8 @@ pub(crate) struct Report {
     /// Only clusters with a known version of Pachyderm before this one, such as `2.11`.
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     older_than: String,
-    /// Only clusters whose ID starts with this text.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: String,
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
@@ -48,14 +58,22 @@ enum ReportFormat {
 impl Report {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
+        self.require_known_ids(&server).await?;
+
         let mut request = ReportRequest {
-            filter: Some(self.filter.to_message()),
-            id_prefix: self.prefix,
+            filter: Some(ClusterFilter { ids: self.ids.clone(), ..self.filter.to_message() }),
+            id_prefix: self.selection.prefix.clone(),
             since: self.since.map(PastTime::to_timestamp),
             until: self.until.map(PastTime::to_timestamp),
-            older_than: self.older_than,
+            older_than: self.older_than.clone(),
+            with_downtimes: !self.ids.is_empty() || self.output == ReportFormat::Json,
             ..ReportRequest::default()
         };
+        if let Some(month) = &self.month {
+            request.since = Some(month.start);
+            request.until = Some(month.end);
+        }
+
         let mut report = fetch_page(&server, request.clone()).await?;
         request.until = report.until;
         while !report.next_page_token.is_empty() {
@@ -64,11 +82,47 @@ impl Report {
             report.clusters.extend(page.clusters);
             report.next_page_token = page.next_page_token;
         }
+        if self.selection.needs_details() {
+            let selected = list_ids(&server, request.filter, &self.selection).await?;
+            report.clusters.retain(|cluster| selected.contains(&cluster.id));
+        }
+
         output::data(&match self.output {
-            ReportFormat::Table => report_table(&report),
+            ReportFormat::Table => report_table(&report) + &downtimes_table(&report),
             ReportFormat::Json => format!("{:#}\n", report_json(&report)),
-            ReportFormat::Csv => report_csv(&report),
+            ReportFormat::Csv => csv_header() + &csv_rows(&report),
         })
+    }
+
+    /// A mistyped ID must not look like a cluster without downtimes.
+    async fn require_known_ids(&self, server: &Server) -> Result<(), Failure> {
+        if self.ids.is_empty() {
+            return Ok(());
+        }
+        let filter = ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() };
+        let known = list_ids(server, Some(filter), &Selection::default()).await?;
+        match self.ids.iter().find(|id| !known.contains(*id)) {
+            Some(id) => Err(Failure::new(format!("no cluster is registered as {id:?}"))
+                .hint("muster fleet list")),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn list_ids(
+    server: &Server,
+    filter: Option<ClusterFilter>,
+    selection: &Selection,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut request = ListRequest { filter, ..ListRequest::default() };
+    let mut ids = BTreeSet::new();
+    loop {
+        let page = list::fetch_page(server, request.clone()).await?;
+        ids.extend(page.clusters.into_iter().filter(|it| selection.admits(it)).map(|it| it.id));
+        if page.next_page_token.is_empty() {
+            return Ok(ids);
+        }
+        request.page_token = page.next_page_token;
     }
 }
 

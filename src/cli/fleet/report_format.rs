@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{ClusterReport, LicenseUse, ReportResponse};
+use muster_proto::v1::{ClusterDowntime, ClusterReport, LicenseUse, ReportResponse};
 use muster_text::format_duration;
+use muster_views::availability::{milliseconds, percent};
 use muster_views::fleet::state_name;
-use prost_types::Duration;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
-use super::csv;
-use crate::format::relative_time::whole_seconds;
+use crate::format::relative_time::{milliseconds_between, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
 
 const COLUMNS: [&str; 10] = [
@@ -24,22 +23,6 @@ const COLUMNS: [&str; 10] = [
     "REGION",
     "TIER",
     "VERSION",
-];
-
-/// Fields of [`cluster_json`].
-const CSV_COLUMNS: [&str; 12] = [
-    "id",
-    "state",
-    "region",
-    "tier",
-    "version",
-    "uses_license",
-    "since",
-    "until",
-    "availability_percent",
-    "downtime_ms",
-    "downtimes",
-    "planned_downtime_ms",
 ];
 
 pub(super) fn report_table(report: &ReportResponse) -> String {
@@ -137,19 +120,40 @@ fn cluster_json(cluster: &ClusterReport, report: &ReportResponse) -> Value {
         "uses_license": cluster.uses_license,
         "since": known.and_then(|it| time_json(it.since.as_ref())),
         "until": known.and(time_json(report.until.as_ref())),
-        "availability_percent": known.and_then(|it| it.up_ppm).map(|it| f64::from(it) / 10_000.0),
+        "availability_percent": known.and_then(|it| it.up_ppm).map(percent),
         "downtime_ms": known.and_then(|it| milliseconds(it.downtime)),
         "downtimes": known.map(|it| it.downtimes),
         "planned_downtime_ms": known.and_then(|it| milliseconds(it.planned_downtime)),
+        "history": cluster.downtimes.iter().map(downtime_json).collect::<Value>(),
     })
 }
 
-pub(super) fn report_csv(report: &ReportResponse) -> String {
-    let lines =
-        report.clusters.iter().map(|it| csv::fields(&cluster_json(it, report), &CSV_COLUMNS));
-    std::iter::once(csv::line(CSV_COLUMNS)).chain(lines).collect()
+fn downtime_json(downtime: &ClusterDowntime) -> Value {
+    json!({
+        "start": time_json(downtime.start.as_ref()),
+        "end": time_json(downtime.end.as_ref()),
+        "planned": downtime.planned,
+        "cause": downtime.cause,
+    })
 }
 
-fn milliseconds(duration: Option<Duration>) -> Option<u64> {
-    std::time::Duration::try_from(duration?).ok()?.as_millis().try_into().ok()
+/// Empty if there was no downtime.
+pub(super) fn downtimes_table(report: &ReportResponse) -> String {
+    let mut rows = Vec::new();
+    for cluster in &report.clusters {
+        for downtime in &cluster.downtimes {
+            let start = downtime.start.unwrap_or_default();
+            let duration = match &downtime.end {
+                Some(end) => format_duration(milliseconds_between(&start, end)),
+                None => "ongoing".to_owned(),
+            };
+            let start = whole_seconds(Some(&start));
+            let planned = if downtime.planned { "yes" } else { "no" };
+            rows.push([&cluster.id, &start, &duration, planned, &downtime.cause].map(or_dash));
+        }
+    }
+    if rows.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", table(["ID", "DOWN SINCE", "DURATION", "PLANNED", "CAUSE"], &rows))
 }

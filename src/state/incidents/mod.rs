@@ -35,12 +35,13 @@ use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
 
 /// The kinds whose subject is a cluster.
-pub const CLUSTER_KINDS: [IncidentKind; 5] = [
+pub const CLUSTER_KINDS: [IncidentKind; 6] = [
     IncidentKind::ClusterUnheard,
     IncidentKind::ClusterFlapping,
     IncidentKind::ClusterRestarting,
     IncidentKind::ClusterRejected,
     IncidentKind::ClusterUnprotected,
+    IncidentKind::ClusterProbeWarning,
 ];
 
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_log::{
-    AgentReport, ClusterAttributes, Label, Rejection, RejectionKind, SetClusterAttributes, reply,
+    AgentReport, ClusterAttributes, Label, ProbeResult, Rejection, RejectionKind,
+    SetClusterAttributes, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -55,6 +56,7 @@ pub struct Report {
     pub problem: String,
     /// The interval is the one that the server recommended, not the agent's own.
     pub is_recommended: bool,
+    pub probes: Vec<ProbeResult>,
 }
 
 impl Attributes {
@@ -240,6 +242,7 @@ impl Report {
             interval_ms: record.interval_ms,
             problem: record.problem.clone(),
             is_recommended: record.is_recommended,
+            probes: record.probes.clone(),
         }
     }
 
@@ -250,6 +253,7 @@ impl Report {
             interval_ms: self.interval_ms,
             problem: self.problem.clone(),
             is_recommended: self.is_recommended,
+            probes: self.probes.clone(),
         }
     }
 }
@@ -268,6 +272,13 @@ pub fn check_report(report: &AgentReport) -> Result<(), Rejection> {
     check_value("region", &report.region)?;
     check_labels(&report.labels)?;
     check_interval(report.interval_ms)?;
+    if report.probes.len() > limits::PROBES_MAX {
+        return Err(rejection::too_many("probes", limits::PROBES_MAX));
+    }
+    for probe in &report.probes {
+        check_value("probe", &probe.name)?;
+        limits::check_text("detail", &probe.detail, limits::AGENT_PROBLEM_BYTES_MAX)?;
+    }
     limits::check_text("problem", &report.problem, limits::AGENT_PROBLEM_BYTES_MAX)
 }
 

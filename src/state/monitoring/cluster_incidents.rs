@@ -9,6 +9,7 @@ use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
+use crate::level::Feature;
 use crate::management::conditions;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
@@ -31,9 +32,10 @@ impl Fleet {
         let unmuted = unmuted.cloned().map(Attributes::unmuted);
         let due = self.monitoring.down_since(cluster);
         let planned_since = self.monitoring.maintenance.start_for(cluster, now);
+        let cause = self.monitoring.cause(cluster, now);
         self.modify(id, |cluster| {
             cluster.health.apply(new, now);
-            cluster.health.update_downtime(due, planned_since, now);
+            cluster.health.update_downtime(due, planned_since, now, &cause);
         });
 
         let facts = self.get(id).map(|cluster| self.monitoring.facts(id, cluster, old));
@@ -81,6 +83,7 @@ impl Monitoring {
             (new.overdue && !old.overdue, overdue),
             (new.restarting && !old.restarting, Kind::ClusterRestarting),
             (new.rejected && !old.rejected, Kind::ClusterSecretRejected),
+            (new.has_probe_warning && !old.has_probe_warning, Kind::ClusterProbeWarning),
             (
                 new.unprotected.is_some() && new.unprotected != old.unprotected,
                 Kind::ClusterUnprotected,
@@ -104,6 +107,11 @@ impl Monitoring {
             };
         }
 
+        if kind == FleetEventKind::ClusterProbeWarning {
+            let reason = cluster.probe_warning().unwrap_or(cluster.problem()).to_owned();
+            return FleetEvent { reason, ..event };
+        }
+
         let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
         if !is_unobserved && kind != event_kind(status) {
             return event;
@@ -112,10 +120,13 @@ impl Monitoring {
         let unreachable =
             self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
         let last_seen = cluster.last_seen().max(cluster.created_at);
+        let cause = self.cause(cluster, self.now());
+        let reason = if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() };
         FleetEvent {
             previous: old.name().to_owned(),
             current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
-            reason: cluster.problem().to_owned(),
+            reason: reason.to_owned(),
+            cause: cause.kind.into(),
             missed: self.silence_since(cluster, last_seen).missed(self.now()),
             duration_us: self.now().0.saturating_sub(last_seen.0),
             unreachable: unreachable.collect::<Vec<_>>().join(", "),
@@ -153,6 +164,8 @@ impl Monitoring {
             warning(health.restarting, Event::ClusterRestarting)
         } else if kind == IncidentKind::ClusterRejected {
             warning(health.rejected, Event::ClusterSecretRejected)
+        } else if kind == IncidentKind::ClusterProbeWarning {
+            warning(health.has_probe_warning, Event::ClusterProbeWarning)
         } else if kind == IncidentKind::ClusterUnprotected {
             health.unprotected().map(|_| (Event::ClusterUnprotected, loss))
         } else if health.status == Status::Lost {
@@ -289,6 +302,8 @@ fn ending_of(kind: IncidentKind) -> Ending {
         Ending { facts: &[], reason: "the cluster does not restart any more" }
     } else if kind == IncidentKind::ClusterRejected {
         Ending { facts: &[], reason: "no wrong secret arrives any more" }
+    } else if kind == IncidentKind::ClusterProbeWarning {
+        Ending { facts: &[], reason: "the agent no longer reports a warning" }
     } else if kind == IncidentKind::ClusterUnprotected {
         Ending { facts: &[], reason: "the cluster enforces all locks and policies again" }
     } else {

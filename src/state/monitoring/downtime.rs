@@ -7,6 +7,7 @@ use muster_log::Downtime;
 
 use crate::fleet::Fleet;
 use crate::limits;
+use crate::monitoring::causes::Cause;
 use crate::monitoring::health::ClusterHealth;
 use crate::monitoring::outages::Outage;
 use crate::monitoring::status::Status;
@@ -46,7 +47,13 @@ impl ClusterHealth {
 
     /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
     /// the first missing heartbeat, and `planned_since` the start of the maintenance.
-    pub(super) fn update_downtime(&mut self, due: LogTime, planned_since: LogTime, now: LogTime) {
+    pub(super) fn update_downtime(
+        &mut self,
+        due: LogTime,
+        planned_since: LogTime,
+        now: LogTime,
+        cause: &Cause,
+    ) {
         let is_down = self.status >= Status::Missing;
         let is_planned = self.in_maintenance;
         let is_unchanged = match self.current_downtime() {
@@ -69,12 +76,19 @@ impl ClusterHealth {
             return;
         }
 
+        let period = |start_us, end_us, is_planned| Downtime {
+            start_us,
+            end_us,
+            is_planned,
+            cause: cause.kind.into(),
+            problem: cause.problem.clone(),
+        };
         // The time before the start of the maintenance stays unplanned.
         if is_planned && start_us < planned_since.0 && planned_since <= now {
-            downtimes.push(Downtime { start_us, end_us: planned_since.0, is_planned: false });
+            downtimes.push(period(start_us, planned_since.0, false));
             start_us = planned_since.0;
         }
-        downtimes.push(Downtime { start_us, end_us: 0, is_planned });
+        downtimes.push(period(start_us, 0, is_planned));
     }
 }
 

@@ -48,6 +48,7 @@ pub struct Evaluation {
     pub overdue: bool,
     pub restarting: bool,
     pub rejected: bool,
+    pub has_probe_warning: bool,
     pub unprotected: Option<ConditionKind>,
     pub has_incidents: bool,
     /// The cluster has a downtime without an end.
@@ -61,7 +62,11 @@ pub struct Evaluation {
 impl Evaluation {
     /// Whether the cluster has a problem other than missing heartbeats.
     fn has_other_problem(&self) -> bool {
-        self.flapping || self.restarting || self.rejected || self.unprotected.is_some()
+        self.flapping
+            || self.restarting
+            || self.rejected
+            || self.has_probe_warning
+            || self.unprotected.is_some()
     }
 }
 
@@ -143,6 +148,7 @@ impl Monitoring {
             && (cluster.health.overdue || next.has_come(self.overdue_at(cluster), now));
         new.restarting = self.restarts_until(cluster).is_some_and(|end| !next.has_come(end, now));
         new.rejected = self.rejected_until(cluster).is_some_and(|end| !next.has_come(end, now));
+        new.has_probe_warning = cluster.needs_probe_warning();
         new.unprotected = self.evaluate_protection(cluster, new.status, now, next);
     }
 

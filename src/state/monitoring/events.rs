@@ -124,6 +124,7 @@ impl EventLog {
 /// Whether the subject of this kind of events is a cluster.
 pub fn is_about_cluster(kind: FleetEventKind) -> bool {
     (FleetEventKind::ClusterRegistered..FleetEventKind::MaintenanceStarted).contains(&kind)
+        || kind == FleetEventKind::ClusterProbeWarning
 }
 
 /// The ID of the cluster that an event is about.

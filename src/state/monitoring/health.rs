@@ -36,6 +36,8 @@ pub struct ClusterHealth {
     pub restarting: bool,
     /// A heartbeat with a wrong secret has arrived recently.
     pub rejected: bool,
+    /// A probe of the agent has a warning, such as for a certificate that expires soon.
+    pub has_probe_warning: bool,
     /// The cluster has an open incident.
     pub has_incidents: bool,
     /// Number of last gaps from which the interval can be learned.
@@ -194,6 +196,7 @@ impl ClusterHealth {
             overdue: self.overdue,
             restarting: self.restarting,
             rejected: self.rejected,
+            has_probe_warning: self.has_probe_warning,
             has_incidents: self.has_incidents,
             unprotected: self.unprotected(),
             is_down: self.current_downtime().is_some(),
@@ -213,6 +216,7 @@ impl ClusterHealth {
         self.overdue = evaluation.overdue;
         self.restarting = evaluation.restarting;
         self.rejected = evaluation.rejected;
+        self.has_probe_warning = evaluation.has_probe_warning;
         self.has_incidents = evaluation.has_incidents;
         self.notified |= evaluation.alerted && evaluation.status >= Status::Missing;
     }
@@ -318,6 +322,7 @@ impl ClusterHealth {
             overdue: record.overdue,
             restarting: record.restarting,
             rejected: record.rejected,
+            has_probe_warning: record.has_probe_warning,
             has_incidents: record.has_incidents,
             regular_gaps: u8::try_from(record.regular_gaps).unwrap_or(0).min(8),
             learned_ms: record.learned_ms,
@@ -347,6 +352,7 @@ impl ClusterHealth {
             overdue: self.overdue,
             restarting: self.restarting,
             rejected: self.rejected,
+            has_probe_warning: self.has_probe_warning,
             has_incidents: self.has_incidents,
             downtimes: irregular.downtimes.periods,
             maintenance_ended_us: irregular.maintenance_silence.to_proto(),

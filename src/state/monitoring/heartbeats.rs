@@ -12,6 +12,7 @@ use muster_log::{AgentReport, Beat, FleetEvent, FleetEventKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
 use crate::monitoring::attributes::Report;
+use crate::monitoring::causes::Cause;
 use crate::monitoring::counts::CountedBy;
 use crate::monitoring::health::GapKind;
 use crate::monitoring::sentences::UNOBSERVED;
@@ -91,6 +92,7 @@ impl Monitoring {
         }
         report.interval_ms = 0;
         report.problem = String::new();
+        report.probes.clear();
         Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() })
     }
 
@@ -186,6 +188,7 @@ impl Monitoring {
         let has_changed = before != cluster.counted_by()
             || was_overdue != cluster.health.overdue
             || availability_changed
+            || cluster.needs_probe_warning() != cluster.health.has_probe_warning
             || old_interval != self.interval(cluster)
             || version_changed
             || auth_changed;
@@ -237,7 +240,7 @@ impl Monitoring {
         health.notified = false;
         health.overdue = false;
         if self.has_incidents {
-            health.update_downtime(now, now, now);
+            health.update_downtime(now, now, now, &Cause::default());
         }
     }
 }

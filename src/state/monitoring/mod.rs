@@ -7,6 +7,7 @@
 //! [`EvaluateFleet`]: muster_log::EvaluateFleet
 
 pub mod attributes;
+mod causes;
 pub mod changes;
 mod cluster_incidents;
 mod commands;

@@ -135,8 +135,13 @@ impl Monitoring {
 
         // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
         let settled = LogTime(cluster.health.since.0.saturating_add(protection.period_us));
+        // A login that cannot start fails both a probe and the condition `client`.
+        let fails_in_outages = |kind: ConditionKind| {
+            kind <= ConditionKind::Pachd
+                || (kind == ConditionKind::Client && self.has(Feature::Probes))
+        };
         let can_be_cause = |kind: &ConditionKind| {
-            *kind > ConditionKind::Pachd
+            !fails_in_outages(*kind)
                 || current == Some(*kind)
                 || (status < Status::Late && next.has_come(settled, now))
         };

@@ -1,6 +1,6 @@
 //! Sentences about events and states, for people.
 
-use muster_log::{FleetEvent, FleetEventKind as Kind};
+use muster_log::{Downtime, DowntimeCause, FleetEvent, FleetEventKind as Kind};
 
 use crate::fleet::Cluster;
 use crate::monitoring::Monitoring;
@@ -26,9 +26,12 @@ pub fn event_sentence(event: &FleetEvent) -> String {
     let are = if *count > 1 { "are" } else { "is" };
     let duration = format_seconds(event.duration_us / 1_000_000);
     let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    let silent = silent_sender_note(event.cause());
     let hint = match event.unreachable.as_str() {
-        "" => String::new(),
-        names => format!("; it may use only the address of an unreachable replica ({names})"),
+        "" => silent.to_owned(),
+        names => {
+            format!("{silent}; it may use only the address of an unreachable replica ({names})")
+        }
     };
 
     match event.kind() {
@@ -77,6 +80,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             format!("a heartbeat for {clusters} had a wrong secret")
         }
         Kind::ClusterUnprotected => format!("{clusters} is unprotected{because}"),
+        Kind::ClusterProbeWarning => format!("{clusters} has a warning{because}"),
         Kind::ClusterUpdated => format!("{clusters} updated{because}"),
         Kind::ClusterDeleted => format!("{clusters} deleted"),
         Kind::UnknownClusterHeartbeat => {
@@ -187,6 +191,28 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::IncidentResolved => {
             let ends = if current.is_empty() { "is resolved" } else { "ends without a recovery" };
             format!("incident {incident} ({}) {ends} after {duration}{because}", topic(event))
+        }
+    }
+}
+
+/// Follows the statement that heartbeats are missing.
+pub fn silent_sender_note(cause: DowntimeCause) -> &'static str {
+    match cause {
+        DowntimeCause::ManagingAgentSilent => {
+            "; its agent is silent, so locks and policies do not arrive"
+        }
+        DowntimeCause::AgentSilent => "; its agent is silent",
+        DowntimeCause::Unspecified | DowntimeCause::Problem | DowntimeCause::PachdSilent => "",
+    }
+}
+
+/// Empty if the cause was not recorded.
+pub fn downtime_cause(downtime: &Downtime) -> &str {
+    match downtime.cause() {
+        DowntimeCause::Unspecified | DowntimeCause::Problem => &downtime.problem,
+        DowntimeCause::PachdSilent => "pachd sent no heartbeats",
+        DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => {
+            "the agent sent no heartbeats, so it is unknown whether pachd worked"
         }
     }
 }

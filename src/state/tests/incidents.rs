@@ -399,3 +399,34 @@ fn reports_of_replicas_open_and_resolve_incidents() {
         assert_eq!(replica.state.incidents().open().count(), open, "{line}");
     }
 }
+
+/// A cluster whose agent sends one heartbeat a minute, with these words.
+fn with_agent(reports: &[&str], minutes: u64) -> ScriptReplica {
+    let mut script = "1 add a x secret=s".to_owned();
+    for (minute, report) in (1..).zip(reports) {
+        write!(script, "\n{minute} heartbeat a/s every=60 {report}").unwrap();
+    }
+    monitored(&script, minutes)
+}
+
+#[test]
+fn one_failed_probe_opens_no_incident() {
+    assert_eq!(timelines(&with_agent(&["", "problem=etcd", "", ""], 4)), [""; 0]);
+}
+
+#[test]
+fn the_warning_of_a_probe_stays_open_during_an_outage() {
+    let replica =
+        with_agent(&["", "warning=expiry", "problem=expired", "warning=expiry", "", ""], 6);
+    assert_eq!(timelines(&replica), ["a Warning: 2 ClusterProbeWarning, 5 IncidentResolved"]);
+}
+
+#[test]
+fn the_last_problem_of_a_silent_agent_is_not_reported_as_current() {
+    let replica =
+        with_agent(&["", "problem=etcd", "problem=etcd", "problem=etcd", "problem=etcd"], 20);
+    let updates = &replica.state.incidents().get(1).unwrap().updates;
+    let sentences: Vec<String> = updates.iter().map(|it| event_sentence(it.event())).collect();
+    assert!(sentences[0].ends_with("the agent runs, but reports: etcd"), "{sentences:?}");
+    assert!(sentences[1].ends_with("its agent is silent"), "{sentences:?}");
+}

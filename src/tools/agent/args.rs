@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_agent::{
-    AgentCredentials, AgentRegistration, LicenseServerToken, Pachd, RecordError, ServerTrust,
+    AgentCredentials, AgentRegistration, LicenseServerToken, Pachd, Probe, ProbeSettings,
+    RecordError, ServerTrust,
 };
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial::TrustedCertificates;
@@ -107,10 +108,13 @@ pub(crate) struct AgentArgs {
         requires = "enrollment_token_file"
     )]
     root_token_file: Option<PathBuf>,
-    /// Where users reach the enrolled cluster: `https://HOST` of Pachyderm's proxy, or
-    /// `grpc[s]://HOST:PORT` of pachd.
-    #[arg(long, env = "MUSTER_AGENT_URL", value_name = "URL", requires = "enrollment_token_file")]
+    /// Where users reach the cluster: `https://HOST` of Pachyderm's proxy, or
+    /// `grpc[s]://HOST:PORT` of pachd. The agent checks the certificate there.
+    #[arg(long, env = "MUSTER_AGENT_URL", value_name = "URL", requires = "cluster")]
     url: Option<ClusterUrl>,
+    /// Turn off a probe of the cluster: `login`, `storage` or `url`. Can be repeated.
+    #[arg(long, env = "MUSTER_AGENT_DISABLE_PROBE", value_name = "PROBE", value_delimiter = ',')]
+    disable_probe: Vec<Probe>,
     /// Redirect URI of the cluster's login. Default: `/authorization-code/callback` at the proxy, or on
     /// port 30657 of pachd.
     #[arg(long, env = "MUSTER_AGENT_REDIRECT", value_name = "URI", value_parser = redirect_uri, requires = "enrollment_token_file")]
@@ -248,6 +252,11 @@ impl AgentArgs {
             _ => None,
         };
 
+        let url = match &self.url {
+            Some(url) => Some(url.address.clone()),
+            None => registration.as_ref().and_then(|it| it.user_address.parse().ok()),
+        };
+
         Ok(muster_agent::AgentOptions {
             listen: self.listen,
             tls,
@@ -256,6 +265,7 @@ impl AgentArgs {
             version: self.report_version.clone(),
             attributes,
             pachd,
+            probes: ProbeSettings { disabled: self.disable_probe.clone(), url },
             deployment_id: self.deployment_id.clone(),
             trust,
             registration,

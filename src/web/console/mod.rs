@@ -33,8 +33,8 @@ use self::pages::management::{
     policy_actions, review, user_access, users,
 };
 use self::pages::{
-    access, audit, backups, checklist, cluster, cluster_actions, clusters, events, identity,
-    incidents, license, maintenance, notifications, overview, replicas,
+    access, audit, availability_report, backups, checklist, cluster, cluster_actions, clusters,
+    events, identity, incidents, license, maintenance, notifications, overview, replicas,
 };
 pub(super) use self::sign_in::continue_login;
 use self::visit::Visit;
@@ -84,6 +84,8 @@ static ROUTES: &[Route] = routes! {
     Page "/" => overview::page,
     Page "/clusters" => clusters::page,
     Page "/clusters.csv" => clusters::export,
+    Page "/clusters/report" => availability_report::page,
+    Page "/clusters/report.csv" => availability_report::export,
     Page "/cluster" => cluster::page,
     Form "/cluster/edit" => cluster_actions::edit,
     Form "/cluster/mute" => cluster_actions::mute,

@@ -14,6 +14,7 @@ mod new_ca;
 mod plans;
 mod plans_after_restore;
 mod policies;
+mod probes;
 mod review;
 mod review_benchmark;
 mod rollback;

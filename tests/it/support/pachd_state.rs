@@ -235,7 +235,13 @@ impl PachdState {
                 Ok(Bytes::new())
             }
             "pfs_v2.API/ListProject" | "pfs_v2.API/ListRepo" => Ok(self.list(path)),
-            "pps_v2.API/ActivateAuth" => Ok(Bytes::new()),
+            "pps_v2.API/ActivateAuth" | "pfs_v2.API/CreateFileSet" => Ok(Bytes::new()),
+            "auth_v2.API/GetOIDCLogin" => {
+                if self.config.issuer.is_empty() {
+                    return Err(Status::unknown("OIDC ID provider configuration not found"));
+                }
+                Ok(Bytes::new())
+            }
             _ => self.call_auth(path, token, body),
         }
     }

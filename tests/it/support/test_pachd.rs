@@ -20,6 +20,8 @@ pub(crate) enum Fault {
     After,
     /// All requests are lost until [`TestPachd::repair`].
     Always,
+    /// All requests get this error until [`TestPachd::repair`].
+    Error(&'static str),
 }
 
 #[derive(Default)]
@@ -102,10 +104,13 @@ impl Shared {
             let mut faults = self.faults.lock().unwrap();
             let found = faults.iter().position(|(method, _)| *method == request.path);
             found.map(|at| match faults[at].1 {
-                Fault::Always => Fault::Always,
+                lasting @ (Fault::Always | Fault::Error(_)) => lasting,
                 Fault::Before | Fault::After => faults.remove(at).1,
             })
         };
+        if let Some(Fault::Error(text)) = fault {
+            return Err(Status::unknown(text));
+        }
         let lost = || Status::unavailable("the connection to pachd was interrupted");
         if matches!(fault, Some(Fault::Before | Fault::Always)) {
             return Err(lost());

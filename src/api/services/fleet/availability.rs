@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use muster_proto::v1::Availability;
+use muster_proto::v1::{Availability, ClusterDowntime};
 use muster_state::LogTime;
 use muster_state::monitoring::downtime::Downtimes;
+use muster_state::monitoring::sentences::downtime_cause;
 
 /// `None` if nothing is known about the period, which must not end in the future.
 pub(super) fn availability(
@@ -52,6 +53,27 @@ pub(super) fn availability(
     })
 }
 
+/// The downtimes that overlap the period, with their real start and end.
+pub(super) fn downtimes_in(
+    downtimes: Option<&Downtimes>,
+    period: &Range<LogTime>,
+) -> Vec<ClusterDowntime> {
+    let mut found = Vec::new();
+    for downtime in downtimes.iter().flat_map(|it| &it.periods) {
+        let start = LogTime(downtime.start_us);
+        let end = LogTime(downtime.end_us);
+        if start < period.end && (end == LogTime::NEVER || end > period.start) {
+            found.push(ClusterDowntime {
+                start: start.to_proto(),
+                end: end.to_proto(),
+                planned: downtime.is_planned,
+                cause: downtime_cause(downtime).to_owned(),
+            });
+        }
+    }
+    found
+}
+
 #[cfg(test)]
 mod tests {
     use muster_log::Downtime;
@@ -68,6 +90,7 @@ mod tests {
                 start_us: at(start).0,
                 end_us: at(end).0,
                 is_planned,
+                ..Downtime::default()
             },
         );
         let downtimes = Downtimes { periods: periods.to_vec(), known_since: at(known_since) };
@@ -85,8 +108,14 @@ mod tests {
 
     #[test]
     fn a_silence_around_a_maintenance_counts_once() {
-        let periods = [(10, 20, false), (20, 30, true), (30, 40, false), (50, 0, false)]
-            .map(|(start_us, end_us, is_planned)| Downtime { start_us, end_us, is_planned });
+        let periods = [(10, 20, false), (20, 30, true), (30, 40, false), (50, 0, false)].map(
+            |(start_us, end_us, is_planned)| Downtime {
+                start_us,
+                end_us,
+                is_planned,
+                ..Downtime::default()
+            },
+        );
         let downtimes = Downtimes { periods: periods.to_vec(), ..Downtimes::default() };
         for since in [1, 25] {
             let found = availability(Some(&downtimes), LogTime(1), &(LogTime(since)..LogTime(60)));

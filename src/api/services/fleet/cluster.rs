@@ -2,7 +2,7 @@
 
 use muster_proto::v1::{
     ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult,
-    IntervalSource,
+    IntervalSource, ProbeOutcome, ProbeResult,
 };
 use muster_state::fleet::Cluster;
 use muster_state::monitoring::evaluation::PRODUCTION;
@@ -81,7 +81,24 @@ pub(super) fn fleet_cluster(
         region_reported: cluster.is_region_reported(),
         reported_labels: cluster.reported_labels().cloned().collect(),
         urgency: urgency(state, cluster, now).into(),
+        probes: probes(state, cluster, now),
     }
+}
+
+fn probes(state: &State, cluster: &Cluster, now: LogTime) -> Vec<ProbeResult> {
+    let Some(report) = &cluster.report else { return Vec::new() };
+    let is_outdated = state.fleet().monitoring().is_silent(cluster, now);
+
+    let mut results = Vec::new();
+    for muster_log::ProbeResult { name, outcome, detail } in report.probes.iter().cloned() {
+        let mut result = ProbeResult { name, outcome, detail };
+        if is_outdated {
+            result.set_outcome(ProbeOutcome::NotChecked);
+            "the agent is silent".clone_into(&mut result.detail);
+        }
+        results.push(result);
+    }
+    results
 }
 
 /// The number of missed heartbeats that a state implies.
@@ -102,7 +119,8 @@ pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> Cluster
         || health.status == Health::Missing
         || health.flapping
         || health.restarting
-        || health.rejected;
+        || health.rejected
+        || health.has_probe_warning;
     let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
 
     if cluster.is_muted() {

@@ -9,7 +9,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::log_time;
-use super::availability::availability;
+use super::availability::{availability, downtimes_in};
 use super::cluster::state_message;
 use super::query::{MESSAGE_BYTES_TARGET, Query, page_size};
 use super::version::Version;
@@ -43,7 +43,10 @@ pub(super) fn page(
         && bytes < MESSAGE_BYTES_TARGET
         && let Some((id, cluster)) = matching.next()
     {
-        let message = cluster_report(state, id, cluster, &period);
+        let mut message = cluster_report(state, id, cluster, &period);
+        if request.with_downtimes {
+            message.downtimes = downtimes_in(cluster.health.downtimes(), &period);
+        }
         bytes += message.encoded_len();
         clusters.push(message);
     }
@@ -97,6 +100,7 @@ fn cluster_report(
         version: cluster.version().to_owned(),
         uses_license: own_id(state) != Some(id),
         availability: if cluster.last_heartbeat == LogTime::NEVER { None } else { availability },
+        downtimes: Vec::new(),
     }
 }
 

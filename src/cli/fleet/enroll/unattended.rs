@@ -32,7 +32,7 @@ const FORWARDED_CONSOLE: &str = "http://localhost:4000";
 /// Where users reach a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterUrl {
-    address: Address,
+    pub address: Address,
     /// The URL of Pachyderm's proxy; none if users reach pachd itself.
     proxy: Option<String>,
 }

@@ -108,10 +108,19 @@ impl ScriptLine<'_> {
         })
     }
 
-    /// `region=R every=SECONDS problem=P`, as from an agent.
+    /// `region=R every=SECONDS problem=P warning=W`, as from an agent.
     pub(super) fn agent_report(&self) -> Option<AgentReport> {
         let interval = self.number("every")?;
+        let mut probes = Vec::new();
+        if !self.text("warning").is_empty() {
+            probes.push(muster_log::ProbeResult {
+                name: "url".to_owned(),
+                outcome: muster_types::v1::ProbeOutcome::Warning.into(),
+                detail: self.text("warning"),
+            });
+        }
         Some(AgentReport {
+            probes,
             region: self.text("region"),
             interval_ms: interval * 1000,
             problem: self.text("problem"),

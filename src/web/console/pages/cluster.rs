@@ -2,22 +2,29 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, FleetIncident,
-    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ReportRequest,
+    Availability, ClusterDowntime, ClusterState, DescribeRequest, DescribeResponse, FleetCluster,
+    FleetIncident, HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow,
+    ProbeOutcome, ProbeResult, ReportRequest,
 };
-use muster_views::fleet::{assigned_labels, flags, interval_text, marked_region, reported_labels};
+use muster_views::fleet::{
+    NO_PROBES, assigned_labels, flags, interval_text, marked_region, probe_outcome_name,
+    reported_labels,
+};
 use tonic::Status;
 
+use super::availability_bar::{
+    AvailabilityBar, LEGEND, Legend, cause_text, duration_text, percent_text,
+};
 use super::events::EventList;
 use super::incidents::{IncidentList, next_step};
 use super::management::cluster::{ManagementCard, drift};
 use super::own_registration::is_own;
-use super::section::Section;
+use super::section::{Cell, Row, Section, column};
 use super::verdict::{Verdict, worst_open};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
-use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence, span};
+use crate::console::text::{Badge, Time, Tone, count, count_of, or_dash, sentence, span};
 use crate::console::visit::{Visit, url};
 use crate::console::{Outcome, wording};
 
@@ -46,12 +53,15 @@ struct Cluster<'a> {
     labels: Vec<String>,
     reported_labels: Vec<String>,
     management: Option<ManagementCard>,
+    bar: AvailabilityBar,
+    bar_legend: Legend,
+    downtimes: Option<Section>,
+    probes: Section,
     drift: Option<Section>,
     incidents: IncidentList,
     events: EventList,
 }
 
-/// Whether it is the registration of Muster itself.
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let id = visit.get("id");
     let incidents = ListIncidentsRequest {
@@ -60,8 +70,12 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         limit: INCIDENTS,
         ..Default::default()
     };
-    let report =
-        ReportRequest { id_prefix: id.to_owned(), page_size: 1, ..ReportRequest::default() };
+    let report = ReportRequest {
+        id_prefix: id.to_owned(),
+        page_size: 1,
+        with_downtimes: true,
+        ..ReportRequest::default()
+    };
     let (described, incidents, report) =
         futures::join!(describe(visit), async { visit.incident().list(incidents).await }, async {
             visit.fleet().report(report).await
@@ -69,15 +83,14 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let described = described?;
     let incidents = incidents?.into_inner().incidents;
     let cluster = present(described.cluster)?;
-    let report = report.ok().and_then(|report| report.into_inner().clusters.pop());
-    let availability =
-        report.filter(|report| report.id == id).and_then(|report| report.availability);
+    let report = report.map(tonic::Response::into_inner).unwrap_or_default();
+    let history = report.clusters.iter().find(|it| it.id == id).cloned().unwrap_or_default();
     let results = RESULTS.map(|(result, badge)| {
         (badge, described.heartbeats.iter().filter(|record| record.result() == result).count())
     });
 
     let worst = worst_open(incidents.iter());
-    let mut availability = available(availability.as_ref());
+    let mut availability = available(history.availability.as_ref());
     if worst.is_some() {
         availability.tone = availability.tone.max(Tone::Idle);
     }
@@ -99,6 +112,10 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         labels: assigned_labels(&cluster),
         reported_labels: reported_labels(&cluster),
         management: ManagementCard::of(visit, &cluster),
+        bar: AvailabilityBar::new(&history, &report),
+        bar_legend: LEGEND,
+        downtimes: downtimes(&history.downtimes),
+        probes: probes(&cluster.probes),
         drift: drift(visit, &cluster),
         incidents: IncidentList::new(visit, &incidents),
         events: EventList::new(visit, &described.events).without_links(),
@@ -108,6 +125,54 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 pub(super) async fn describe(visit: &Visit) -> Result<DescribeResponse, Status> {
     let request = DescribeRequest { id: visit.get("id").to_owned() };
     Ok(visit.fleet().describe(request).await?.into_inner())
+}
+
+fn downtimes(downtimes: &[ClusterDowntime]) -> Option<Section> {
+    if downtimes.is_empty() {
+        return None;
+    }
+    let row = |downtime: &ClusterDowntime| {
+        let badge = if downtime.planned {
+            Badge::new(Tone::Info, "Maintenance")
+        } else {
+            Badge::new(Tone::Bad, "Down")
+        };
+        Row {
+            name: Time::minute(downtime.start).text().to_owned(),
+            cells: vec![
+                Cell::Text(duration_text(downtime)),
+                Cell::State(badge, cause_text(downtime).to_owned()),
+            ],
+        }
+    };
+    Some(Section {
+        title: "Outages",
+        columns: vec![column("Start"), column("Duration"), column("Cause")],
+        rows: downtimes.iter().rev().map(row).collect(),
+        summary: format!("{} in the last 30 days", count_of(downtimes, "outage")),
+        ..Section::default()
+    })
+}
+
+fn probes(probes: &[ProbeResult]) -> Section {
+    let row = |probe: &ProbeResult| {
+        let tone = match probe.outcome() {
+            ProbeOutcome::NotChecked => Tone::Idle,
+            ProbeOutcome::Passed => Tone::Good,
+            ProbeOutcome::Warning => Tone::Warn,
+            ProbeOutcome::Failed => Tone::Bad,
+        };
+        let badge = Badge::new(tone, probe_outcome_name(probe.outcome()));
+        Row { name: probe.name.clone(), cells: vec![Cell::State(badge, probe.detail.clone())] }
+    };
+    Section {
+        title: "Probes",
+        columns: vec![column("Probe"), column("Result")],
+        rows: probes.iter().map(row).collect(),
+        empty: sentence(NO_PROBES),
+        summary: "The agent runs these before each heartbeat.".to_owned(),
+        ..Section::default()
+    }
 }
 
 const RESULTS: [(HeartbeatResult, Badge); 4] = [
@@ -167,7 +232,11 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
     let when = visit.relative(cluster.next_state_at);
     let exact = Time::exact(cluster.next_state_at);
     let headline = format!("{state} {}", when.text());
-    let detail = format!("If no heartbeat arrives by {}.", exact.text());
+    let detail = if cluster.agent_problem.is_empty() {
+        format!("If no heartbeat arrives by {}.", exact.text())
+    } else {
+        format!("If the problem persists until {}.", exact.text())
+    };
     Verdict { subject, url, tone: Tone::Idle, headline, detail }
 }
 
@@ -189,7 +258,7 @@ fn available(availability: Option<&Availability>) -> Verdict {
             format!("Down for {down} in {} since {since}.", count(times.into(), "outage")),
         ),
     };
-    let headline = format!("{}.{:02} %", ppm / 10_000, ppm % 10_000 / 100);
+    let headline = percent_text(ppm);
     Verdict { subject, url, tone, headline, detail }
 }
 
@@ -199,7 +268,7 @@ fn remarks(visit: &Visit, cluster: &FleetCluster) -> Vec<String> {
         let (until, reason) = match flag {
             "in maintenance" => (cluster.maintenance_until, &cluster.maintenance_reason),
             "muted" => (cluster.muted_until, &cluster.mute_reason),
-            "no incident" => return None,
+            "no incident" | "probe warning" => return None,
             _ => return Some(sentence(flag)),
         };
         let end = until.map(|_| format!(" That ends {}.", visit.relative(until).text()));

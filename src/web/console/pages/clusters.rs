@@ -1,13 +1,16 @@
 //! The list of clusters, the most severe first. Its filter is in the URL.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use futures::{StreamExt as _, stream};
 use muster_proto::v1::{
-    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
+    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse, ReportRequest,
 };
 use muster_views::fleet::{STATES, csv_header, csv_rows, flags, state_name};
 use tonic::{Code, Status};
 
+use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
 use super::first_steps::FirstSteps;
 use super::own_registration::{self, is_own};
 use super::{Choice, PAGE_SIZE, Tab, choices};
@@ -36,6 +39,8 @@ struct Clusters<'a> {
     first_url: Option<String>,
     next_url: Option<String>,
     export_url: String,
+    report_url: String,
+    legend: Legend,
 }
 
 struct Row {
@@ -48,6 +53,7 @@ struct Row {
     tier: String,
     version: String,
     last_heartbeat: Time,
+    availability: AvailabilityBar,
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
@@ -67,12 +73,17 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     own_registration::subtract(visit, &mut list.total, &mut list.counts).await;
     list.clusters.retain(|cluster| !is_own(cluster));
 
+    let mut bars = availability_bars(visit, &list.clusters).await?;
+    let row = |cluster: &FleetCluster| {
+        Row::new(visit, cluster, bars.remove(&cluster.id).unwrap_or_default())
+    };
+
     let tabs = tabs(visit, &filter, &list);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
     let shown = count_of(&list.clusters, "cluster");
     let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
     Ok(visit.show(&Clusters {
-        frame: visit.frame("Clusters", command(visit)),
+        frame: visit.frame("Clusters", with_filter(muster("fleet list"), visit)),
         summary: match (matching, visit.get("after").is_empty()) {
             (Some(tab), _) => format!("{shown} of {}", tab.count),
             (None, true) if list.next_page_token.is_empty() => shown,
@@ -82,7 +93,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         tabs,
         regions: choices(list.counts.iter().map(|part| part.region.clone()), visit.get("region")),
         tiers: choices(list.counts.iter().map(|part| part.tier.clone()), visit.get("tier")),
-        rows: list.clusters.iter().map(|cluster| Row::new(visit, cluster)).collect(),
+        rows: list.clusters.iter().map(row).collect(),
         is_fleet_empty: list.total == 0 && error.is_empty(),
         first_steps: FirstSteps::of(visit),
         is_filtered: filter != ClusterFilter::default(),
@@ -90,7 +101,31 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
         next_url: (!list.next_page_token.is_empty()).then(|| page_url(&list.next_page_token)),
         export_url: visit.url_with("/console/clusters.csv", &[("after", "")]),
+        report_url: visit.url_with("/console/clusters/report", &[("after", "")]),
+        legend: LEGEND,
     }))
+}
+
+async fn availability_bars(
+    visit: &Visit,
+    clusters: &[FleetCluster],
+) -> Result<BTreeMap<String, AvailabilityBar>, Status> {
+    // A filter without IDs would select all clusters.
+    if clusters.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let ids = clusters.iter().map(|cluster| cluster.id.clone()).collect();
+    let request = ReportRequest {
+        filter: Some(ClusterFilter { ids, ..ClusterFilter::default() }),
+        with_downtimes: true,
+        ..ReportRequest::default()
+    };
+    let report = visit.fleet().report(request).await?.into_inner();
+    Ok(report
+        .clusters
+        .iter()
+        .map(|it| (it.id.clone(), AvailabilityBar::new(it, &report)))
+        .collect())
 }
 
 /// The file is ordered by ID, so that a cluster whose state changes meanwhile is listed once.
@@ -120,7 +155,7 @@ fn request(filter: ClusterFilter) -> ListRequest {
     }
 }
 
-fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
+pub(super) fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
     let states = visit.get("state").split(',').filter(|name| !name.is_empty()).map(|name| {
         let state = STATES.into_iter().find(|state| state_name(*state).eq_ignore_ascii_case(name));
         state
@@ -138,8 +173,8 @@ fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
     })
 }
 
-fn command(visit: &Visit) -> Command {
-    muster("fleet list")
+pub(super) fn with_filter(command: Command, visit: &Visit) -> Command {
+    command
         .flag("--state", &visit.get("state").to_lowercase())
         .flag("--region", &visit.all("region").join(","))
         .flag("--tier", &visit.all("tier").join(","))
@@ -175,7 +210,7 @@ fn tabs(visit: &Visit, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> 
 }
 
 impl Row {
-    fn new(visit: &Visit, cluster: &FleetCluster) -> Row {
+    fn new(visit: &Visit, cluster: &FleetCluster, availability: AvailabilityBar) -> Row {
         let has_problem =
             cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
         Row {
@@ -191,6 +226,7 @@ impl Row {
             tier: or_dash(&cluster.tier),
             version: or_dash(&cluster.version),
             last_heartbeat: visit.relative(cluster.last_heartbeat),
+            availability,
         }
     }
 }

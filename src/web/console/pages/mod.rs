@@ -2,6 +2,8 @@
 
 pub(super) mod access;
 pub(super) mod audit;
+mod availability_bar;
+pub(super) mod availability_report;
 pub(super) mod backups;
 pub(super) mod checklist;
 pub(super) mod cluster;

@@ -1,0 +1,129 @@
+//! Probes try what the users of a cluster do. pachd's own health check passes without etcd, without
+//! the object store, and with a read-only database.
+//!
+//! The probes run before each heartbeat, on its connection to pachd. Locks and policies use another
+//! connection, and never wait for them.
+
+mod requests;
+mod url;
+
+use std::str::FromStr;
+
+use muster_base::net::address::Address;
+use muster_types::v1::{ProbeOutcome, ProbeResult};
+use tokio::sync::Mutex;
+
+pub(crate) use self::requests::PachdSession;
+use self::url::UrlProbe;
+use crate::pachd::{PROBLEM_BYTES_MAX, limit_text};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    Login,
+    Storage,
+    Url,
+}
+
+impl Probe {
+    const ALL: [Probe; 3] = [Probe::Login, Probe::Storage, Probe::Url];
+
+    fn name(self) -> &'static str {
+        match self {
+            Probe::Login => "login",
+            Probe::Storage => "storage",
+            Probe::Url => "url",
+        }
+    }
+}
+
+impl FromStr for Probe {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Probe, Self::Err> {
+        let named = Probe::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(text.trim()));
+        named.ok_or("must be login, storage or url")
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ProbeSettings {
+    pub disabled: Vec<Probe>,
+    /// Where users reach the cluster.
+    pub url: Option<Address>,
+}
+
+/// A [`ProbeOutcome`] with its reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Finding {
+    Passed,
+    NotChecked(String),
+    Warning(String),
+    Failed(String),
+}
+
+impl Finding {
+    fn not_checked(reason: &str) -> Finding {
+        Finding::NotChecked(reason.to_owned())
+    }
+
+    fn result_of(&self, probe: Probe) -> ProbeResult {
+        let (outcome, detail) = match self {
+            Finding::Passed => (ProbeOutcome::Passed, ""),
+            Finding::NotChecked(reason) => (ProbeOutcome::NotChecked, reason.as_str()),
+            Finding::Warning(reason) => (ProbeOutcome::Warning, reason.as_str()),
+            Finding::Failed(reason) => (ProbeOutcome::Failed, reason.as_str()),
+        };
+        ProbeResult {
+            name: probe.name().to_owned(),
+            outcome: outcome.into(),
+            detail: limit_text(detail, PROBLEM_BYTES_MAX),
+        }
+    }
+}
+
+const TURNED_OFF: &str = "it is turned off";
+
+#[derive(Debug)]
+pub(crate) struct Probes {
+    disabled: Vec<Probe>,
+    url: Option<Mutex<UrlProbe>>,
+}
+
+impl Probes {
+    pub(crate) fn new(settings: ProbeSettings) -> Probes {
+        Probes { disabled: settings.disabled, url: settings.url.map(UrlProbe::new).map(Mutex::new) }
+    }
+
+    /// `now` is in seconds since the Unix epoch.
+    pub(crate) async fn run(&self, pachd: &PachdSession, now: i64) -> Vec<ProbeResult> {
+        let url = async {
+            match &self.url {
+                Some(probe) => probe.lock().await.run(now).await,
+                None => Finding::not_checked("the agent has no --url"),
+            }
+        };
+        let (login, storage, url) = tokio::join!(
+            self.if_enabled(Probe::Login, pachd.start_login()),
+            self.if_enabled(Probe::Storage, pachd.write_file(now)),
+            self.if_enabled(Probe::Url, url),
+        );
+        vec![login, storage, url]
+    }
+
+    async fn if_enabled(&self, probe: Probe, run: impl Future<Output = Finding>) -> ProbeResult {
+        if self.disabled.contains(&probe) {
+            return Finding::not_checked(TURNED_OFF).result_of(probe);
+        }
+        run.await.result_of(probe)
+    }
+
+    /// The results while pachd itself has a problem.
+    pub(crate) fn skipped(&self) -> Vec<ProbeResult> {
+        let result = |probe| {
+            let reason =
+                if self.disabled.contains(&probe) { TURNED_OFF } else { "pachd is not available" };
+            Finding::not_checked(reason).result_of(probe)
+        };
+        Probe::ALL.map(result).to_vec()
+    }
+}

@@ -1,0 +1,66 @@
+//! What the heartbeats say about the cause of a cluster's state.
+
+use muster_log::DowntimeCause;
+use muster_types::v1::ProbeOutcome;
+
+use crate::fleet::Cluster;
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
+
+/// Why a cluster is LATE or worse.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cause {
+    pub(super) kind: DowntimeCause,
+    /// Empty unless the kind is [`DowntimeCause::Problem`].
+    pub(super) problem: String,
+}
+
+impl Monitoring {
+    /// Whether heartbeats have stopped, so that the last report of the agent is outdated.
+    pub fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
+        self.silence_since(cluster, cluster.last_heartbeat).status(now) >= Status::Late
+    }
+
+    pub(super) fn cause(&self, cluster: &Cluster, now: LogTime) -> Cause {
+        if !self.has(Feature::Probes) {
+            return Cause::default();
+        }
+
+        let is_reported = !cluster.problem().is_empty() && !self.is_silent(cluster, now);
+        if is_reported || cluster.health.is_locked_out() {
+            return Cause { kind: DowntimeCause::Problem, problem: cluster.problem().to_owned() };
+        }
+
+        // A report without an interval is left over from an agent that stopped while pachd continued.
+        let has_agent = cluster.report.as_ref().is_some_and(|report| report.interval_ms != 0);
+        let kind = if !has_agent {
+            DowntimeCause::PachdSilent
+        } else if cluster.health.protection().is_some() {
+            DowntimeCause::ManagingAgentSilent
+        } else {
+            DowntimeCause::AgentSilent
+        };
+        Cause { kind, problem: String::new() }
+    }
+}
+
+impl Cluster {
+    /// The detail of the first probe with a warning.
+    pub(super) fn probe_warning(&self) -> Option<&str> {
+        let mut probes = self.report.as_ref()?.probes.iter();
+        let warning = probes.find(|probe| probe.outcome == i32::from(ProbeOutcome::Warning))?;
+        Some(&warning.detail)
+    }
+
+    /// Whether the incident for a probe's warning should be open. An outage neither opens nor resolves
+    /// it, so that a certificate that finally expires does not look repaired.
+    pub(super) fn needs_probe_warning(&self) -> bool {
+        if self.problem().is_empty() {
+            self.probe_warning().is_some()
+        } else {
+            self.health.has_probe_warning
+        }
+    }
+}

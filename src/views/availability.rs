@@ -1,0 +1,85 @@
+//! The availability report: its periods, figures and CSV format.
+
+use std::ops::Range;
+
+use muster_proto::v1::{ClusterReport, ReportResponse};
+use muster_text::{csv, parse_time};
+use prost_types::{Duration, Timestamp};
+
+use crate::fleet::{rfc3339, state_name};
+
+/// The calendar month `2030-01` in UTC.
+pub fn parse_month(text: &str) -> Result<Range<Timestamp>, &'static str> {
+    let first_day = parse_time(&format!("{}-01T00:00:00Z", text.trim()));
+    let first_day = first_day.ok_or("must be a month such as 2030-01")?;
+    let days = i64::from(first_day.month().length(first_day.year()));
+    let start = first_day.unix_timestamp();
+    let end = start + days * 24 * 60 * 60;
+    Ok(Timestamp { seconds: start, nanos: 0 }..Timestamp { seconds: end, nanos: 0 })
+}
+
+pub fn milliseconds(duration: Option<Duration>) -> Option<u64> {
+    std::time::Duration::try_from(duration?).ok()?.as_millis().try_into().ok()
+}
+
+pub fn percent(up_ppm: u32) -> f64 {
+    f64::from(up_ppm) / 10_000.0
+}
+
+pub fn csv_header() -> String {
+    csv::line([
+        "id",
+        "state",
+        "region",
+        "tier",
+        "version",
+        "uses_license",
+        "since",
+        "until",
+        "availability_percent",
+        "downtime_ms",
+        "downtimes",
+        "planned_downtime_ms",
+    ])
+}
+
+pub fn csv_rows(report: &ReportResponse) -> String {
+    report.clusters.iter().map(|cluster| csv_row(cluster, report.until)).collect()
+}
+
+fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
+    let uses_license = cluster.uses_license.to_string();
+    let state = state_name(cluster.state());
+    let facts =
+        [&cluster.id, state, &cluster.region, &cluster.tier, &cluster.version, &uses_license];
+
+    let duration = |duration| milliseconds(duration).map(|it| it.to_string()).unwrap_or_default();
+    let figures = cluster.availability.map(|known| {
+        [
+            rfc3339(known.since),
+            rfc3339(until),
+            // `Debug` keeps the decimal point of `100.0`, as the JSON output does.
+            known.up_ppm.map(|ppm| format!("{:?}", percent(ppm))).unwrap_or_default(),
+            duration(known.downtime),
+            known.downtimes.to_string(),
+            duration(known.planned_downtime),
+        ]
+    });
+    let figures = figures.unwrap_or_default();
+    csv::line(facts.into_iter().chain(figures.iter().map(String::as_str)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_month_ends_where_the_next_one_starts() {
+        for (month, next) in [("2028-02", "2028-03"), ("2030-12", "2031-01")] {
+            assert_eq!(parse_month(month).unwrap().end, parse_month(next).unwrap().start);
+        }
+        for invalid in ["2030-13", "2030", "2030-01-05", "January"] {
+            parse_month(invalid).unwrap_err();
+        }
+    }
+}

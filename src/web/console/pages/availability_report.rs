@@ -1,0 +1,222 @@
+//! The availability of the clusters in a period. It accepts the filter of the cluster list.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use muster_proto::v1::{ClusterFilter, ClusterReport, ReportRequest, ReportResponse};
+use muster_views::availability::{csv_header, csv_rows};
+use muster_views::fleet::rfc3339;
+use prost_types::{Duration, Timestamp};
+use tonic::{Code, Status};
+
+use super::availability_bar::{AvailabilityBar, LEGEND, Legend, percent_text};
+use super::{Tab, clusters};
+use crate::console::command::muster;
+use crate::console::frame::Frame;
+use crate::console::text::{Time, cluster_url, count_of, or_dash, sentence, span};
+use crate::console::visit::Visit;
+use crate::console::{Outcome, download};
+
+const PATH: &str = "/console/clusters/report";
+const DAY_SECONDS: i64 = 24 * 60 * 60;
+/// A browser handles this many rows well. The CSV file has no limit.
+const CLUSTERS_MAX: usize = 2000;
+
+#[derive(Template)]
+#[template(path = "console/availability_report.html")]
+struct AvailabilityReport<'a> {
+    frame: Frame<'a>,
+    tabs: Vec<Tab>,
+    /// Why the period is invalid.
+    error: String,
+    since: Time,
+    until: Time,
+    is_filtered: bool,
+    is_incomplete: bool,
+    groups: Vec<Group>,
+    legend: Legend,
+    export_url: String,
+}
+
+struct Group {
+    title: String,
+    summary: String,
+    rows: Vec<Row>,
+}
+
+struct Row {
+    id: String,
+    url: String,
+    region: String,
+    bar: AvailabilityBar,
+    outages: u32,
+    downtime: String,
+    maintenance: String,
+}
+
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+    let (report, error) = match fetch(visit).await {
+        Ok(report) => (report, String::new()),
+        Err(status) if status.code() == Code::InvalidArgument => {
+            (ReportResponse::default(), sentence(status.message()))
+        }
+        Err(status) => return Err(status),
+    };
+
+    let asked = request(visit).unwrap_or_default();
+    let command = clusters::with_filter(muster("fleet report"), visit)
+        .flag("--since", &rfc3339(asked.since))
+        .flag("--until", &rfc3339(asked.until));
+    Ok(visit.show(&AvailabilityReport {
+        frame: visit.frame("Availability report", command).without_updates(),
+        tabs: periods(visit),
+        error,
+        since: Time::minute(report.since),
+        until: Time::minute(report.until),
+        is_filtered: asked.filter.unwrap_or_default() != ClusterFilter::default(),
+        is_incomplete: !report.next_page_token.is_empty(),
+        groups: groups(&report, visit.get("group") == "region"),
+        legend: LEGEND,
+        export_url: visit.url_with("/console/clusters/report.csv", &[]),
+    }))
+}
+
+pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
+    let rows = pages(visit, request(visit)?).map_ok(|page| csv_rows(&page));
+    download::csv("availability.csv", csv_header(), rows.fuse().boxed_local()).await
+}
+
+fn request(visit: &Visit) -> Result<ReportRequest, Status> {
+    let end_of = |day: Timestamp| Timestamp { seconds: day.seconds + DAY_SECONDS, nanos: 0 };
+    Ok(ReportRequest {
+        filter: Some(clusters::filter(visit)?),
+        since: parse_day(visit.get("from"))?,
+        until: parse_day(visit.get("to"))?.map(end_of),
+        ..ReportRequest::default()
+    })
+}
+
+/// The start of the day in UTC; `None` for an empty field.
+fn parse_day(text: &str) -> Result<Option<Timestamp>, Status> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match muster_text::parse_time(&format!("{text}T00:00:00Z")) {
+        Some(start) => Ok(Some(Timestamp { seconds: start.unix_timestamp(), nanos: 0 })),
+        None => Err(Status::invalid_argument("a day must be written like 2030-01-31")),
+    }
+}
+
+fn pages(
+    visit: &Visit,
+    first: ReportRequest,
+) -> impl Stream<Item = Result<ReportResponse, Status>> + use<> {
+    stream::try_unfold((visit.fleet(), Some(first)), |(mut fleet, request)| async move {
+        let Some(request) = request else { return Ok(None) };
+        let page = fleet.report(request.clone()).await?.into_inner();
+        let page_token = page.next_page_token.clone();
+        let next = if page_token.is_empty() {
+            None
+        } else {
+            Some(ReportRequest { page_token, until: page.until, ..request })
+        };
+        Ok(Some((page, (fleet, next))))
+    })
+}
+
+async fn fetch(visit: &Visit) -> Result<ReportResponse, Status> {
+    let first = ReportRequest { with_downtimes: true, page_size: 1000, ..request(visit)? };
+    let mut pages = pages(visit, first).boxed_local();
+    let mut report = pages.try_next().await?.unwrap_or_default();
+    while report.clusters.len() < CLUSTERS_MAX
+        && let Some(page) = pages.try_next().await?
+    {
+        report.clusters.extend(page.clusters);
+        report.next_page_token = page.next_page_token;
+    }
+    // The console does not show Muster's own registration as a cluster.
+    report.clusters.retain(|cluster| cluster.uses_license);
+    Ok(report)
+}
+
+/// Links to the usual periods.
+fn periods(visit: &Visit) -> Vec<Tab> {
+    let now = muster_text::parse_time(&rfc3339(visit.server.now().to_proto()));
+    let this_month = now.and_then(|now| now.date().replace_day(1).ok());
+    let end_of_last_month = this_month.and_then(time::Date::previous_day);
+    let last_month = end_of_last_month.and_then(|day| day.replace_day(1).ok());
+
+    let tab = |name, days: [Option<time::Date>; 2]| {
+        let [from, to] = days.map(|day| day.map(|day| day.to_string()).unwrap_or_default());
+        Tab {
+            name,
+            url: visit.url_with(PATH, &[("from", &from), ("to", &to)]),
+            count: String::new(),
+            is_current: visit.get("from") == from && visit.get("to") == to,
+        }
+    };
+    vec![
+        tab("Last 30 days", [None, None]),
+        tab("This month", [this_month, None]),
+        tab("Last month", [last_month, end_of_last_month]),
+    ]
+}
+
+fn groups(report: &ReportResponse, by_region: bool) -> Vec<Group> {
+    let mut members: BTreeMap<String, Vec<&ClusterReport>> = BTreeMap::new();
+    for cluster in &report.clusters {
+        let title = match cluster.region.as_str() {
+            _ if !by_region => "Clusters".to_owned(),
+            "" => "Without a region".to_owned(),
+            region => format!("Region {region}"),
+        };
+        members.entry(title).or_default().push(cluster);
+    }
+
+    let mut groups = Vec::new();
+    for (title, mut clusters) in members {
+        clusters.sort_by_key(|cluster| up_ppm(cluster).unwrap_or(u32::MAX));
+        let rows = clusters.iter().map(|cluster| Row::new(cluster, report)).collect();
+        groups.push(Group { title, summary: summary(&clusters), rows });
+    }
+    groups
+}
+
+fn up_ppm(cluster: &ClusterReport) -> Option<u32> {
+    cluster.availability?.up_ppm
+}
+
+fn summary(clusters: &[&ClusterReport]) -> String {
+    let mut sum: u64 = 0;
+    let mut measured = 0;
+    for ppm in clusters.iter().filter_map(|cluster| up_ppm(cluster)) {
+        sum += u64::from(ppm);
+        measured += 1;
+    }
+
+    let total = count_of(clusters, "cluster");
+    match sum.checked_div(measured).and_then(|mean| mean.try_into().ok()) {
+        Some(mean) => format!("{total}, {} available on average", percent_text(mean)),
+        None => format!("{total}, no data in this period"),
+    }
+}
+
+impl Row {
+    fn new(cluster: &ClusterReport, report: &ReportResponse) -> Row {
+        let known = cluster.availability.unwrap_or_default();
+        let duration = |duration: Option<Duration>| match duration.unwrap_or_default().seconds {
+            0 => or_dash(""),
+            seconds => span(seconds.unsigned_abs()),
+        };
+        Row {
+            id: cluster.id.clone(),
+            url: cluster_url(&cluster.id),
+            region: or_dash(&cluster.region),
+            bar: AvailabilityBar::new(cluster, report),
+            outages: known.downtimes,
+            downtime: duration(known.downtime),
+            maintenance: duration(known.planned_downtime),
+        }
+    }
+}
