@@ -132,6 +132,13 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          zone are expected to fail together.",
     ),
     single(
+        "node",
+        "NAME",
+        "",
+        "Machine or Kubernetes node of this replica, so that `muster status` can report voters that \
+         would fail together. Default: the host of its peer address, unless that is a loopback address.",
+    ),
+    single(
         "role",
         "voter|observer",
         "voter",

@@ -27,7 +27,7 @@ const CHECK_SILENT_CLUSTER: &str = "Check that pachd runs in the cluster and tha
 const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Check the component in \
     the problem that the agent reports. Runbook: \"A cluster is down\".";
 const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
-    pachd may still be serving users. Runbook: \"An agent is silent\".";
+    pachd may still be serving users. Runbooks: \"An agent is silent\" and \"A node is dead\".";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
 const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
     the connector, and set it with muster idp update-connector.";
@@ -54,8 +54,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
-    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
-    (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond."),
+    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails. If its node has failed, follow the runbook \"A node is dead\"."),
+    (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond. If their nodes have failed, follow the runbook \"A node is dead\"."),
     (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Apply the remedy that the problem names, then check muster replica list."),
     (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),

@@ -70,7 +70,17 @@ struct ReplicaFlags {
     expiries: Mutex<Vec<Expiry>>,
     api_watchdog: OnceLock<RuntimeWatchdog>,
     health: Findings,
+    node: OnceLock<Node>,
     supervisor: Supervisor,
+}
+
+/// The machine or Kubernetes node of a replica.
+#[derive(Clone, Debug, Default)]
+pub struct Node {
+    /// Empty if it is not configured.
+    pub name: String,
+    /// Whether the replica is a pod, which Kubernetes can move to another node.
+    pub is_pod: bool,
 }
 
 /// The expiry of a certificate or the license.
@@ -160,6 +170,7 @@ pub struct ReplicaInfo {
     pub election_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub api_port: u16,
+    pub node: Node,
 }
 
 /// The timeout for the leadership transfer at shutdown.
@@ -224,7 +235,13 @@ impl Replica {
             api_port: self.identity.api_port,
             expiries: self.certificate_expiries().into_iter().chain(license).collect(),
             members: status.members,
+            node: self.flags.node.get().cloned().unwrap_or_default(),
         }
+    }
+
+    /// Only the first call has an effect.
+    pub fn set_node(&self, node: Node) {
+        self.flags.node.get_or_init(|| node);
     }
 
     /// Includes the API's runtime in the problems. Only the first call has an effect.

@@ -47,7 +47,7 @@ pub(super) async fn create_or_join(
 
     let request = signed_request(config, &options.token);
     let mut joiner =
-        Joiner { config, options, ops: start.ops, request, last_failure: String::new() };
+        Joiner { config, options, ops: Some(start.ops), request, last_failure: String::new() };
     let is_initial_member = config.initial_cluster.iter().any(|member| member.name == config.name);
     if !is_initial_member {
         if config.initial_cluster.is_empty() && config.restore.is_some() {
@@ -129,6 +129,28 @@ async fn wait(
     }
 }
 
+/// Asks until the group admits this replica under a new ID. `vacancy` is that of an initial member.
+pub(super) async fn request_new_id(
+    config: &Config,
+    options: &JoinOptions,
+    vacancy: Option<&Vacancy>,
+) -> Result<JoinResponse, ServeError> {
+    let request = signed_request(config, &options.token);
+    // The probes keep showing why the data directory is rejected.
+    let mut joiner = Joiner { config, options, ops: None, request, last_failure: String::new() };
+    let mut peers = config.initial_cluster.iter().filter(|peer| peer.name != config.name).cycle();
+    loop {
+        let address = match vacancy.zip(peers.next()) {
+            Some((vacancy, peer)) => joiner.address_for(vacancy, &peer.name).await?,
+            None => options.address.clone(),
+        };
+        if let Some(response) = joiner.attempt(&address, Group::Expected).await? {
+            return Ok(response);
+        }
+        tokio::time::sleep(join::RETRY_DELAY).await;
+    }
+}
+
 /// Joins the group of the initial member `name` with the bootstrap token, which that member accepts
 /// only if it has restored the group. None if it has not.
 pub(super) async fn join_restored(
@@ -179,7 +201,7 @@ enum Group {
 struct Joiner<'a> {
     config: &'a Config,
     options: &'a JoinOptions,
-    ops: &'a Ops,
+    ops: Option<&'a Ops>,
     request: JoinRequest,
     /// The reason of the last failure; empty as long as nothing has shown that a group exists.
     last_failure: String,
@@ -234,7 +256,9 @@ impl Joiner<'_> {
             // Another member may accept the request: settings and releases differ during an upgrade.
             Err(error) => {
                 let reason = describe(&error);
-                self.ops.set_start_status(format!("join request not accepted yet: {reason}"));
+                if let Some(ops) = self.ops {
+                    ops.set_start_status(format!("join request not accepted yet: {reason}"));
+                }
                 if reason != self.last_failure {
                     tracing::warn!(%address, reason, "join request not accepted yet, retrying");
                     self.last_failure = reason;

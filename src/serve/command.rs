@@ -1,6 +1,8 @@
 //! `muster serve`: runs one replica until it receives a shutdown signal.
 
 use std::env;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 use std::sync::Arc;
 
 use muster_cli::output;
@@ -67,7 +69,20 @@ fn run_replica(flags: Flags, settings: Settings, config: Config) -> Result<(), F
     let result = runtime.block_on(serve::run(config, settings, reread));
     // Does not wait for running tasks: all acknowledged writes are on disk.
     runtime.shutdown_background();
+    if matches!(result, Err(ServeError::NewIdentity)) {
+        let error = restart();
+        output::write_stderr_line(&format!("warning: cannot restart the process: {error}"));
+    }
     result.map_err(|error| handle_failure(&error, volume))
+}
+
+/// Starts the program again with the same process ID, so that no service manager is needed. Returns
+/// only if that fails.
+fn restart() -> std::io::Error {
+    match env::current_exe() {
+        Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
 }
 
 fn handle_failure(error: &ServeError, volume: Option<PodVolume>) -> Failure {

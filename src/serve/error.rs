@@ -7,6 +7,7 @@ use muster_base::license::KeyError;
 use muster_base::runtime::supervisor::TaskFailure;
 use muster_base::runtime::telemetry::TelemetryError;
 use muster_cluster::bootstrap::{BootstrapError, BootstrapRejection, BootstrapSettingsError};
+use muster_cluster::core::HAS_NEWER_DATA;
 use muster_cluster::folder::FolderError;
 use muster_cluster::group::StartError;
 use muster_cluster::net::PeerTlsError;
@@ -69,6 +70,8 @@ pub(crate) enum ServeError {
     JoinRejected(String),
     #[error(transparent)]
     Start(#[from] StartError),
+    #[error("the replica has joined the group with a new ID, and must be started again")]
+    NewIdentity,
     /// The group stopped on this replica.
     #[error("the replica stopped: {reason}")]
     GroupStopped { exit_code: u8, reason: String },
@@ -81,6 +84,14 @@ pub(crate) enum ServeError {
 impl ServeError {
     /// The remedy for errors that require a new replica id.
     pub(crate) fn remedy(&self) -> Option<&'static str> {
+        if matches!(self, ServeError::GroupStopped { reason, .. } if reason.contains(HAS_NEWER_DATA))
+        {
+            return Some(
+                "keep this data directory, which has writes that the group has lost; to continue \
+                 from it, stop all replicas and run muster recover force-new-group",
+            );
+        }
+
         let has_lost_disk = matches!(
             self,
             ServeError::Bootstrap(BootstrapError::Rejected(BootstrapRejection::DiskLost { .. }))
@@ -124,6 +135,7 @@ impl ServeError {
             | ServeError::Data { .. }
             | ServeError::NewGroup(_)
             | ServeError::Io(_) => 74,
+            ServeError::NewIdentity => 75,
             ServeError::Start(error) => error.exit_code(),
             ServeError::GroupStopped { exit_code, .. } => *exit_code,
         }

@@ -1,6 +1,7 @@
 //! Composes a replica from all modules, runs it and shuts it down. Its actors, threads and tasks are
 //! started here, each with a name and a policy of the [`Supervisor`].
 
+mod abandoned_learners;
 mod auto_join;
 mod certificates;
 mod clock_skew;
@@ -14,6 +15,7 @@ mod listeners;
 mod login_clock;
 mod membership_log;
 mod new_group;
+mod outdated_data;
 mod reload;
 mod resources;
 mod restore;
@@ -53,16 +55,18 @@ use muster_base::runtime::supervisor::Policy::{Essential, Restartable};
 use muster_base::runtime::supervisor::{Supervisor, TaskFailure};
 use muster_base::runtime::telemetry;
 use muster_base::runtime::watchdog::RuntimeWatchdog;
-use muster_cluster::group::GroupExit;
+use muster_cluster::group::{ExclusionHandler, GroupExit};
+use muster_cluster::net::Exclusion;
 use muster_config::{Config, Settings};
 use muster_monitoring::gauges;
 use muster_monitoring::gauges::FleetScanner;
 use muster_replica::health::Check;
-use muster_replica::{ActivationCodeCipher, Reader, Replica};
+use muster_replica::{ActivationCodeCipher, Node, Reader, Replica};
 use muster_web::ops;
 use muster_web::ops::Ops;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -192,9 +196,17 @@ async fn start(
     let mut first = FirstStart::new(&config, &peer, peer_tls.clone(), &ops);
     let joined = Box::pin(startup::start_or_join_group(&mut first, &mut folder)).await?;
     systemd.enter(Phase::Loading);
-    let on_excluded = report_exclusion(ops.clone(), systemd.clone());
-    let (group, group_end) =
-        startup::start_group(&config, folder, &joined, peer, peer_tls, on_excluded).await?;
+    let (on_excluded, exclusion) = report_exclusion(ops.clone(), systemd.clone());
+    let readmission = Box::pin(outdated_data::admission(&config, first.vacancy().ok(), exclusion));
+    let starting =
+        Box::pin(startup::start_group(&config, folder, &joined, peer, peer_tls, on_excluded));
+    let (group, mut group_end) = tokio::select! {
+        started = starting => started?,
+        admission = readmission => {
+            outdated_data::replace(&config, &admission?)?;
+            return Err(ServeError::NewIdentity);
+        }
+    };
 
     let clients = clients.open(&config)?;
     let reader = Reader::new(group.clone(), config.max_staleness);
@@ -210,7 +222,17 @@ async fn start(
     }
     resources.expiry.report(&replica);
     resources.login_clock.follow(replica.clone());
+    replica.set_node(Node {
+        name: config.node.clone().unwrap_or_default(),
+        is_pod: config.pod_uid.is_some(),
+    });
     replica.set_status_response(muster_api::report);
+    tokio::select! {
+        () = outdated_data::wait_until_replaced(&config, &replica, &ops, systemd) => {}
+        end = &mut group_end => {
+            return Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason });
+        }
+    }
     ops.joined_group(replica.clone(), reader.clone());
 
     let login_address = clients.login.as_ref().map(TcpListener::local_addr).transpose()?;
@@ -239,7 +261,7 @@ async fn start(
         relying_party: resources.relying_party,
         notifications: resources.notifications,
         supervisor: supervisor.clone(),
-        management_revision: tokio::sync::watch::Sender::default(),
+        management_revision: watch::Sender::default(),
         stopping: CancellationToken::new(),
     }));
     start_actors(server, resources.trust_roots.clone()).await?;
@@ -261,11 +283,17 @@ async fn start(
 }
 
 /// Shows in the probes and in systemd's status why a process stays out of its group.
-fn report_exclusion(ops: Ops, systemd: SystemdNotifier) -> Box<dyn Fn(&str) + Send + Sync> {
-    Box::new(move |reason| {
+fn report_exclusion(
+    ops: Ops,
+    systemd: SystemdNotifier,
+) -> (ExclusionHandler, watch::Receiver<Option<Exclusion>>) {
+    let (sender, receiver) = watch::channel(None);
+    let handler = move |exclusion, reason: &str| {
         ops.set_start_status(reason.to_owned());
         systemd.enter(Phase::Excluded(reason.to_owned()));
-    })
+        sender.send_replace(Some(exclusion));
+    };
+    (Box::new(handler), receiver)
 }
 
 fn start_audit_sink(
@@ -293,6 +321,13 @@ fn start_tasks(
         supervisor.restartable("revision", server, revision::follow),
         supervisor.restartable("expiry", expiry, move |expiry| expiry.run(server)),
     ];
+    if server.config.auto_join.is_some() {
+        tasks.push(supervisor.restartable(
+            "learner-cleanup",
+            server,
+            abandoned_learners::remove_regularly,
+        ));
+    }
     if let Some(volume) = PodVolume::of(&server.config) {
         tasks.push(supervisor.once("pod-uid", volume.note_membership(server.reader.clone())));
     }

@@ -18,7 +18,9 @@ use muster_cluster::bootstrap::{
 };
 use muster_cluster::core::SnapshotPolicy;
 use muster_cluster::folder::{self, DataFolder};
-use muster_cluster::group::{Group, GroupExit, GroupOptions, MembershipTimers, Timers};
+use muster_cluster::group::{
+    ExclusionHandler, Group, GroupExit, GroupOptions, MembershipTimers, Timers,
+};
 use muster_cluster::net::PeerTls;
 use muster_cluster::offline;
 use muster_config::{ApiTlsFiles, Config, ListenAddress, RestoreChoice};
@@ -231,6 +233,7 @@ pub(super) fn open_folder(config: &Config) -> Result<DataFolder, ServeError> {
     folder::create(&config.data)
         .map_err(|source| ServeError::Data { path: config.data.clone(), source })?;
     offline::discard_unfinished(&config.data)?;
+    offline::outdated::resume(&config.data)?;
     Ok(DataFolder::open(&config.data)?)
 }
 
@@ -387,7 +390,7 @@ pub(super) async fn start_group(
     started: &BootstrappedReplica,
     listener: TcpListener,
     tls: Option<PeerTls>,
-    on_excluded: Box<dyn Fn(&str) + Send + Sync>,
+    on_excluded: ExclusionHandler,
 ) -> Result<(Group<Machine>, GroupExit), ServeError> {
     let options = GroupOptions {
         data: folder,

@@ -19,7 +19,8 @@ use serde_json::json;
 pub(crate) enum Recover {
     /// Compare the data directories of stopped replicas. With --survivor, make that replica the
     /// first one of a new group. The new group rejects all other replicas permanently, and writes
-    /// that only they stored are lost.
+    /// that only they stored are lost. First rule out a network partition, and switch the other
+    /// hosts off.
     ForceNewGroup(ForceNewGroup),
 }
 
@@ -41,6 +42,11 @@ pub(crate) struct ForceNewGroup {
     output: Format,
 }
 
+const PARTITION_WARNING: &str = "warning: first rule out a network partition: check from another host or \
+    region that the other replicas are not serving, and switch their hosts off. Otherwise they stop when they \
+    meet the new group, and every write that they have acknowledged since the survivor lost contact is lost, \
+    including locks of users";
+
 pub(crate) fn run(command: Recover) -> Result<(), Failure> {
     match command {
         Recover::ForceNewGroup(command) => command.run(),
@@ -55,6 +61,7 @@ impl ForceNewGroup {
             Format::Table => format_folders(&all),
             Format::Json => format!("{:#}\n", folders_json(&all)),
         };
+        output::write_stderr_line(PARTITION_WARNING);
         let Some(survivor) = &self.survivor else { return output::data(&comparison) };
         output::write_stderr(&comparison);
 

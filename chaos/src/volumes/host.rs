@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use muster_cluster::client_sessions::{Envelope, ReplicatedState, next_log_time};
-use muster_cluster::copies::{Caller, KnownReplicas, Phase, ProcessId, StartCheck};
+use muster_cluster::copies::{Caller, KnownReplicas, Newcomers, Phase, ProcessId, StartCheck};
 use muster_cluster::core::{
     APPEND_WINDOW_BYTES, Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal,
     RaftRole, SnapshotPolicy,
 };
 use muster_cluster::log::{LoadedLog, LogBatch, LogEntry};
-use muster_cluster::members::Placement;
+use muster_cluster::members::{MembershipCommand, MembershipRequest, Placement};
 use muster_cluster::state_machine::StateMachine;
 use muster_cluster::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
 use muster_log::command::Kind;
@@ -19,6 +19,8 @@ use muster_replica::Machine;
 use muster_state::State;
 use prost::Message as _;
 
+use super::joins::{REPLACE_AFTER, home_of};
+use super::world::TICK;
 use crate::simulation::event_queue::Micros;
 use crate::simulation::replica::replica_id;
 
@@ -86,6 +88,8 @@ pub(super) struct Process {
     /// No other process has answered its start check yet.
     pub(super) repeats_check: bool,
     pub(super) known: KnownReplicas,
+    pub(super) newcomers: Newcomers,
+    pub(super) started_at: Micros,
     /// Where it has an open connection to each peer.
     pub(super) links: BTreeMap<ReplicaId, Address>,
     /// The address that each peer has announced.
@@ -102,20 +106,29 @@ pub(super) struct Process {
     read: (u64, u64),
 }
 
+fn member(id: ReplicaId) -> GroupMember {
+    let name = format!("r{}", home_of(id));
+    GroupMember { id, address: format!("{name}:1"), name }
+}
+
 impl Process {
-    pub(super) fn start(host: &mut Host, id: ProcessId, voters: usize) -> Result<Self, CoreError> {
+    pub(super) fn start(
+        host: &mut Host,
+        id: ProcessId,
+        voters: usize,
+        now: Micros,
+    ) -> Result<Self, CoreError> {
         host.disk.incarnation += 1;
-        let member = |at| GroupMember {
-            id: replica_id(at),
-            name: format!("r{at}"),
-            address: format!("r{at}:1"),
-        };
-        let members: Vec<GroupMember> = (0..voters).map(member).collect();
+        let initial_voters: Vec<GroupMember> = (0..voters).map(replica_id).map(member).collect();
+        let mut members = initial_voters.clone();
+        if !members.contains(&member(host.replica)) {
+            members.push(member(host.replica));
+        }
         let config = CoreConfig {
             group: GroupId(1),
             me: host.replica,
             incarnation: host.disk.incarnation,
-            initial_voters: members.clone(),
+            initial_voters,
             members,
             state_format: <Machine as StateMachine>::FORMAT,
             defers_upgrade: false,
@@ -127,7 +140,13 @@ impl Process {
             placement: Placement::default(),
             // No simulation has enough entries for a snapshot.
             snapshot: SnapshotPolicy::default(),
-            membership_policy: MembershipPolicy::default(),
+            membership_policy: MembershipPolicy {
+                stabilization_ticks: 5,
+                replace_after_ticks: REPLACE_AFTER / TICK,
+                new_leader_grace_ticks: REPLACE_AFTER / TICK,
+                tick_us: TICK,
+                ..MembershipPolicy::default()
+            },
         };
         let core = Core::new(config, host.disk.log.clone(), None)?;
 
@@ -139,6 +158,8 @@ impl Process {
             check: StartCheck::new(host.replica, id, core.log_extent().end),
             repeats_check: false,
             known: KnownReplicas::default(),
+            newcomers: Newcomers::default(),
+            started_at: now,
             links: BTreeMap::new(),
             announced: BTreeMap::new(),
             rejected_since: BTreeMap::new(),
@@ -177,6 +198,25 @@ impl Process {
         let data = Envelope::new(request, 0, command.encode_to_vec().into()).write();
         self.inbox.push(Input::Propose(vec![Proposal { sequence, data, grows_state: false }]));
         sequence
+    }
+
+    /// Adds a learner, which the leader lets replace the member of the same name.
+    pub(super) fn propose_join(&mut self, id: ReplicaId) {
+        let GroupMember { name, address, .. } = member(id);
+        let command = MembershipCommand::Add {
+            id: Some(id),
+            name,
+            address,
+            zone: String::new(),
+            standby: false,
+        };
+        let encoded = MembershipRequest { initial_voters: Vec::new(), command }.encode();
+
+        self.sequence += 1;
+        let sequence = self.sequence;
+        let request = RequestId { replica: self.replica, incarnation: self.incarnation, sequence };
+        let data = Envelope::with_membership_request(request, 0, encoded).write();
+        self.inbox.push(Input::Propose(vec![Proposal { sequence, data, grows_state: false }]));
     }
 
     /// Begins a linearizable read, and returns its ticket.

@@ -1,11 +1,13 @@
 //! Simulates what backups of volumes do to a group: copies that start beside their originals, and
-//! disks that all go back in time. It runs the consensus core, the rules against copies and the state.
+//! disks that are reverted, at once or one by one. It runs the consensus core, the rules against copies
+//! and the state.
 //!
 //! The simulation of a group cannot have these faults, because its invariants assume one process for
 //! each replica, and one history.
 
 mod agent;
 mod host;
+mod joins;
 mod scenario;
 mod world;
 
@@ -15,10 +17,11 @@ use muster_hooks::Mutant;
 use crate::history::TestResult;
 use crate::report;
 
-/// The invariants that may detect each mutant. Both are faults of release 0.5.0.
-const MUTANTS: [(Mutant, &[Invariant]); 2] = [
+/// The invariants that may detect each mutant.
+const MUTANTS: [(Mutant, &[Invariant]); 3] = [
     (Mutant::LaterProcessWins, &[Invariant::OneLeader, Invariant::NoLostWrite]),
     (Mutant::RollbackUnnoticed, &[Invariant::AgentKeepsPolicies]),
+    (Mutant::NewcomerAlwaysAdmitted, &[Invariant::CopyStaysOut]),
 ];
 /// A mutant that this many seeds do not detect is missed.
 const MUTANT_SEEDS: u64 = 100;

@@ -1,5 +1,5 @@
 //! The course of one simulation: a calm start, a backup of all volumes, copies beside the group, and
-//! finally all disks set back to that backup.
+//! finally all disks reverted to that backup, with or without an automatic replacement in between.
 //!
 //! The originals have at most one fault at a time. If all of them had lost their memory while a copy
 //! starts, no rule could tell it from a replica that has moved.
@@ -17,6 +17,7 @@ use muster_state::secret::cluster_secret_digest;
 use super::Invariant;
 use super::agent::{Agent, CLUSTER};
 use super::host::{Address, Disk};
+use super::joins::REPLACE_AFTER;
 use super::world::{TICK, World};
 use crate::random::SeededRng;
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -36,6 +37,7 @@ struct Scenario {
     /// The cluster that each write registers, by its process and sequence number.
     writes: BTreeMap<(u64, u64), String>,
     changes_policies: bool,
+    has_empty_copies: bool,
 }
 
 pub(super) fn run(seed: u64, is_traced: bool) -> Outcome {
@@ -44,14 +46,24 @@ pub(super) fn run(seed: u64, is_traced: bool) -> Outcome {
     let mut agent = Agent::default();
     agent.sends_state_time = rng.coin();
     let world = World::new(rng, voters, is_traced);
-    let mut scenario = Scenario { world, agent, writes: BTreeMap::new(), changes_policies: false };
+    let mut scenario = Scenario {
+        world,
+        agent,
+        writes: BTreeMap::new(),
+        changes_policies: false,
+        has_empty_copies: false,
+    };
 
     scenario.set_up();
     let backup = scenario.back_up_volumes();
     scenario.run_copies(&backup);
     let writes = scenario.world.done.len();
     if scenario.world.violations.is_empty() {
-        scenario.set_disks_back(&backup);
+        if voters > 1 && scenario.world.rng.permille(300) {
+            scenario.revert_and_replace_one_by_one(&backup);
+        } else {
+            scenario.set_disks_back(&backup);
+        }
     }
     Outcome { writes, violations: scenario.world.violations }
 }
@@ -71,6 +83,9 @@ impl Scenario {
             self.world.tick();
             self.agent.tick(&mut self.world);
             self.send_a_request();
+            if self.has_empty_copies {
+                self.world.ask_as_empty_copy();
+            }
         }
     }
 
@@ -160,6 +175,7 @@ impl Scenario {
 
     fn run_copies(&mut self, backup: &[Disk]) {
         let late = self.add_copies(backup);
+        self.has_empty_copies = true;
         for _ in 0..self.world.rng.between(1, 3) {
             self.disturb_an_original();
             let pause = self.world.rng.between(500 * MILLIS, 2 * SECONDS);
@@ -176,6 +192,33 @@ impl Scenario {
                 self.world.violate(Invariant::CopyStaysOut, &format!("copy {at} still runs"));
             }
             self.world.stop(at, None);
+        }
+        self.has_empty_copies = false;
+        self.check_writes();
+    }
+
+    /// As with auto-join, where the operator waits until each machine is ready. No write may be lost.
+    fn revert_and_replace_one_by_one(&mut self, backup: &[Disk]) {
+        self.changes_policies = false;
+        self.world.expects_old_data = true;
+        for (at, disk) in backup.iter().enumerate() {
+            let downtime = self.world.rng.between(2 * TICK, 2 * SECONDS);
+            self.world.stop(at, Some(self.world.now + downtime));
+            if let Some(host) = self.world.hosts.get_mut(at) {
+                host.disk = disk.clone();
+            }
+
+            let deadline = self.world.now + REPLACE_AFTER + RECOVERY;
+            while !self.world.advance_replacement(at) {
+                if self.world.now > deadline {
+                    self.world.violate(
+                        Invariant::OriginalServes,
+                        &format!("original {at} is not replaced"),
+                    );
+                    return;
+                }
+                self.pass(3 * TICK);
+            }
         }
         self.check_writes();
     }

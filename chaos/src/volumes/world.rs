@@ -9,11 +9,12 @@ use muster_cluster::types::{ClockReading, ReplicaId, Timestamp};
 
 use super::Invariant;
 use super::host::{Address, Disk, Effect, Host, Process};
+use super::joins::home_of;
 use crate::load::commands::START_SECONDS;
 use crate::random::SeededRng;
 use crate::report;
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
-use crate::simulation::replica::{node_of, replica_id};
+use crate::simulation::replica::replica_id;
 
 pub(super) const TICK: Micros = 100 * MILLIS;
 /// A message and its answer take one round each.
@@ -113,12 +114,12 @@ impl World {
         self.hosts.get(at).is_some_and(|host| host.process.is_none() && host.starts_at.is_none())
     }
 
-    fn can_reach(&self, from: Address, to: Address) -> bool {
+    pub(super) fn can_reach(&self, from: Address, to: Address) -> bool {
         let is_connected = |at| self.hosts.get(at).is_some_and(|host: &Host| !host.is_cut_off);
         from == to || (is_connected(from) && is_connected(to))
     }
 
-    fn clock(&self) -> Duration {
+    pub(super) fn clock(&self) -> Duration {
         Duration::from_micros(self.now)
     }
 
@@ -169,7 +170,7 @@ impl World {
         }
 
         self.processes_started += 1;
-        match Process::start(host, ProcessId(self.processes_started), self.voters) {
+        match Process::start(host, ProcessId(self.processes_started), self.voters, now) {
             Ok(process) => host.process = Some(process),
             Err(error) => self.violate(Invariant::OriginalServes, &error.to_string()),
         }
@@ -180,7 +181,7 @@ impl World {
         let Some(host) = self.hosts.get(at) else { return Vec::new() };
         let addresses: BTreeSet<Address> =
             (0..self.voters).chain(host.configured.values().copied()).collect();
-        let own = [Some(node_of(host.replica)), host.configured.get(&host.replica).copied()];
+        let own = [Some(home_of(host.replica)), host.configured.get(&host.replica).copied()];
 
         let mut answers = Vec::new();
         for other in addresses.into_iter().filter(|&other| self.can_reach(at, other)) {
@@ -253,7 +254,9 @@ impl World {
     }
 
     fn keep_connections(&mut self, at: Address) {
-        for peer in (0..self.voters).map(replica_id) {
+        let peers: Vec<ReplicaId> =
+            self.hosts.iter().take(self.voters).map(|host| host.replica).collect();
+        for peer in peers {
             let Some(process) = self.running(at) else { return };
             if peer == process.as_caller().replica {
                 continue;
@@ -293,7 +296,7 @@ impl World {
         };
         let caller = process.as_caller();
         let own_address = configured.get(replica).copied().unwrap_or(at);
-        let known = [process.announced.get(&peer), configured.get(&peer), Some(&node_of(peer))]
+        let known = [process.announced.get(&peer), configured.get(&peer), Some(&home_of(peer))]
             .map(Option::<&Address>::copied);
         let Some(address) = self.rng.pick(&known).flatten() else { return };
         if !self.can_reach(at, address) {

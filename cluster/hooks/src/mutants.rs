@@ -181,4 +181,6 @@ mutants! {
     LaterProcessWins,
     /// Only a new group ID counts as a restore.
     RollbackUnnoticed,
+    /// An empty disk joins although the member of its name responds.
+    NewcomerAlwaysAdmitted,
 }

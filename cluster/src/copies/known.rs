@@ -54,6 +54,7 @@ struct Known {
     connections: u32,
     /// Until then, the process keeps others out.
     present_until: Duration,
+    last_message: Option<Duration>,
     stored: u64,
 }
 
@@ -95,6 +96,7 @@ impl KnownReplicas {
             known.connections = 0;
         }
         known.connections += 1;
+        known.last_message = Some(now);
         known.present_until = now + SILENCE_MAX;
         Ok(())
     }
@@ -106,6 +108,7 @@ impl KnownReplicas {
 
     pub fn note_message(&mut self, caller: Caller, now: Duration) {
         if let Some(known) = self.current(caller) {
+            known.last_message = Some(now);
             known.present_until = now + SILENCE_MAX;
         }
     }
@@ -127,6 +130,10 @@ impl KnownReplicas {
 
     fn current(&mut self, caller: Caller) -> Option<&mut Known> {
         self.0.get_mut(&caller.replica).filter(|known| known.is(caller))
+    }
+
+    pub fn last_message(&self, replica: ReplicaId) -> Option<Duration> {
+        self.0.get(&replica)?.last_message
     }
 
     pub fn forget(&mut self, replica: ReplicaId) {

@@ -9,15 +9,19 @@
 //! 2. Each peer compares its hello with what it remembers of the replica ([`KnownReplicas`]). That
 //!    stops a process which has got past the first check, or is of an earlier release.
 //!
+//! With an empty or outdated disk, a process can only join under a new ID. [`Newcomers`] decides when.
+//!
 //! These rules have no IO, so that the simulator runs them, too. `net/start_check.rs` asks the
 //! questions. Times are those of a monotonic clock, since any fixed moment.
 
 mod known;
+mod newcomers;
 mod start_check;
 #[cfg(test)]
 mod tests;
 
 pub use known::{Caller, KnownReplicas, Objection, SILENCE_MAX, Testimony};
+pub use newcomers::{Admission, Namesake, Newcomers, Occupant};
 pub use start_check::{Answer, StartCheck, Verdict};
 
 /// A random number for each start. Two copies of a folder can have the same incarnation.

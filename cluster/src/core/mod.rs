@@ -108,7 +108,7 @@ pub enum CoreError {
     },
     #[error(
         "the leader lacks the entry {index}, which this replica has seen committed: the disks of a \
-         majority have gone back in time, and this data folder is newer; follow the runbook \
+         majority have gone back in time, and {HAS_NEWER_DATA}; follow the runbook \
          \"Restored volumes\""
     )]
     AheadOfGroup {
@@ -145,6 +145,9 @@ pub enum CoreError {
     #[error("cannot decode the stored configuration of the group: {0}")]
     InvalidStoredConf(#[from] prost::DecodeError),
 }
+
+/// Identifies [`CoreError::AheadOfGroup`] in the reason of an exit, whose code it shares with damaged data.
+pub const HAS_NEWER_DATA: &str = "this data folder is newer";
 
 pub struct Core {
     config: CoreConfig,

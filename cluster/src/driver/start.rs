@@ -74,9 +74,7 @@ pub(crate) async fn start<M: StateMachine>(
     data.raise_incarnation_to(clock())?;
     let upgraded_at = data.record_release(clock())?;
     let incarnation = data.incarnation();
-    if members.iter().all(|member| member.id != me) {
-        return Err(StartError::NotAMember(me));
-    }
+    members.iter().find(|member| member.id == me).ok_or(StartError::NotAMember(me))?;
 
     let config = CoreConfig {
         group,
@@ -149,7 +147,7 @@ pub(crate) async fn start<M: StateMachine>(
         Arc::new(PeerEventHandler(Arc::clone(&shared))),
     );
     peers.set_members(member_list);
-    peers.pass_start_check(&opened.data, on_excluded.as_ref()).await?;
+    peers.pass_start_check(&opened.data, &on_excluded).await?;
     peers.connect();
     shorten_first_election_timeout(&shared.inbox, timers);
 

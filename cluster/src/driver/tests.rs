@@ -151,7 +151,7 @@ impl GroupFixture {
                 ..MembershipTimers::default()
             },
             seed: 7,
-            on_excluded: Box::new(|_| ()),
+            on_excluded: Box::new(|_, _| ()),
             clock: Arc::new(|| Timestamp(CLOCK.fetch_add(1, Ordering::Relaxed))),
         }
     }

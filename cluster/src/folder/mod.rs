@@ -15,7 +15,7 @@ use crate::durable::{self, ChecksummedFile};
 use crate::members::JoinInfo;
 use crate::types::{GroupId, ReplicaId, Timestamp};
 
-const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 const IDENTITY: &str = "identity";
 const BOOTSTRAP: &str = "promise";
 const INCARNATION: &str = "incarnation";
@@ -24,7 +24,7 @@ const COPY_MARK: &str = "copy";
 /// Subfolder with the new content during a recovery.
 pub(crate) const RECOVERY_SUBFOLDER: &str = "next";
 
-const OWN_FILES: [&str; 10] = [
+pub(crate) const OWN_FILES: [&str; 10] = [
     LOCK,
     IDENTITY,
     BOOTSTRAP,

@@ -21,7 +21,7 @@ use crate::disk::DiskHealth;
 use crate::driver::ReplicaShared;
 use crate::folder::DataFolder;
 use crate::members::{Formats, MemberRole, Placement};
-use crate::net::{ExcludedProcess, PeerTls, Peers};
+use crate::net::{ExcludedProcess, Exclusion, PeerTls, Peers};
 use crate::pending::AddRequestError;
 use crate::snapshot::SnapshotMeta;
 use crate::state_machine::StateMachine;
@@ -84,8 +84,11 @@ pub struct GroupOptions {
     pub seed: u64,
     pub clock: Clock,
     /// Learns why [`Group::start`] does not return: the folder is a copy, or has gone back in time.
-    pub on_excluded: Box<dyn Fn(&str) + Send + Sync>,
+    pub on_excluded: ExclusionHandler,
 }
+
+/// Receives the kind of an exclusion, and its explanation for the operator.
+pub type ExclusionHandler = Box<dyn Fn(Exclusion, &str) + Send + Sync>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {

@@ -7,13 +7,15 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::Group;
+use crate::copies::Admission;
+use crate::net::{Newcomer, NoStatus};
 use crate::state_machine::StateMachine;
 use crate::types::GroupMember;
 
 #[derive(Clone, Debug)]
 pub struct PeerStatus {
     pub member: GroupMember,
-    pub status: Result<Bytes, String>,
+    pub status: Result<Bytes, NoStatus>,
 }
 
 impl<M: StateMachine> Group<M> {
@@ -26,6 +28,25 @@ impl<M: StateMachine> Group<M> {
             inner.map_or_else(Bytes::new, |inner| report(&Group { inner }))
         };
         let _already_set = self.inner.shared.status_report.set(Box::new(report));
+    }
+
+    /// Whether the newcomer may join, given the members that have its name. The caller must have
+    /// confirmed the quorum, because all members look silent to an isolated replica.
+    pub async fn judge_newcomer(
+        &self,
+        newcomer: Newcomer<'_>,
+        replace_after: Duration,
+    ) -> Admission {
+        for member in self.record().member_addresses() {
+            if member.name != newcomer.name {
+                continue;
+            }
+            let admission = self.inner.peers.judge_newcomer(newcomer, &member, replace_after).await;
+            if admission != Admission::Admitted {
+                return admission;
+            }
+        }
+        Admission::Admitted
     }
 
     /// Requests the status of all other members; each request times out after `limit`.

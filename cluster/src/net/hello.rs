@@ -213,3 +213,7 @@ pub(crate) struct InfoResponse {
     #[prost(string, repeated, tag = "11")]
     pub(crate) requester_addresses: Vec<String>,
 }
+
+/// A process with an empty data directory answers only an [`InfoRequest`] for this member, which no group
+/// has. `is_member` in that response is its claim to create the group.
+pub(crate) const NO_REPLICA: u64 = 0;

@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::Lane;
-use crate::copies::{Caller, KnownReplicas, Objection, SILENCE_MAX, Testimony};
+use crate::copies::{
+    Admission, Caller, KnownReplicas, Namesake, Newcomers, Objection, Occupant, SILENCE_MAX,
+    Testimony,
+};
 use crate::types::ReplicaId;
 
 /// One copy of every member.
@@ -20,9 +23,11 @@ const SIGHTING_LIFETIME: Duration = Duration::from_secs(10);
 pub enum Exclusion {
     Copy,
     OldData,
+    /// It has an empty data directory, and the name of a member that responds.
+    Namesake,
 }
 
-/// A process that has the data folder of a member, and takes no part in the group.
+/// A process that has the data directory or the name of a member, and takes no part in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExcludedProcess {
     pub replica: ReplicaId,
@@ -45,6 +50,7 @@ pub(super) struct InboundConnections {
 #[derive(Default)]
 struct Table {
     known: KnownReplicas,
+    newcomers: Newcomers,
     current: BTreeMap<(ReplicaId, Lane), CancellationToken>,
     sightings: BTreeMap<(ReplicaId, String), Sighting>,
 }
@@ -118,6 +124,19 @@ impl InboundConnections {
 
     pub(super) fn adopt(&self, testimony: Testimony) {
         self.lock().known.adopt(testimony, self.now());
+    }
+
+    pub(super) fn judge_newcomer(
+        &self,
+        nonce: &str,
+        id: ReplicaId,
+        occupant: Occupant,
+        replace_after: Duration,
+    ) -> Admission {
+        let now = self.now();
+        let mut table = self.lock();
+        let silence = now.saturating_sub(table.known.last_message(id).unwrap_or_default());
+        table.newcomers.judge(nonce, Namesake { id, occupant, silence }, replace_after, now)
     }
 
     pub(super) fn note_excluded(&self, process: ExcludedProcess) {

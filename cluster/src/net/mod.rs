@@ -13,7 +13,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use self::connection::ConnectionError;
 use self::inbound::InboundConnections;
 use self::listener::{LogThrottle, PeerListener, UnauthenticatedConnections};
 use self::peer_connections::PeerConnections;
@@ -29,6 +28,7 @@ mod dialler;
 pub mod frame;
 pub(crate) mod hello;
 mod inbound;
+mod inquiry;
 mod listener;
 mod peer_addresses;
 mod peer_connections;
@@ -41,6 +41,7 @@ mod tests;
 mod tls;
 
 pub use inbound::{ExcludedProcess, Exclusion};
+pub use inquiry::{Newcomer, NoStatus};
 pub use peer_connections::MemberList;
 pub use send_queue::{QUEUED_BYTES_MAX, QUEUED_MESSAGES_MAX};
 pub use tls::{PeerTls, PeerTlsError};
@@ -266,52 +267,6 @@ impl Peers {
             if let Some(queue) = self.shared.connections.queue(to, lane) {
                 queue.flush();
             }
-        }
-    }
-
-    pub(crate) async fn request_status(
-        &self,
-        member: &GroupMember,
-        limit: Duration,
-    ) -> Result<Bytes, String> {
-        let local = &self.shared.connections.local;
-        let request = hello::InfoRequest {
-            requester: local.name.clone(),
-            report: true,
-            member: None,
-            process: None,
-        };
-        let tls = local.tls.as_ref();
-        let resolver = &local.resolver;
-        let exchange = async {
-            let mut response = Err(ConnectionError::NoAddress);
-            for address in self.shared.connections.addresses(member) {
-                response = connection::request_info(
-                    &address,
-                    resolver,
-                    &member.name,
-                    tls,
-                    &request,
-                    limit,
-                )
-                .await;
-                if response.is_ok() {
-                    break;
-                }
-            }
-            response
-        };
-
-        match tokio::time::timeout(limit, exchange).await.unwrap_or(Err(ConnectionError::TimedOut))
-        {
-            Ok(response) if response.group != local.group.0.to_be_bytes() => {
-                Err("its address belongs to a replica of another group".to_owned())
-            }
-            Ok(response) if response.report.is_empty() => {
-                Err("it is running, but does not report its status".to_owned())
-            }
-            Ok(response) => Ok(response.report),
-            Err(error) => Err(error.to_string()),
         }
     }
 

@@ -10,9 +10,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::hello::{InfoRequest, InfoResponse, TestimonyInfo};
 use super::peer_connections::PeerConnections;
-use super::{Peers, connection};
+use super::{Exclusion, Peers, connection};
 use crate::copies::{Answer, Phase, ProcessId, StartCheck, Testimony, Verdict};
 use crate::folder::{DataFolder, FolderError};
+use crate::group::ExclusionHandler;
 use crate::types::ReplicaId;
 
 /// A dead host delays a start by this time.
@@ -58,7 +59,7 @@ impl Peers {
     pub(crate) async fn pass_start_check(
         &self,
         folder: &DataFolder,
-        on_excluded: &(dyn Fn(&str) + Send + Sync),
+        on_excluded: &ExclusionHandler,
     ) -> Result<(), FolderError> {
         let connections = &self.shared.connections;
         let local = &connections.local;
@@ -70,7 +71,7 @@ impl Peers {
             if let Some(original) = folder.original()? {
                 connections.set_phase(Phase::Copy);
                 let reason = copy_reason(folder, &original);
-                report(reason, &mut last_reason, on_excluded);
+                report(Exclusion::Copy, reason, &mut last_reason, on_excluded);
                 connections.ask_everybody().await;
                 sleep(EXCLUDED_PAUSE).await;
                 continue;
@@ -99,7 +100,7 @@ impl Peers {
                 Verdict::OldData { witness } => {
                     connections.set_phase(Phase::OldData);
                     let reason = old_data_reason(&connections.name_of(witness));
-                    report(reason, &mut last_reason, on_excluded);
+                    report(Exclusion::OldData, reason, &mut last_reason, on_excluded);
                     sleep(EXCLUDED_PAUSE).await;
                 }
                 Verdict::Copy { answer } => {
@@ -214,10 +215,10 @@ impl PeerConnections {
     }
 }
 
-fn report(reason: String, last: &mut String, on_excluded: &(dyn Fn(&str) + Send + Sync)) {
+fn report(exclusion: Exclusion, reason: String, last: &mut String, on_excluded: &ExclusionHandler) {
     if reason != *last {
         tracing::error!("staying out of service: {reason}");
-        on_excluded(&reason);
+        on_excluded(exclusion, &reason);
         *last = reason;
     }
 }
@@ -233,7 +234,8 @@ fn copy_reason(folder: &DataFolder, original: &str) -> String {
 fn old_data_reason(witness: &str) -> String {
     format!(
         "the data folder has gone back in time, and lacks entries that {witness} has seen it store: \
-         if it is a copy, stop this process; otherwise empty the folder, and join the group again"
+         if it is a copy, stop this process; with --auto-join, the replica is replaced while the \
+         group has a quorum; otherwise follow the runbook \"Restored volumes\""
     )
 }
 

@@ -4,6 +4,7 @@
 //! A new group has one replica, its only voter; others join with empty data folders. Its log starts
 //! after the highest index and term of the previous group, so that clients never see them decrease.
 
+pub mod outdated;
 mod swap;
 #[cfg(test)]
 mod tests;

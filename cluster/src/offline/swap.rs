@@ -63,7 +63,7 @@ fn move_to_backup(path: &Path, backup: &Path, name: &str) -> Result<(), OfflineE
 }
 
 /// Moves a file if it exists.
-fn move_if_exists(from: &Path, to: &Path) -> Result<(), OfflineError> {
+pub(super) fn move_if_exists(from: &Path, to: &Path) -> Result<(), OfflineError> {
     match fs::rename(from, to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(io_error(from, "be moved", error))

@@ -22,7 +22,7 @@ use crate::bootstrap::BootstrapSettings;
 use crate::net::PeerTls;
 use crate::net::connection::{self, ConnectionError};
 use crate::net::frame::FrameKind;
-use crate::net::hello::{HelloRejection, InfoRequest, InfoResponse, Reason};
+use crate::net::hello::{HelloRejection, InfoRequest, InfoResponse, NO_REPLICA, Reason};
 use muster_system::tcp::CachingResolver;
 
 /// Members of a running group dial a missing member more often than this.
@@ -32,8 +32,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Further incoming connections wait in the backlog.
 const CONNECTIONS_MAX: usize = 64;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// A survey asks for this member, which no group has. `is_member` of a vacancy is its claim.
-const NO_REPLICA: u64 = 0;
 
 /// Why this replica must not create the group alone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -12,6 +12,7 @@ mod presence;
 mod rollback;
 mod share;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
@@ -70,13 +71,12 @@ struct Retry {
 }
 
 /// What this replica has found out about the destination.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct StoreStatus {
     /// The last backup that this replica has verified.
     verified: Option<VerifiedBackup>,
-    /// Whether the newest backups were compared with the log. A rollback restarts the process, so once
-    /// is enough.
-    has_looked_for_rollback: bool,
+    /// The backups that this process has written, or has compared with the log.
+    compared: BTreeSet<BackupName>,
     /// Whether this replica has logged that expired backups are protected, which is a lasting state.
     has_logged_protection: bool,
     /// When this replica last logged that a deletion failed.
@@ -148,7 +148,6 @@ impl Handler<BackUpIfDue> for BackupActor {
 
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
         let backups = self.backups;
-        let mut store_status = self.store_status;
         let wanted_since = self.wanted_since;
 
         // The machine's own clock may be wrong, and must neither name nor expire a backup.
@@ -164,6 +163,7 @@ impl Handler<BackUpIfDue> for BackupActor {
             return Box::pin(actix::fut::ready(()));
         }
 
+        let mut store_status = self.store_status.clone();
         let attempt = async move {
             let attempt = timeout(
                 ATTEMPT_TIMEOUT,
@@ -271,14 +271,11 @@ impl Backups {
         wanted_since: i64,
     ) -> Result<(), BackupError> {
         let (store, mut backups) = self.open().await?;
-        // This must come first, or a new backup would hide the one from the lost time.
-        if !store_status.has_looked_for_rollback {
-            let witnesses = self.witnesses(&store).await?;
-            if self.record_rollback(&witnesses).await.is_err() {
-                // The backup stays due, for this replica or for the next leader.
-                return Ok(());
-            }
-            store_status.has_looked_for_rollback = true;
+        // This must come first, because a rollback suspends the retention.
+        let uncompared = self.load_uncompared(&store, &mut store_status.compared).await?;
+        if self.compare_with_log(uncompared, &mut store_status.compared).await.is_err() {
+            // The backup stays due, for this replica or for the next leader.
+            return Ok(());
         }
 
         let newest = backups.last().copied();
@@ -308,6 +305,7 @@ impl Backups {
             let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
             let verified = self.write(&store, name).await?;
             backups.push(verified.stored);
+            store_status.compared.insert(name);
             store_status.verified = Some(verified);
         }
         self.delete_expired(&store, &backups, store_status).await;
@@ -426,6 +424,11 @@ impl Backups {
         backups: &[StoredBackup],
         store_status: &mut StoreStatus,
     ) {
+        // Backups of the restored state would displace those with the lost changes.
+        if self.server.reader.with_local(|state| state.quarantine().is_active()) {
+            tracing::info!("deleting no backups until the restore is confirmed");
+            return;
+        }
         // A mistyped retention on one replica must not delete what the others would keep.
         if self.is_retention_disputed() {
             tracing::warn!("deleting no backups while other voters have another retention");

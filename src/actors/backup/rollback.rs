@@ -1,6 +1,9 @@
-//! Compares the newest backups with the log, which may have gone back in time while the group was down.
+//! Compares the backups with the log. A backup with a state that the log lacks shows that the disks of
+//! the group were reverted.
 
-use muster_backup::{BackupError, BackupKind, BackupName, BackupStore};
+use std::collections::BTreeSet;
+
+use muster_backup::{BackupError, BackupName, BackupStore};
 use muster_log::Internal;
 use muster_replica::CallError;
 use muster_state::LogTime;
@@ -9,45 +12,58 @@ use tokio::time::Instant;
 use super::Backups;
 use crate::{ENTRY_TIMEOUT, own_call};
 
+/// Limits how long a new leader delays its backup. Further ones are compared before the next backup.
+const DOWNLOADS_MAX: usize = 8;
+
 /// A backup with the log time of its state.
-pub(super) struct Witness {
+pub(super) struct DatedBackup {
     name: BackupName,
     time: LogTime,
 }
 
 impl Backups {
-    /// The newest scheduled and the newest manual backup of this group, as far as they are readable.
-    pub(super) async fn witnesses(&self, store: &BackupStore) -> Result<Vec<Witness>, BackupError> {
-        let mut names: Vec<BackupName> = store.list().await?.iter().map(|it| it.name).collect();
-        names.retain(|name| name.belongs_to(self.group()));
-        let (scheduled, manual): (Vec<_>, Vec<_>) =
-            names.into_iter().partition(|name| name.kind == BackupKind::Scheduled);
+    /// Loads the newest backups of this group that are not among the `compared` ones.
+    pub(super) async fn load_uncompared(
+        &self,
+        store: &BackupStore,
+        compared: &mut BTreeSet<BackupName>,
+    ) -> Result<Vec<DatedBackup>, BackupError> {
+        let listed: BTreeSet<BackupName> = store.list().await?.iter().map(|it| it.name).collect();
+        compared.retain(|name| listed.contains(name));
+        let uncompared = &listed - &*compared;
 
-        let mut newest: Vec<BackupName> =
-            [scheduled, manual].iter().filter_map(|names| names.iter().max().copied()).collect();
-        // The incident names the first witness, and the operator may want to restore that backup.
-        newest.sort_by(|one, other| other.cmp(one));
-
-        let mut witnesses = Vec::new();
-        for name in newest {
+        // The incident names the first one, and the operator may want to restore that backup.
+        let newest_first =
+            uncompared.into_iter().rev().filter(|name| name.belongs_to(self.group()));
+        let mut loaded = Vec::new();
+        for name in newest_first.take(DOWNLOADS_MAX) {
             match store.load(name).await {
-                Ok(backup) => witnesses.push(Witness { name, time: backup.state.time() }),
+                Ok(backup) => loaded.push(DatedBackup { name, time: backup.state.time() }),
                 Err(error) => {
                     tracing::warn!(%name, %error, "cannot check whether a backup is newer than the log");
+                    // Only a failed download is worth another attempt.
+                    if error.is_damage() || matches!(error, BackupError::Cipher(_)) {
+                        compared.insert(name);
+                    }
                 }
             }
         }
-        Ok(witnesses)
+        Ok(loaded)
     }
 
-    pub(super) async fn record_rollback(&self, witnesses: &[Witness]) -> Result<(), CallError> {
-        for Witness { name, time } in witnesses {
+    pub(super) async fn compare_with_log(
+        &self,
+        backups: Vec<DatedBackup>,
+        compared: &mut BTreeSet<BackupName>,
+    ) -> Result<(), CallError> {
+        for DatedBackup { name, time } in backups {
             let deadline = Instant::now() + ENTRY_TIMEOUT;
             let state = self.server.reader.read_linearizable(deadline).await?;
-            if let Some(rollback) = state.rollback_seen_in_backup(&name.to_string(), *time) {
+            if let Some(rollback) = state.rollback_seen_in_backup(&name.to_string(), time) {
                 tracing::warn!(%name, "a backup has a later state than the log");
                 self.server.management.send(own_call(Internal::LicenseServer), rollback).await?;
             }
+            compared.insert(name);
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use muster_base::net::place::Place;
 use muster_log::ManagedCluster;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
 use muster_state::{LogTime, State};
+use muster_views::group_health::findings::{SHARED_NODE, SHARED_ZONE};
 use muster_views::upgrade::{FINALIZE_COMMAND, PendingUpgrade};
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
@@ -102,6 +103,22 @@ pub(super) fn zones(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
         "Move replicas to other zones, and start each with its --zone.",
         "",
     )]
+}
+
+pub(super) fn failure_domains(facts: &Facts) -> Vec<DoctorFinding> {
+    let is_zone_reported = !zones(facts).is_empty();
+    let mut found = Vec::new();
+    for finding in facts.group.health.iter().flat_map(|health| &health.findings) {
+        if finding.kind == SHARED_NODE || (finding.kind == SHARED_ZONE && !is_zone_reported) {
+            found.push(advice(
+                &finding.text,
+                "Move one replica at a time. A pod needs a free node, and a volume that can follow it. On \
+                 hosts, stop the replica, and let one with the same name join from another host.",
+                &finding.command,
+            ));
+        }
+    }
+    found
 }
 
 /// Those among the issuer and the license servers of managed clusters that lead to one replica.

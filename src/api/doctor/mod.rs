@@ -55,6 +55,7 @@ const CHECKS: &[Check] = &[
     Check { name: "directories", added_in: Some(Release::V0_6), goal: "No followed directory is known to miss a leaver", find: access::directories },
     Check { name: "voters", added_in: None, goal: "The group has at least three voters", find: availability::voters },
     Check { name: "zones", added_in: None, goal: "The voters are not known to share one zone", find: availability::zones },
+    Check { name: "failure_domains", added_in: Some(Release::V0_7), goal: "The quorum is not known to depend on one node or zone", find: availability::failure_domains },
     Check { name: "bundles", added_in: Some(Release::V0_6), goal: "No host has another bundle than the others", find: availability::bundles },
     Check { name: "upgrade", added_in: Some(Release::V0_7), goal: "No upgrade has waited a week for its finalization", find: availability::upgrade },
     Check { name: "addresses", added_in: None, goal: "No managed cluster depends on one replica", find: availability::addresses },

@@ -2,14 +2,19 @@
 //! replicas share; the member that receives it derives the same one and stores it in the group. So
 //! the secret is never sent, and a recorded request is useless for another name or address.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use muster_actors::context::ServerContext;
+use muster_cluster::copies::Admission;
 use muster_cluster::group::{Group, MembershipError};
 use muster_cluster::members::{JoinDigest, MemberRole};
+use muster_cluster::net::Newcomer;
 use muster_proto::v1::JoinRequest;
-use muster_replica::Machine;
+use muster_replica::{Call, Machine};
 use tokio::time::Instant;
+use tonic::Status;
 
 /// Retries of a request get the same replica ID for this time.
 const TOKEN_TTL: Duration = Duration::from_mins(10);
@@ -37,6 +42,42 @@ impl AutoJoinKey {
 fn signed_part(request: &JoinRequest) -> Vec<u8> {
     let parts = ["muster auto-join", &request.name, &request.peer_address, &request.nonce];
     parts.map(|part| format!("{}:{part}", part.len())).concat().into_bytes()
+}
+
+/// Refuses an authorized request while the member of its name responds, or may be restarting.
+pub(crate) async fn check_admission(
+    server: &ServerContext,
+    request: &JoinRequest,
+    call: &Call,
+) -> Result<(), Status> {
+    server.reader.read_linearizable_for(call).await?;
+    let group = server.replica.group();
+    let is_retry = group
+        .record()
+        .tokens
+        .get(&JoinDigest::new(&request.token))
+        .is_some_and(|it| it.used_by.is_some());
+    if is_retry {
+        return Ok(());
+    }
+
+    // A copy announces the peer address of its original, so only its source address locates it.
+    let peer = call.origin.context().map_or("", |context| &context.peer);
+    let source =
+        peer.parse::<SocketAddr>().map_or_else(|_| peer.to_owned(), |it| it.ip().to_string());
+    let JoinRequest { name, nonce, .. } = request;
+    let newcomer = Newcomer { name, nonce, source: &source };
+    match group.judge_newcomer(newcomer, server.config.replace_after).await {
+        Admission::Admitted => Ok(()),
+        Admission::MemberResponds => Err(Status::unavailable(format!(
+            "the member {name} is running: if this process is a copy, stop it; otherwise give it another \
+             name, or stop that member and restart this process"
+        ))),
+        Admission::MemberMayRestart { required_silence } => Err(Status::unavailable(format!(
+            "the member {name} may be restarting: it is replaced once it has been silent for {} s",
+            required_silence.as_secs()
+        ))),
+    }
 }
 
 /// Stores the token of an authorized request, unless this is a retry.

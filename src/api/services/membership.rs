@@ -115,6 +115,7 @@ impl membership_server::Membership for MembershipService {
         call.origin.set_action(format!("replica {name} at {peer_address}"));
 
         if self.auto_join_key.as_ref().is_some_and(|key| key.authorizes(&request)) {
+            Box::pin(auto_join::check_admission(self.server, &request, &call)).await?;
             let prepared =
                 auto_join::prepare(self.server.replica.group(), &request, call.deadline).await;
             prepared.map_err(membership_error)?;

@@ -11,6 +11,7 @@ use muster_actors::identity::ReencryptSecrets;
 use muster_base::release::Release;
 use muster_cluster::group::{GroupMemberStatus, RaftRole};
 use muster_cluster::members::{GroupRecord, MembershipChangeKind};
+use muster_cluster::net::NoStatus;
 use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::ReplicaId;
 use muster_proto::v1::{
@@ -41,6 +42,9 @@ const REPORT_BYTES_MAX: usize = 12 * 1024;
 
 /// The timeout for a status request to the peers.
 const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// For a round trip to a majority of the voters.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects the diagnostic data of this replica; may block.
 pub type DiagnosticsSource = Arc<dyn Fn(DiagnosticsRequest) -> DiagnosticsResponse + Send + Sync>;
@@ -82,10 +86,10 @@ impl ReplicaService {
         let reports = self.server.replica.group().request_peer_status(PEER_STATUS_TIMEOUT).await;
         let replicas = local.members.iter().map(|it| {
             let id = it.member.id.to_string();
+            let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
             let result = if id == local.id {
                 Ok(replica_status(local.clone()))
             } else {
-                let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
                 decode_report(peer.map(|peer| &peer.status), &id)
             };
             let (status, silence) = match result {
@@ -102,6 +106,8 @@ impl ReplicaService {
                 observer_only: it.placement.is_observer_only,
                 status,
                 silence,
+                has_outdated_data: peer
+                    .is_some_and(|peer| matches!(peer.status, Err(NoStatus::Outdated))),
             }
         });
 
@@ -118,7 +124,7 @@ impl ReplicaService {
         let record = group.record();
         let status = group.status();
         let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
-        let report = GroupStatus {
+        let mut report = GroupStatus {
             group: local.group,
             replicas,
             change: change.unwrap_or_default(),
@@ -133,8 +139,29 @@ impl ReplicaService {
             }),
             fixed_timeouts: record.fixed_timeouts.is_some(),
             health: None,
+            confirmed_leader: None,
         };
+        if group_health::evaluate(&report).leader.is_none() {
+            report.confirmed_leader = self.confirm_leader(&report, &local.id).await;
+        }
         GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
+    }
+
+    /// Status requests need new connections, which can fail while those of Raft still work.
+    async fn confirm_leader(&self, report: &GroupStatus, own_id: &str) -> Option<String> {
+        if let Some(leader) = self.server.replica.group().status().leader {
+            let read = self.server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
+            return read.ok().map(|_| leader.to_string());
+        }
+
+        // This replica is cut off from the leader, but a peer that it reaches may not be.
+        let mut peers =
+            report.replicas.iter().filter(|it| it.id != own_id).flat_map(|it| &it.status);
+        let follower = peers.find(|peer| {
+            let timeout_ms = peer.timeouts.unwrap_or_default().election_ms;
+            !peer.leader.is_empty() && peer.leader_seen_ms.is_some_and(|age| age < timeout_ms)
+        });
+        follower.map(|peer| peer.leader.clone())
     }
 
     /// Transfers leadership to the replica `target`, or to the most up-to-date one.
@@ -223,18 +250,18 @@ pub fn report(info: ReplicaInfo) -> Vec<u8> {
 
 /// Decodes the report of the peer `id`. The error is the reason why there is none.
 fn decode_report(
-    report: Option<&Result<Bytes, String>>,
+    report: Option<&Result<Bytes, NoStatus>>,
     id: &str,
 ) -> Result<ReplicaStatus, String> {
     let bytes = match report {
         None => return Err("added to the group a moment ago".to_owned()),
-        Some(Err(silence)) => return Err(silence.clone()),
+        Some(Err(silence)) => return Err(silence.to_string()),
         Some(Ok(bytes)) => bytes.clone(),
     };
     let status =
         ReplicaStatus::decode(bytes).map_err(|error| format!("invalid response: {error}"))?;
     // A replica that lost its disk joins again under a new ID at the same address.
-    if status.id == id { Ok(status) } else { Err("another replica uses its address".to_owned()) }
+    if status.id == id { Ok(status) } else { Err(NoStatus::OtherReplica.to_string()) }
 }
 
 fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
@@ -273,6 +300,8 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         feature_level: info.feature_level,
         supported_feature_level: level::NEWEST,
         finalization_deferred_since: info.deferred_since,
+        node: info.node.name,
+        is_pod: info.node.is_pod,
         timeouts: Some(RaftTimeouts {
             election_ms: millis(info.election_timeout),
             heartbeat_ms: millis(info.heartbeat_interval),

@@ -180,6 +180,7 @@ impl Check<'_> {
             defer_finalization: self.switch("defer-finalization"),
             drill: self.switch("drill"),
             pod_uid: self.text("pod-uid"),
+            node: self.text("node"),
             new_issuer: self.text("new-issuer"),
             connector_check_interval: connector_check_interval?,
             sso_lifetime: sso_lifetime?,

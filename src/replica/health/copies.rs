@@ -10,17 +10,17 @@ const NAMED_MAX: usize = 5;
 
 pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if let Some(copies) = list(status, excluded, Exclusion::Copy) {
+    if let Some(copies) = list(status, excluded, &[Exclusion::Copy, Exclusion::Namesake]) {
         let text = format!(
             "a copy is kept out of the group ({copies}): stop it, and test backups with --drill \
              instead"
         );
         problems.push(Problem::new(ProblemKind::CopyRunning, text));
     }
-    if let Some(replicas) = list(status, excluded, Exclusion::OldData) {
+    if let Some(replicas) = list(status, excluded, &[Exclusion::OldData]) {
         let text = format!(
             "a disk that has gone back in time is kept out of the group ({replicas}): stop it if it \
-             is a copy, or else replace the replica"
+             is a copy, and otherwise follow the runbook \"Restored volumes\""
         );
         problems.push(Problem::new(ProblemKind::OldData, text));
     }
@@ -28,12 +28,17 @@ pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Ve
 }
 
 /// Such as `192.0.2.7:31659 with the data of a, 192.0.2.8:31659 with the data of b`.
-fn list(status: &GroupStatus, excluded: &[ExcludedProcess], wanted: Exclusion) -> Option<String> {
+fn list(
+    status: &GroupStatus,
+    excluded: &[ExcludedProcess],
+    wanted: &[Exclusion],
+) -> Option<String> {
     let mut places = Vec::new();
-    for process in excluded.iter().filter(|process| process.exclusion == wanted) {
+    for process in excluded.iter().filter(|process| wanted.contains(&process.exclusion)) {
         let member = status.members.iter().find(|it| it.member.id == process.replica);
         let name = member.map_or("a former replica", |it| &it.member.name);
-        places.push(format!("{} with the data of {name}", process.address));
+        let copied = if process.exclusion == Exclusion::Namesake { "name" } else { "data of" };
+        places.push(format!("{} with the {copied} {name}", process.address));
     }
 
     places.sort();

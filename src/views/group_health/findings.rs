@@ -13,6 +13,11 @@ pub const PUBLIC_CERTIFICATE_EXPIRY: &str = "public_certificate_expiry";
 pub const QUARANTINE: &str = "quarantine";
 pub const DATA_KEY: &str = "secrets_closed";
 pub const LAYOUT: &str = "layout";
+/// One node has so many voters that its failure would cost the quorum.
+pub const SHARED_NODE: &str = "shared_node";
+pub const SHARED_ZONE: &str = "shared_zone";
+/// Outdated data directories have cost the quorum, and a running replica has newer data.
+pub const NEWEST_DATA: &str = "newest_data";
 
 const REPLICA_STATUS: &str = "muster replica status";
 
@@ -44,6 +49,10 @@ const COMMANDS: [(&str, &str); 12] = [
     ("backups_unwritable", "muster backup list"),
     ("previous_key_used", "muster data-key reencrypt"),
 ];
+
+pub fn is_single_point_of_failure(finding: &HealthFinding) -> bool {
+    finding.kind == SHARED_NODE || finding.kind == SHARED_ZONE
+}
 
 pub(super) fn problem(kind: &str, text: String) -> HealthFinding {
     let is_outside = OUTSIDE.iter().any(|(outside, _)| *outside == kind);

@@ -1,11 +1,14 @@
-//! The regions and zones of the voters: which of them may fail, and ineffective settings.
+//! The regions, zones and nodes of the voters: which of them may fail, and ineffective settings.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use muster_proto::v1::{FailureDomain, GroupStatus, Report};
+use muster_proto::v1::{FailureDomain, GroupStatus, HealthFinding, Report};
 use muster_text::escape::escape;
 
+use super::findings::{self, notice};
 use super::{count, is_available, voters};
+use crate::shell::quote;
 
 /// A kind of failure domain.
 struct Kind {
@@ -13,8 +16,23 @@ struct Kind {
     domain_of: fn(&Report) -> &str,
 }
 
+const NODE: Kind = Kind { name: "node", domain_of: node_of };
 const ZONE: Kind = Kind { name: "zone", domain_of: |voter| &voter.zone };
 const REGION: Kind = Kind { name: "region", domain_of: |voter| &voter.region };
+
+/// Empty if it is unknown. Replicas with loopback addresses share a machine on purpose.
+fn node_of(voter: &Report) -> &str {
+    if let Some(status) = &voter.status
+        && !status.node.is_empty()
+    {
+        return &status.node;
+    }
+    let host =
+        voter.peer_address.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
+    let is_local = host == "localhost"
+        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified());
+    if is_local { "" } else { host }
+}
 
 impl Kind {
     /// The kinds that apply: zones only if all voters are in one region.
@@ -42,8 +60,12 @@ pub(super) fn failure_domains(
     tolerated_failures: Option<u32>,
 ) -> Vec<FailureDomain> {
     let mut domains = Vec::new();
-    for kind in Kind::all(group) {
+    for kind in [&NODE].into_iter().chain(Kind::all(group)) {
         for name in kind.domains(group) {
+            // The failure of a node with one voter is that of any replica.
+            if kind.name == NODE.name && count(kind.voters_in(group, name)) == 1 {
+                continue;
+            }
             let available = count(kind.voters_in(group, name).filter(|voter| is_available(voter)));
             domains.push(FailureDomain {
                 kind: kind.name.to_owned(),
@@ -55,6 +77,44 @@ pub(super) fn failure_domains(
         }
     }
     domains
+}
+
+/// The nodes and zones with several voters whose failure would cost the quorum, even if all other voters run.
+pub(super) fn single_points_of_failure(group: &GroupStatus, quorum: u32) -> Vec<HealthFinding> {
+    let total = count(voters(group));
+    let mut found = Vec::new();
+    for (kind, label) in [(NODE, findings::SHARED_NODE), (ZONE, findings::SHARED_ZONE)] {
+        // Two regions may use the same names.
+        let mut domains: BTreeMap<(&str, &str), Vec<&Report>> = BTreeMap::new();
+        for voter in voters(group) {
+            domains.entry((&voter.region, (kind.domain_of)(voter))).or_default().push(voter);
+        }
+
+        for ((_, domain), sharing) in domains {
+            let [_, .., last] = sharing.as_slice() else { continue };
+            if domain.is_empty() || total - count(sharing.iter()) >= quorum {
+                continue;
+            }
+            let names: Vec<&str> = sharing.iter().map(|voter| voter.name.as_str()).collect();
+            let text = format!(
+                "the voters {names} share the {kind} {domain}, whose failure would stop the group: move {last} to another {kind}",
+                names = names.join(", "),
+                kind = kind.name,
+                domain = escape(domain),
+                last = last.name,
+            );
+            found.push(HealthFinding { command: command_to_move(last), ..notice(label, text) });
+        }
+    }
+    found
+}
+
+fn command_to_move(voter: &Report) -> String {
+    if voter.status.as_ref().is_some_and(|status| status.is_pod) {
+        return format!("kubectl delete pod {}", quote(&voter.name));
+    }
+    // With this token, a replica of the same name on another host replaces it.
+    "muster replica token".to_owned()
 }
 
 /// Settings of regions and roles that probably do not have the intended effect.
@@ -89,6 +149,39 @@ mod tests {
 
     use super::super::tests::{group, report};
     use super::*;
+
+    #[test]
+    fn a_node_or_zone_that_the_quorum_depends_on_is_reported() {
+        let findings = |places: &[(&str, &str)]| {
+            let voter = |(number, (node, zone)): (usize, &(&str, &str))| {
+                let mut voter = report(&format!("r{number}"), Some("r0"));
+                voter.peer_address = format!("127.0.0.1:{number}");
+                voter.zone = (*zone).to_owned();
+                voter.status.as_mut().unwrap().node = (*node).to_owned();
+                voter.status.as_mut().unwrap().is_pod = true;
+                voter
+            };
+            let health =
+                super::super::evaluate(&group(places.iter().enumerate().map(voter).collect()));
+            assert_eq!(health.problems, [""; 0]);
+            health
+                .findings
+                .iter()
+                .map(|it| format!("{}: {}", it.kind, it.command))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            findings(&[("x", ""), ("y", ""), ("x", "")]),
+            ["shared_node: kubectl delete pod r2"]
+        );
+        assert_eq!(
+            findings(&[("x", "1"), ("y", "1"), ("z", "2")]),
+            ["shared_zone: kubectl delete pod r1"]
+        );
+        assert_eq!(findings(&[("x", ""), ("x", ""), ("y", ""), ("y", ""), ("z", "")]), [""; 0]);
+        assert_eq!(findings(&[("", ""); 3]), [""; 0]);
+        assert_eq!(findings(&[("x", "1")]), [""; 0]);
+    }
 
     #[test]
     fn ineffective_settings_have_warnings() {

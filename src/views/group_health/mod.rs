@@ -12,6 +12,7 @@ use muster_proto::v1::{
 use muster_text::format_duration;
 
 use self::findings::{notice, problem};
+use crate::shell::quote;
 
 /// The number of entries that a replica may be behind the leader.
 const LAG_MAX: u64 = 10_000;
@@ -56,15 +57,18 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let responding = count(voter_statuses(group));
     let quorum = total / 2 + 1;
     let leader = leader_with_quorum(group, quorum);
+    let leader_id =
+        leader.map(|leader| leader.id.clone()).or_else(|| group.confirmed_leader.clone());
 
     let mut findings = Vec::new();
-    if leader.is_none() {
+    if leader_id.is_none() {
         let text = if responding < quorum {
             format!("{responding} of {total} voters respond, {quorum} are needed for a quorum")
         } else {
             "no leader is followed by a majority of the voters".to_owned()
         };
         findings.push(problem(findings::NO_QUORUM, text));
+        findings.extend(newest_data(group));
     }
     let absent = group.replicas.iter().filter_map(|report| replica_problem(report, leader));
     findings.extend(absent.map(|text| problem(findings::REPLICA_ABSENT, text)));
@@ -72,17 +76,19 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let closed = license_key_problems(group).into_iter();
     findings.extend(closed.map(|text| problem(findings::DATA_KEY, text)));
     findings.extend(leader.into_iter().flat_map(group_problems));
+    findings.extend(leader.and_then(|leader| copy_seen_by_follower(group, leader)));
 
     findings.extend(expiries(group));
     findings.extend(with_replica_names(group, own_notices, notice));
     findings.extend(layout::warnings(group).into_iter().map(|text| notice(findings::LAYOUT, text)));
+    findings.extend(layout::single_points_of_failure(group, quorum));
     if leader.is_some_and(|leader| leader.quarantined) {
         let text = "in quarantine after a restore: run muster restore status";
         findings.push(problem(findings::QUARANTINE, text.to_owned()));
     }
 
     let is_degraded = findings.iter().any(|finding| finding.effect() == HealthEffect::Degrades);
-    let level = match leader {
+    let level = match leader_id {
         None => HealthLevel::Down,
         Some(_) if is_degraded => HealthLevel::Degraded,
         Some(_) => HealthLevel::Healthy,
@@ -92,13 +98,15 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let texts = |findings: Vec<&HealthFinding>| findings.iter().map(|it| it.text.clone()).collect();
 
     let available = count(voters(group).filter(|voter| is_available(voter)));
+    let available =
+        if group.confirmed_leader.is_some() { available.max(quorum) } else { available };
     let tolerated_failures = available.checked_sub(quorum);
     GroupHealth {
         level: level.into(),
         problems: texts(problems),
         notices: texts(notices),
         findings,
-        leader: leader.map(|leader| leader.id.clone()),
+        leader: leader_id,
         voters: total,
         quorum,
         responding,
@@ -125,6 +133,33 @@ fn leader_with_quorum(group: &GroupStatus, quorum: u32) -> Option<&ReplicaStatus
     let followers = voter_statuses(group)
         .filter(|status| status.leader == leader.id && status.term == leader.term);
     (count(followers) >= quorum).then_some(leader)
+}
+
+/// If outdated voters prevent a quorum for good: the replica from which to recover the group.
+fn newest_data(group: &GroupStatus) -> Option<HealthFinding> {
+    let usable = count(voters(group).filter(|voter| !voter.has_outdated_data));
+    if usable > count(voters(group)) / 2 {
+        return None;
+    }
+    let statuses = group.replicas.iter().filter_map(|report| report.status.as_ref());
+    let name = &statuses.max_by_key(|status| (status.commit_index, status.last_index))?.name;
+    let text = format!(
+        "{name} has the newest data: do not revert or empty it; stop the other replicas first, then {name}, \
+         and recover the group from it, as the runbook \"Restored volumes\" describes"
+    );
+    let command = format!("muster recover force-new-group --data DIR --survivor {}", quote(name));
+    Some(HealthFinding { command, ..problem(findings::NEWEST_DATA, text) })
+}
+
+/// A copy with an empty data directory may ask only one replica to join.
+fn copy_seen_by_follower(group: &GroupStatus, leader: &ReplicaStatus) -> Option<HealthFinding> {
+    let copy_at = |status| labelled_problems(status).find(|(label, _)| *label == "copy_running");
+    if copy_at(leader).is_some() {
+        return None;
+    }
+    let (label, text) =
+        group.replicas.iter().flat_map(|report| &report.status).find_map(copy_at)?;
+    Some(problem(label, text.to_owned()))
 }
 
 fn count(items: impl Iterator) -> u32 {
@@ -447,6 +482,14 @@ mod tests {
         let (health, problems) = health_and_problems(vec![leader]);
         assert_eq!(health, HealthLevel::Degraded);
         assert!(problems[0].contains("muster restore status"), "{problems:?}");
+    }
+
+    #[test]
+    fn a_confirmed_leader_outweighs_missing_reports() {
+        let mut group = group(vec![report("a", Some("b")), report("b", None), report("c", None)]);
+        group.confirmed_leader = Some("b".to_owned());
+        let health = evaluate(&group);
+        assert_eq!((health.level(), health.tolerated_failures), (HealthLevel::Degraded, Some(0)));
     }
 
     #[test]

@@ -1,13 +1,19 @@
 //! Replicas with the same settings create a group or join it. `tests/kubernetes` has the usual cases.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
+use muster_api::AutoJoinKey;
+use muster_proto::v1::JoinRequest;
+use muster_proto::v1::membership_client::MembershipClient;
+
+use crate::support::authority::code;
 use crate::support::cli::Cli;
-use crate::support::http;
 use crate::support::operator::Operator;
 use crate::support::process::EXIT_REMOVED;
 use crate::support::replicas::{Replicas, Setup};
+use crate::support::{http, ports, wait};
 
 const TOKEN: &str = "a token for any number of replicas of this test";
 
@@ -72,7 +78,7 @@ async fn a_disk_may_be_lost_again_before_the_replacement_is_complete() {
     let operator = Operator::new(&replicas);
     operator.ok(&["replace", &ids[0], &ids[2]]);
     operator.wait_voters(&["r0", "r1", "r2"]);
-    crate::support::wait::until("the strict probe", || {
+    wait::until("the strict probe", || {
         http::get(ops, "/readyz?strict").filter(|response| response.status == 200)
     });
 }
@@ -87,7 +93,7 @@ async fn only_a_new_pod_joins_with_the_volume_of_a_removed_replica() {
     (0..4).for_each(|at| launch(&mut replicas, at, "first"));
     replicas.wait_ready();
     let data = replicas.data_folder(3);
-    crate::support::wait::until("the UID", || fs::read(data.join("pod")).ok());
+    wait::until("the UID", || fs::read(data.join("pod")).ok());
 
     Operator::new(&replicas).ok(&["remove", "r3"]);
     assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
@@ -98,6 +104,96 @@ async fn only_a_new_pod_joins_with_the_volume_of_a_removed_replica() {
     assert!(data.with_added_extension("removed").join("identity").exists());
     launch(&mut replicas, 3, "second");
     replicas.wait_replica_ready(3);
+}
+
+fn launch_member(replicas: &mut Replicas, at: usize) {
+    let mut command = auto_join(replicas, replicas.command(at), (at + 1) % 3, TOKEN);
+    replicas.launch_command(at, &mut command);
+}
+
+fn start_three(flags: &[&str]) -> Replicas {
+    let mut replicas = Replicas::prepare(3, Setup::with_flags(flags));
+    (0..3).for_each(|at| launch_member(&mut replicas, at));
+    replicas.wait_ready();
+    replicas
+}
+
+fn wait_status(replicas: &Replicas, text: &str) {
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    wait::until(text, || cli.run(&["status"]).out.find(text));
+}
+
+/// Copies all data directories, and then registers the cluster `later`.
+async fn snapshot_machines(replicas: &mut Replicas) -> Vec<PathBuf> {
+    replicas.client(0).activate(&code()).await.unwrap();
+    let snapshots = (0..3).map(|at| replicas.copy_data_folder(at, "snapshot")).collect();
+    for id in ["later", "later-still"] {
+        replicas.client(0).add(id, "grpc://later.example:30650").await.unwrap();
+    }
+    // With its start, a replica tells its peers how much it has stored.
+    replicas.wait_same_index().await;
+    for at in [1, 2] {
+        replicas.kill(at);
+        launch_member(replicas, at);
+        replicas.wait_replica_ready(at);
+    }
+    snapshots
+}
+
+#[tokio::test]
+async fn an_empty_copy_is_refused_and_reported() {
+    let mut replicas = start_three(&[]);
+    let mut copies = Replicas::prepare(3, Setup::default());
+    let mut command = auto_join(&replicas, copies.command_without_peers(2), 0, TOKEN);
+    copies.launch_command(2, &mut command);
+    wait_status(&replicas, "127.0.0.1 with the name r2");
+
+    replicas.kill(2);
+    copies.wait_log_line(2, &["r2 may be restarting"]);
+    assert_eq!(replicas.client(0).status().await.unwrap().members.len(), 3);
+    assert!(!copies.data_folder(2).join("identity").exists());
+}
+
+#[tokio::test]
+async fn machines_that_are_reverted_one_by_one_lose_no_write() {
+    let mut replicas = start_three(&["--replace-after=3s", "--promote-after=100ms"]);
+    let snapshots = snapshot_machines(&mut replicas).await;
+    for at in [2, 1, 0] {
+        replicas.kill(at);
+        replicas.set_data_folder(at, snapshots[at].clone());
+        launch_member(&mut replicas, at);
+        replicas.wait_replica_ready(at);
+        assert!(snapshots[at].join("outdated-1/identity").exists());
+    }
+    assert_eq!(replicas.client(0).cluster_ids().await.unwrap(), ["later", "later-still"]);
+}
+
+#[tokio::test]
+async fn a_reverted_majority_keeps_its_data_and_status_names_the_newest() {
+    let mut replicas = start_three(&[]);
+    let snapshots = snapshot_machines(&mut replicas).await;
+    for at in [1, 2] {
+        replicas.kill(at);
+        replicas.set_data_folder(at, snapshots[at].clone());
+    }
+    (1..3).for_each(|at| launch_member(&mut replicas, at));
+    wait_status(&replicas, "r0 has the newest data");
+    assert!(snapshots[1].join("identity").exists() && !snapshots[1].join("outdated-1").exists());
+}
+
+#[tokio::test]
+async fn a_learner_that_never_starts_is_removed() {
+    let mut replicas = Replicas::prepare(2, Setup::with_flags(&["--replace-after=1s"]));
+    launch_alone(&mut replicas, 0, 1, TOKEN);
+    replicas.wait_replica_ready(0);
+
+    let peer_address = format!("127.0.0.1:{}", ports::free());
+    let mut request =
+        JoinRequest { name: "gone".to_owned(), peer_address, ..JoinRequest::default() };
+    request.token = AutoJoinKey::new(TOKEN).token(&request);
+    MembershipClient::new(replicas.client(0).channel).join(request).await.unwrap();
+    replicas.wait_log_line(0, &["removed a learner that did not finish joining", "gone"]);
+    Cli::connected(&replicas.pachd_address(0)).ok(&["status", "--wait=30s"]);
 }
 
 #[test]

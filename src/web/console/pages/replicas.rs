@@ -6,6 +6,7 @@ use muster_proto::v1::{
     Expiry, FailureDomain, GroupHealth, GroupStatus, GroupStatusRequest, PromoteRequest,
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
+use muster_views::group_health::findings::{NEWEST_DATA, is_single_point_of_failure};
 use muster_views::urgency;
 use tonic::Status;
 
@@ -82,7 +83,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         verdict: Verdict::of_group(visit, group.health.as_ref()),
         remarks: problems
             .chain(&health.notices)
-            .map(|text| wording::plain(text, ""))
+            .map(|text| remark(text, &health))
             .chain(change)
             .collect(),
         has_unreachable: group.replicas.iter().any(|report| report.status.is_none()),
@@ -91,6 +92,17 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         has_domains: !health.failure_domains.is_empty(),
         expiries: expiries.collect(),
     }))
+}
+
+/// The console cannot move or recover a replica, so these findings come with their command.
+fn remark(text: &str, health: &GroupHealth) -> String {
+    let plain = wording::plain(text, "");
+    match health.findings.iter().find(|finding| finding.text == text) {
+        Some(finding) if is_single_point_of_failure(finding) || finding.kind == NEWEST_DATA => {
+            format!("{plain}. Command: {}", finding.command)
+        }
+        Some(_) | None => plain,
+    }
 }
 
 impl Row {

@@ -7,7 +7,7 @@ use muster_proto::v1::{
 };
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
-use muster_views::group_health::findings::has_outside_failure;
+use muster_views::group_health::findings::{has_outside_failure, is_single_point_of_failure};
 
 use super::incidents::next_step;
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
@@ -148,7 +148,10 @@ fn group_detail(health: &GroupHealth) -> String {
         Some(problem) if health.available == health.voters => {
             format!("Problem: {}.", wording::plain(problem, ""))
         }
-        _ => String::new(),
+        _ => {
+            let risk = health.findings.iter().find(|finding| is_single_point_of_failure(finding));
+            risk.map(|risk| format!("But {}.", risk.text)).unwrap_or_default()
+        }
     };
     format!("{} of {} voters available; {tolerance}. {problem}", health.available, health.voters)
 }

@@ -1,0 +1,147 @@
+//! Asks what is running at the addresses of a member.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::timeout;
+
+use super::connection::{self, ConnectionError};
+use super::hello::{InfoRequest, InfoResponse, NO_REPLICA};
+use super::{ExcludedProcess, Exclusion, Peers};
+use crate::copies::{Admission, Occupant, Phase};
+use crate::types::GroupMember;
+
+const OCCUPANT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a member has not reported its status.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum NoStatus {
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("its address belongs to a replica of another group")]
+    OtherGroup,
+    #[error("another replica uses its address")]
+    OtherReplica,
+    #[error("its data directory is empty, and it is waiting to join")]
+    Empty,
+    #[error("its data directory is outdated, as after a revert to a snapshot")]
+    Outdated,
+    #[error("its data directory is marked as a copy; its log has the remedy")]
+    Copy,
+    #[error("it is running, but does not report its status")]
+    Starting,
+}
+
+/// A process that asks to join automatically.
+#[derive(Clone, Copy, Debug)]
+pub struct Newcomer<'a> {
+    pub name: &'a str,
+    /// The same in all requests of one process.
+    pub nonce: &'a str,
+    /// Where its request came from.
+    pub source: &'a str,
+}
+
+impl Peers {
+    /// Asks at all addresses at once, because a former address may be silent.
+    pub(crate) async fn request_status(
+        &self,
+        member: &GroupMember,
+        limit: Duration,
+    ) -> Result<Bytes, NoStatus> {
+        let connections = &self.shared.connections;
+        let local = &connections.local;
+        let request = &InfoRequest {
+            requester: local.name.clone(),
+            report: true,
+            member: Some(NO_REPLICA),
+            process: Some(connections.process_info()),
+        };
+        let ask = |address: String| async move {
+            let tls = local.tls.as_ref();
+            let asked = connection::request_info(
+                &address,
+                &local.resolver,
+                &member.name,
+                tls,
+                request,
+                limit,
+            );
+            timeout(limit, asked).await.unwrap_or(Err(ConnectionError::TimedOut))
+        };
+        let mut responses: FuturesUnordered<_> =
+            connections.addresses(member).into_iter().map(ask).collect();
+
+        let mut failure = NoStatus::Unreachable(ConnectionError::NoAddress.to_string());
+        while let Some(response) = responses.next().await {
+            let status = match response {
+                Ok(response) => self.status_in(response, member),
+                Err(error) => Err(NoStatus::Unreachable(error.to_string())),
+            };
+            match status {
+                Ok(_) | Err(NoStatus::Starting) => return status,
+                // Any answer says more than a failed connection.
+                Err(other) if matches!(failure, NoStatus::Unreachable(_)) => failure = other,
+                Err(_) => {}
+            }
+        }
+        Err(failure)
+    }
+
+    fn status_in(&self, response: InfoResponse, member: &GroupMember) -> Result<Bytes, NoStatus> {
+        if response.group.is_empty() && response.name == member.name {
+            return Err(NoStatus::Empty);
+        }
+        if response.group != self.shared.connections.local.group.0.to_be_bytes() {
+            return Err(NoStatus::OtherGroup);
+        }
+        if let Some(process) = &response.process {
+            if process.replica != member.id.0 {
+                return Err(NoStatus::OtherReplica);
+            }
+            match process.phase() {
+                Phase::OldData => return Err(NoStatus::Outdated),
+                Phase::Copy => return Err(NoStatus::Copy),
+                Phase::Starting | Phase::Running => {}
+            }
+        }
+        if response.report.is_empty() {
+            return Err(NoStatus::Starting);
+        }
+        Ok(response.report)
+    }
+
+    /// Decides whether the newcomer may replace this member, and reports it if both are running.
+    pub(crate) async fn judge_newcomer(
+        &self,
+        newcomer: Newcomer<'_>,
+        member: &GroupMember,
+        replace_after: Duration,
+    ) -> Admission {
+        let occupant = self.occupant(member).await;
+        let inbound = &self.shared.inbound;
+        let admission = inbound.judge_newcomer(newcomer.nonce, member.id, occupant, replace_after);
+        if admission == Admission::MemberResponds {
+            let address = newcomer.source.to_owned();
+            inbound.note_excluded(ExcludedProcess {
+                replica: member.id,
+                address,
+                exclusion: Exclusion::Namesake,
+            });
+        }
+        admission
+    }
+
+    async fn occupant(&self, member: &GroupMember) -> Occupant {
+        if member.id == self.shared.connections.local.me {
+            return Occupant::Member;
+        }
+        match self.request_status(member, OCCUPANT_TIMEOUT).await {
+            Ok(_) | Err(NoStatus::Starting) => Occupant::Member,
+            Err(NoStatus::Empty | NoStatus::Outdated) => Occupant::Newcomer,
+            Err(_) => Occupant::Nothing,
+        }
+    }
+}
