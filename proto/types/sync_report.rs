@@ -25,3 +25,8 @@ pub const AGENT_ROBOT: &str = "robot:muster-agent";
 /// One part of a report on access. With the agent's credentials, it fits into the request of a caller
 /// without a token.
 pub const ACCESS_PART_BYTES_MAX: usize = 48 << 10;
+
+/// The detail of a role that is left behind, if the agent has seen it disappear and come back. Agents store
+/// this text and a replicated rule compares it, so it must not change.
+pub const ROLE_RETURNED: &str = "it was withdrawn and has come back, for example with a restore of the \
+                                 cluster: remove it there, or grant it with a policy";

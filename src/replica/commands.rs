@@ -51,6 +51,7 @@ reply_types! {
     EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,
     ConfirmPolicies, UnlockUser, ReleaseFromLock, RecordSyncs, RequestRotation, SubmitSecrets,
     RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess, AddReportedUsers, ReviewDirectory, EndPolicies,
+    SignOutUsers,
     RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
     ActivateLicense => log::LicenseActivated, only!(LicenseActivated);
     HeartbeatEnterprise, TakeLicenseServerAnswer => log::EnterpriseState, only!(EnterpriseState);

@@ -255,6 +255,7 @@ commands![
     SubmitAccess,
     RefreshAccess,
     AddReportedUsers,
+    SignOutUsers,
     ReviewDirectory,
     EndPolicies,
     LockUser,

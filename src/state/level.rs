@@ -110,6 +110,9 @@ pub enum Feature {
     OrphanedLogins,
     /// The results of probes are stored, their warnings open incidents, and downtimes have a cause.
     Probes,
+    /// Users without an account are signed out once. SCIM ignores secondary addresses, accounts record
+    /// the LDAP server of a gain, and a withdrawn role that returns fails the condition `roles`.
+    ExactIdentities,
 }
 
 impl Feature {
@@ -157,7 +160,7 @@ impl Feature {
             | Self::DirectoryCoverage
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
-            Self::Probes => 7,
+            Self::Probes | Self::ExactIdentities => 7,
         }
     }
 }

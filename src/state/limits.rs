@@ -407,6 +407,10 @@ pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
 pub const HELD_REASONS_MAX: usize = 200;
 /// Users whom one command gives an account.
 pub const REPORTED_USERS_PER_COMMAND_MAX: usize = 100;
+/// Users whom an agent signs out in one round. A lock that arrives meanwhile waits for about a second.
+pub const SIGN_OUTS_PER_COMMAND_MAX: usize = 200;
+/// Sign-outs that are remembered for one cluster. No access report has room for more users.
+pub const SIGN_OUTS_MAX: usize = 100_000;
 /// Accounts whose address one command changes.
 pub const ENTRY_CHANGES_PER_COMMAND_MAX: usize = 100;
 /// Addresses that a directory's status names.

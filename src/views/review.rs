@@ -5,6 +5,9 @@ use muster_text::csv;
 
 use crate::fleet::rfc3339;
 
+/// Stands for Muster itself in the place of a cluster's ID.
+pub const MUSTER: &str = "(muster)";
+
 /// What a review looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
@@ -12,6 +15,7 @@ pub enum Finding {
     AdminOutsidePolicy,
     AllUsers,
     TokenWithoutExpiry,
+    UnreliableMembership,
 }
 
 impl Finding {
@@ -21,6 +25,7 @@ impl Finding {
             Finding::AdminOutsidePolicy => "admin-outside-policy",
             Finding::AllUsers => "all-users",
             Finding::TokenWithoutExpiry => "token-without-expiry",
+            Finding::UnreliableMembership => "unreliable-membership",
         };
         row.findings.push(name.to_owned());
     }
@@ -46,15 +51,22 @@ pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
     Some(format!("the report is incomplete for {incomplete} of {clusters} cluster(s)"))
 }
 
-/// Such as `policy admins`, or `person, also policy admins`.
+/// Such as `policy admins, until TIME`, or `person, also policy admins`.
 pub fn source_text(row: &AccessRow) -> String {
     let AccessRow { source, policy, .. } = row;
-    match (source.as_str(), policy.as_str()) {
+    let mut text = match (source.as_str(), policy.as_str()) {
         ("policy", "") => "an ended policy".to_owned(),
         ("policy", name) => format!("policy {name}"),
         (source, "") => source.to_owned(),
         (source, name) => format!("{source}, also policy {name}"),
+    };
+    if row.from_next_login {
+        text.push_str(", from the next login");
     }
+    if row.ends_at.is_some() {
+        text.extend([", until ", &rfc3339(row.ends_at)]);
+    }
+    text
 }
 
 /// When a robot's last token expires; empty if it has none.
@@ -76,6 +88,8 @@ pub fn csv_start(first: &ListAccessResponse) -> String {
         "locked_at",
         "tokens_expire",
         "findings",
+        "ends",
+        "from_next_login",
     ]);
     if first.clusters == 0 {
         let findings = vec!["no cluster matches".to_owned()];
@@ -106,5 +120,7 @@ pub fn csv_line(row: &AccessRow) -> String {
         &rfc3339(row.locked_at),
         &token_expiry(row),
         &row.findings.join(" "),
+        &rfc3339(row.ends_at),
+        if row.from_next_login { "true" } else { "" },
     ])
 }

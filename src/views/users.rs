@@ -31,7 +31,7 @@ fn sign_in(user: &DescribeUserResponse) -> String {
     let newest = usable.max_by_key(|account| account.last_login_at.map(|time| time.seconds));
     let Some(account) = newest else {
         if user.accounts.is_empty() {
-            return "not refused by Muster".to_owned();
+            return "not refused by Muster, which knows no login of this user".to_owned();
         }
         return "possible only through another connector, because the one used so far is deleted"
             .to_owned();

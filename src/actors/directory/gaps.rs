@@ -17,7 +17,6 @@ pub fn problem_of(kind: GapKind) -> Option<ProblemKind> {
         GapKind::StateUnreadable => Some(ProblemKind::AccountStateUnreadable),
         GapKind::AccountsDisplaced => Some(ProblemKind::AccountsDisplaced),
         GapKind::UnmatchedAccounts
-        | GapKind::UnknownUsers
         | GapKind::UnlockedLeavers
         | GapKind::UnknownMemberships
         | GapKind::UnmatchedGroups
@@ -50,14 +49,6 @@ pub fn wording(gap: &Gap) -> GapWording {
             "unmatched_accounts",
             format!("{total} account(s) match no active SCIM user."),
             "Provision them, or lock those who have left.",
-        ),
-        GapKind::UnknownUsers => (
-            "unknown_users",
-            format!(
-                "{total} user(s) have signed in at a cluster but not through Muster, and match nobody in \
-                 the directory."
-            ),
-            "Lock those who have left. The others are followed once they sign in.",
         ),
         GapKind::UnlockedLeavers => (
             "unlocked_leavers",

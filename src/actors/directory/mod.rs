@@ -1,8 +1,8 @@
 //! The directory actor makes access follow the directories of connectors.
 //!
 //! Messages: the changes that arrive through SCIM, and an operator's decision about held removals.
-//! Timers: on the leader, the rounds in which LDAP directories are asked, and the removals that the
-//! brake lets pass; on all replicas, the problems and metrics of the directories.
+//! Timers: on the leader, the rounds in which LDAP directories are asked, the removals that the
+//! brake lets pass, and sign-outs; on all replicas, the problems and metrics of the directories.
 //!
 //! A *leaver* is a user whom the directory no longer admits. The *brake* holds a mass removal of
 //! leavers until an operator has decided about it.
@@ -11,6 +11,7 @@ pub mod gaps;
 mod problems;
 pub mod reported;
 mod round;
+mod sign_outs;
 pub mod survey;
 
 use std::collections::BTreeMap;
@@ -38,7 +39,7 @@ use crate::context::mailbox::{On, ReplicaActor};
 const ROUND_INTERVAL: Duration = Duration::from_secs(20);
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-const MATCH_INTERVAL: Duration = Duration::from_secs(3);
+const SIGN_OUT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Heartbeats and logins wait while a batch is applied. So a batch takes about as long as a heartbeat, and the
 /// log is free for them in between.
@@ -124,7 +125,7 @@ struct RemoveDue;
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
-struct MatchScimUsers;
+struct SignOutDue;
 
 impl DirectoryActor {
     pub fn new(server: &'static ServerContext) -> DirectoryActor {
@@ -172,7 +173,7 @@ impl ReplicaActor for DirectoryActor {
             server.directory.every(TICK_INTERVAL, On::Leader, StartRounds, server, context);
         }
         server.directory.every(TICK_INTERVAL, On::Leader, RemoveDue, server, context);
-        server.directory.every(MATCH_INTERVAL, On::Leader, MatchScimUsers, server, context);
+        server.directory.every(SIGN_OUT_INTERVAL, On::Leader, SignOutDue, server, context);
         server.directory.every(
             REPORT_INTERVAL,
             On::AllReplicas,
@@ -210,14 +211,14 @@ impl Handler<RemoveDue> for DirectoryActor {
     }
 }
 
-impl Handler<MatchScimUsers> for DirectoryActor {
+impl Handler<SignOutDue> for DirectoryActor {
     type Result = ResponseFuture<()>;
 
-    fn handle(&mut self, _: MatchScimUsers, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: SignOutDue, _: &mut Self::Context) -> Self::Result {
         let server = self.server;
         Box::pin(async move {
-            if let Err(error) = reported::match_scim_users(server).await {
-                tracing::warn!(%error, "cannot follow the users of clusters, will retry");
+            if let Err(error) = sign_outs::propose_due(server).await {
+                tracing::warn!(%error, "cannot sign out users without an account, will retry");
             }
         })
     }

@@ -1,20 +1,13 @@
-//! Gives accounts to the users whom only clusters know, and keeps the clusters' reports decoded for that.
+//! Keeps the access reports of the clusters decoded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_log::{AddReportedUsers, Internal, ReportedUser};
-use muster_replica::CallError;
+use muster_state::State;
+use muster_state::auth::user_name::UserName;
 use muster_state::directory::reported::Reported;
-use muster_state::level::Feature;
 use muster_state::management::access_reports::AccessReport;
-use muster_state::{State, limits};
-use parking_lot::Mutex;
-use prost::Message as _;
-
-use super::COMMAND_BYTES_TARGET;
-use crate::context::ServerContext;
-use crate::own_call;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The reports of a large fleet take seconds to decode, and few of them change.
 #[derive(Default)]
@@ -26,10 +19,42 @@ struct Decoded {
     digests: BTreeMap<String, Option<u64>>,
     by_cluster: BTreeMap<String, Reported>,
     of_fleet: Arc<Reported>,
+    /// The clusters in which nobody needs a sign-out, each with the digest of the report that has shown
+    /// this and its number of sign-outs then. A large fleet has too many users to check them all the time.
+    without_sign_outs: BTreeMap<String, (u64, usize)>,
 }
 
 impl ReportedCache {
     pub fn get(&self, state: &State) -> Arc<Reported> {
+        Arc::clone(&self.current(state).of_fleet)
+    }
+
+    /// By cluster, the users who have yet to be signed out there if a directory is followed.
+    pub fn due_sign_outs(&self, state: &State) -> BTreeMap<String, Vec<UserName>> {
+        let mut decoded = self.current(state);
+        let Decoded { digests, by_cluster, without_sign_outs, .. } = &mut *decoded;
+        without_sign_outs.retain(|id, _| by_cluster.contains_key(id));
+
+        let mut due = BTreeMap::new();
+        for (id, reported) in by_cluster {
+            let digest = digests.get(id).copied().flatten().unwrap_or_default();
+            let version = (digest, state.management().sign_out_count(id));
+            if without_sign_outs.get(id) == Some(&version) || !state.provides_login_of(id) {
+                continue;
+            }
+
+            let users = reported.users().filter(|user| state.needs_sign_out(id, user));
+            let users: Vec<UserName> = users.cloned().collect();
+            if users.is_empty() {
+                without_sign_outs.insert(id.clone(), version);
+            } else {
+                due.insert(id.clone(), users);
+            }
+        }
+        due
+    }
+
+    fn current(&self, state: &State) -> MutexGuard<'_, Decoded> {
         let reports = state.management().access_reports();
         let mut digests = BTreeMap::new();
         for row in state.management().clusters().iter().filter(|row| row.report.is_some()) {
@@ -38,7 +63,7 @@ impl ReportedCache {
 
         let mut decoded = self.0.lock();
         if decoded.digests == digests {
-            return Arc::clone(&decoded.of_fleet);
+            return decoded;
         }
 
         let mut earlier = std::mem::take(&mut decoded.by_cluster);
@@ -55,54 +80,6 @@ impl ReportedCache {
         }
         decoded.digests = digests;
         decoded.of_fleet = Arc::new(of_fleet);
-        Arc::clone(&decoded.of_fleet)
+        decoded
     }
-}
-
-/// The users who would get an account if the directory of this connector had them.
-pub(super) fn candidates(
-    server: &ServerContext,
-    state: &State,
-    connector: &str,
-) -> Vec<ReportedUser> {
-    if !state.has(Feature::DirectoryCoverage) || !state.has_room_for_reported_users() {
-        return Vec::new();
-    }
-    state.users_without_account(connector, &server.reported.get(state))
-}
-
-pub(super) async fn add_accounts(
-    server: &ServerContext,
-    connector: &str,
-    users: Vec<ReportedUser>,
-) -> Result<(), CallError> {
-    let mut users = users.into_iter().peekable();
-    while users.peek().is_some() {
-        let mut command =
-            AddReportedUsers { connector_id: connector.to_owned(), users: Vec::new() };
-        let mut bytes = 0;
-        while bytes < COMMAND_BYTES_TARGET
-            && command.users.len() < limits::REPORTED_USERS_PER_COMMAND_MAX
-            && let Some(user) = users.next()
-        {
-            bytes += user.encoded_len();
-            command.users.push(user);
-        }
-        server.proposer().execute(own_call(Internal::AuthServer), command).await?;
-    }
-    Ok(())
-}
-
-/// SCIM's users are in the state, so this needs no round.
-pub(super) async fn match_scim_users(server: &ServerContext) -> Result<(), CallError> {
-    let state = server.reader.local();
-    for followed in server.followed_connectors(&state) {
-        if followed.connector.directory().has_scim() {
-            let connector = &followed.record.id;
-            let mut users = candidates(server, &state, connector);
-            users.retain(|user| state.has_scim_user(connector, &user.address));
-            add_accounts(server, connector, users).await?;
-        }
-    }
-    Ok(())
 }

@@ -19,7 +19,7 @@ use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
 use super::survey::{GROUP_STEP, Survey};
-use super::{COMMAND_BYTES_TARGET, FollowedConnector, reported};
+use super::{COMMAND_BYTES_TARGET, FollowedConnector};
 use crate::context::ServerContext;
 use crate::own_call;
 
@@ -101,7 +101,6 @@ impl Round {
     async fn check_all(&mut self) -> Result<(), RoundError> {
         self.check_users().await?;
         self.check_groups().await?;
-        self.find_reported_users().await?;
 
         if !self.doubted.is_empty() && self.result.error.is_empty() {
             let server = self.result.server.clone().unwrap_or_default().name;
@@ -114,14 +113,17 @@ impl Round {
         Ok(())
     }
 
-    /// The next round checks the new accounts.
-    async fn find_reported_users(&self) -> Result<(), RoundError> {
-        let state = self.server.reader.local();
-        let id = &self.followed.record.id;
-        let candidates = reported::candidates(self.server, &state, id);
-        let survey = survey(&self.followed, &state, self.server.now());
-        let found = survey.find_reported(candidates).await?;
-        Ok(reported::add_accounts(self.server, id, found).await?)
+    async fn record_replicated(
+        &self,
+        user_ids: &[String],
+        asked_at: LogTime,
+    ) -> Result<(), CallError> {
+        for batch in user_ids.chunks(limits::FINDINGS_PER_COMMAND_MAX) {
+            let replicated = batch.to_vec();
+            self.propose(RecordFindings { replicated, asked_us: asked_at.0, ..self.command() })
+                .await?;
+        }
+        Ok(())
     }
 
     async fn check_users(&mut self) -> Result<(), RoundError> {
@@ -144,6 +146,8 @@ impl Round {
                 .await?;
         }
 
+        self.record_replicated(&answers.replicated, asked_at).await?;
+
         let mut findings = answers.findings;
         findings.retain(|finding| survey.is_news(finding));
         self.confirm_and_record(&survey, findings, Question::Users, asked_at).await?;
@@ -164,6 +168,7 @@ impl Round {
 
         let reading = read_groups(&survey, &accounts, done).await?;
         self.confirm_and_record(&survey, reading.news, Question::Groups, asked_at).await?;
+        self.record_replicated(&reading.replicated, asked_at).await?;
         self.doubted.extend(reading.doubted.into_iter().map(|finding| finding.user_id));
 
         if let Some(error) = reading.error {
@@ -243,6 +248,7 @@ fn survey<'a>(followed: &'a FollowedConnector, state: &'a State, now: LogTime) -
 struct GroupReading {
     news: Vec<Finding>,
     doubted: Vec<Finding>,
+    replicated: Vec<String>,
     error: Option<ConnectorError>,
     /// The ID of the last account that was read, unless that is the last one of all.
     stopped_after: Option<String>,
@@ -259,6 +265,7 @@ impl GroupReading {
         answers.findings.retain(|it| it.absence() != Absence::NotFound && survey.is_news(it));
         self.news.extend(answers.findings);
         self.doubted.extend(answers.doubted);
+        self.replicated.extend(answers.replicated);
         if answers.error.is_some() {
             self.error = answers.error;
         }

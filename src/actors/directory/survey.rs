@@ -10,10 +10,9 @@ use muster_identity::connectors::directory::{
     EntryFacts, KnownAccount, Question, Standing, Standings,
 };
 use muster_identity::connectors::{Connector, ConnectorError};
-use muster_log::{Absence, Account, DirectoryServer, EntryChange, Finding, ReportedUser};
-use muster_state::directory::findings::{absence_of, ends_access, is_absent, is_certain};
-use muster_state::directory::lag::Trust;
-use muster_state::directory::reported::reported_id;
+use muster_log::{Absence, Account, DirectoryServer, EntryChange, Finding};
+use muster_state::directory::findings::{absence_of, ends_access, is_absent};
+use muster_state::directory::lag::{Trust, may_predate_gain};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::level::Feature;
@@ -43,6 +42,8 @@ pub(super) struct Answers {
     pub(super) findings: Vec<Finding>,
     /// News that may only show that the server lags.
     pub(super) doubted: Vec<Finding>,
+    /// The user IDs of the accounts whose last gain has now arrived from another server.
+    pub(super) replicated: Vec<String>,
     pub(super) entry_changes: Vec<EntryChange>,
     /// The addresses of the accounts whose entries hide whether they are disabled.
     pub(super) unreadable: Vec<String>,
@@ -50,6 +51,33 @@ pub(super) struct Answers {
     pub(super) server: Option<DirectoryServer>,
     /// Why an account was skipped.
     pub(super) error: Option<ConnectorError>,
+}
+
+impl Answers {
+    /// Adds a finding about an account whose last gain came from another server. Replication takes a while
+    /// after every change, so waiting for it is no failure of the round.
+    fn add_unreplicated(
+        &mut self,
+        account: &Account,
+        finding: Finding,
+        entry: &EntryFacts,
+        question: Question,
+    ) {
+        if may_predate_gain(account, &finding, entry.changed) {
+            tracing::info!(
+                user_id = finding.user_id,
+                login_server = account.gained_at_server,
+                "not removing access yet, because the LDAP server may lag behind that of the login"
+            );
+            return;
+        }
+
+        let is_complete = matches!(question, Question::Groups) || account.groups.is_empty();
+        if is_complete && !ends_access(&finding) {
+            self.replicated.push(finding.user_id.clone());
+        }
+        self.findings.push(finding);
+    }
 }
 
 /// Whom `followDirectory` would remove.
@@ -64,7 +92,11 @@ pub struct Preview {
 
 impl<'a> Survey<'a> {
     pub(super) fn accounts(&self) -> Vec<&'a Account> {
-        self.state.accounts_at(self.id).filter(|account| !account.addresses.is_empty()).collect()
+        // An address is no reason for a lock, but a user whom it has locked earlier can return.
+        let ignores_reported = self.state.has(Feature::ExactIdentities);
+        let is_ignored = |it: &Account| ignores_reported && it.is_reported && !is_absent(it);
+        let accounts = self.state.accounts_at(self.id);
+        accounts.filter(|account| !account.addresses.is_empty() && !is_ignored(account)).collect()
     }
 
     pub(super) fn account_of(&self, finding: &Finding) -> Option<&'a Account> {
@@ -74,6 +106,7 @@ impl<'a> Survey<'a> {
     /// The accounts whose access depends on their groups.
     pub(super) fn accounts_with_groups(&self) -> Vec<&'a Account> {
         let mut accounts = self.accounts();
+        accounts.retain(|account| !account.is_reported);
         accounts.retain(|account| {
             let absence = self.stored_finding(account).absence();
             let depends_on_groups = !account.groups.is_empty() || self.connector.admits_by_group();
@@ -99,6 +132,9 @@ impl<'a> Survey<'a> {
                 match self.finding(account, standing) {
                     Ok(Some(finding)) if self.doubts(account, &finding, &entry, &trust) => {
                         answers.doubted.push(finding);
+                    }
+                    Ok(Some(finding)) if trust.awaits_replication(account) => {
+                        answers.add_unreplicated(account, finding, &entry, question);
                     }
                     Ok(finding) => answers.findings.extend(finding),
                     Err(error) => answers.error = Some(error),
@@ -127,28 +163,6 @@ impl<'a> Survey<'a> {
             all.extend(try_join_all(lookups).await?);
         }
         Ok(all)
-    }
-
-    /// Those of the users whom the directory admits, or has disabled.
-    pub(super) async fn find_reported(
-        &self,
-        mut users: Vec<ReportedUser>,
-    ) -> Result<Vec<ReportedUser>, ConnectorError> {
-        // Most are not found in any round, and the first question costs far less.
-        for question in [Question::Users, Question::Groups] {
-            let known = |user: &ReportedUser| KnownAccount {
-                user_id: reported_id(&user.address),
-                email: user.address.clone(),
-                other_names: Vec::new(),
-            };
-            let known: Vec<_> = users.iter().map(known).collect();
-            let answers = self.look_up(&known, question).await?;
-            let mut answers = answers.iter().flat_map(|standings| &standings.accounts);
-            users.retain(|_| {
-                answers.next().is_some_and(|(standing, entry)| can_follow(standing, entry))
-            });
-        }
-        Ok(users)
     }
 
     fn doubts(
@@ -184,7 +198,10 @@ impl<'a> Survey<'a> {
         let entry_id = entry.stable_id.clone().filter(|id| id != user_id).unwrap_or_default();
         let has_moved = current_address(account).is_some_and(|it| !case::is_same(&it.email, email));
         let is_changed = has_moved || entry_id != account.entry_id;
-        if is_changed && !trust.may_lack(LogTime(account.gained_us)) {
+        if is_changed
+            && !trust.awaits_replication(account)
+            && !trust.may_lack(LogTime(account.gained_us))
+        {
             let change =
                 EntryChange { user_id: user_id.to_owned(), address: email.clone(), entry_id };
             answers.entry_changes.push(change);
@@ -267,17 +284,6 @@ impl<'a> Survey<'a> {
 
 fn is_loss_of_groups(finding: &Finding) -> bool {
     ends_access(finding) && matches!(finding.absence(), Absence::None | Absence::NoAllowedGroup)
-}
-
-/// An entry that hides its state may be a mere contact with the address.
-fn can_follow(standing: &Standing, entry: &EntryFacts) -> bool {
-    match standing {
-        Standing::Present { .. } => !entry.hides_state,
-        Standing::Absent(absence) => {
-            is_certain(&Finding { absence: (*absence).into(), ..Finding::default() })
-        }
-        Standing::Unknown(_) => false,
-    }
 }
 
 fn known_account(account: &Account) -> KnownAccount {

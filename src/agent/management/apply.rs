@@ -98,16 +98,22 @@ impl Manager {
         let record = self.record();
         let started = self.clock.now();
         let checks_settled = check == GroupCheck::AlsoSettled;
-        let has_work = record.groups.values().any(|groups| checks_settled || !groups.is_settled);
+        let has_work =
+            record.groups.values().any(|groups| checks_settled || !groups.is_settled(started));
         if !has_work {
             return Ok(());
         }
 
         let cluster_users = BTreeSet::from_iter(self.cluster.users().await?);
         let users = record.groups.iter().filter(|(user, _)| cluster_users.contains(*user));
-        let (settled, due): (Vec<_>, Vec<_>) = users.partition(|(_, groups)| groups.is_settled);
+        let (settled, due): (Vec<_>, Vec<_>) =
+            users.partition(|(_, groups)| groups.is_settled(started));
         for (user, groups) in due {
-            self.set_groups_at_pachd(user, &groups.names).await?;
+            if groups.only_removes {
+                self.remove_extra_groups(user, &groups.names).await?;
+            } else {
+                self.set_groups_at_pachd(user, &groups.names).await?;
+            }
         }
         if checks_settled {
             let swept = self.sweep.lock().await.next_group_checks(settled);
@@ -121,26 +127,31 @@ impl Manager {
                 // Groups that have arrived during this round are not applied yet.
                 let is_unchanged = record.groups.get(user) == Some(&*groups);
                 if is_unchanged && started.0 > groups.repeat_until_us {
-                    groups.is_settled = true;
+                    groups.only_removes = true;
                 }
             }
 
             stored.groups.retain(|_, groups| {
                 let may_have_old_token =
                     started.0.saturating_sub(groups.repeat_until_us) < PACHD_TOKEN_LIFETIME_US;
-                !groups.is_settled || may_have_old_token
+                !groups.only_removes || may_have_old_token
             });
         })
         .await
     }
 
-    /// Resets the user's groups to `names` if pachd has any other group. A restore of the cluster's
-    /// database brings back a user's token and earlier groups.
+    /// Removes the user from all groups except `names`. A restore of the cluster's database brings back a
+    /// user's token and earlier groups.
     async fn remove_extra_groups(&self, user: &str, names: &[String]) -> Result<(), Status> {
-        let stored = self.groups_at_pachd(user).await?.unwrap_or_default();
-        if stored.iter().any(|name| !names.contains(name)) {
-            warn!(user, "removing groups that the provider does not name");
-            self.set_groups_at_pachd(user, names).await?;
+        let Some(stored) = self.groups_at_pachd(user).await? else {
+            // The groups of the last login are the best knowledge that is left.
+            return self.set_groups_at_pachd(user, names).await;
+        };
+        let (kept, removed): (Vec<_>, Vec<_>) =
+            stored.into_iter().partition(|name| names.contains(name));
+        if !removed.is_empty() {
+            info!(user, ?removed, "removing groups that the provider does not name");
+            self.set_groups_at_pachd(user, &kept).await?;
         }
         Ok(())
     }

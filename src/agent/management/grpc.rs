@@ -155,17 +155,6 @@ impl Connection {
         self.binding_on(Resource { r#type: ResourceType::Repo.into(), name }).await
     }
 
-    pub(super) async fn members(&self, group: &str) -> Result<Vec<String>, Status> {
-        let request = self.request(auth::GetUsersRequest { group: group.to_owned() });
-        let mut client = self.auth_client().await?;
-        match self.call(client.get_users(request)).await {
-            Ok(response) => Ok(response.usernames),
-            // pachd knows a group only once a member has signed in.
-            Err(status) if status.message().contains("not found") => Ok(Vec::new()),
-            Err(status) => Err(status),
-        }
-    }
-
     pub(super) async fn robot_tokens(&self) -> Result<Vec<auth::TokenInfo>, Status> {
         let request = self.request(auth::ExtractAuthTokensRequest {});
         let mut client = self.auth_client().await?;
@@ -178,7 +167,8 @@ impl Connection {
         path: &'static str,
         question: Q,
     ) -> Result<Vec<R>, Status> {
-        let mut client = Grpc::new(self.channel().await?);
+        let mut client =
+            Grpc::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = self.request(question);
         let listing = async {
             client.ready().await.map_err(|_| Status::unavailable("the connection has closed"))?;

@@ -13,6 +13,7 @@
 mod access;
 mod announced_ca;
 mod apply;
+mod clock_steps;
 mod grpc;
 mod interfaces;
 mod locks;
@@ -47,6 +48,7 @@ use tracing::{info, warn};
 use self::access::AccessReporter;
 use self::announced_ca::CaFollower;
 use self::apply::GroupCheck;
+use self::clock_steps::ClockSteps;
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
 use super::server_dialer::ServerDialer;
@@ -125,6 +127,8 @@ struct Shared {
     /// None until a server has asked for a report on access.
     access_request: Option<AccessRequest>,
     access_reading: AccessReading,
+    /// A response of Muster has been stored since the start.
+    has_synced: bool,
 }
 
 impl Shared {
@@ -157,6 +161,8 @@ pub struct Manager {
     ca_follower: Option<CaFollower>,
     /// None in simulations.
     access_reporter: Option<AccessReporter>,
+    /// None in simulations, whose clock is not the real one.
+    clock_steps: Option<Mutex<ClockSteps>>,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -188,6 +194,7 @@ impl Manager {
             checks_login: true,
             ca_follower: None,
             access_reporter: None,
+            clock_steps: None,
             credentials,
             server,
             cluster,
@@ -231,6 +238,7 @@ impl Manager {
             checks_login: !options.probes.disabled.contains(&crate::Probe::Login),
             ca_follower: Some(CaFollower { trust: options.trust.clone(), dialer }),
             access_reporter: Some(access_reporter),
+            clock_steps: Some(Mutex::new(ClockSteps::new(manager.clock.now()))),
             ..manager
         })
     }
@@ -260,6 +268,7 @@ impl Manager {
                 group: shared.record.group.clone(),
                 state_time: shared.server_state_time,
                 access_request: Some(shared.access_request.unwrap_or_default().revision),
+                wants_policies: !shared.has_synced,
             };
             (report, is_acknowledged, request)
         };
@@ -295,12 +304,13 @@ impl Manager {
             }
         });
 
-        let now = self.clock.now();
+        let now = self.now_for_policies().await?;
         let lock_changes: Vec<_> =
             response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
         let stored = self.change(|record| record.receive(response, now)).await;
         self.note_result(Task::Store, &stored);
         stored?;
+        self.shared.send_modify(|shared| shared.has_synced = true);
 
         for (user, unlocked) in lock_changes {
             info!(user, unlocked, "lock received");

@@ -12,12 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::runtime::clock;
 use muster_system::Timestamp;
+use muster_types::sync_report::ROLE_RETURNED;
 use muster_types::v1::{AccessPolicy, BoundRole, DriftKind, PolicyDrift};
 use serde::{Deserialize, Serialize};
 
 use crate::ROBOT;
 
 const CLUSTER_ADMIN: &str = "clusterAdmin";
+
+const BOUND_IN_CLUSTER: &str =
+    "it was also bound in the cluster itself, or came back with a restore";
 
 /// The server stores at most this many drifts for a cluster.
 const DRIFT_MAX: usize = 20;
@@ -158,8 +162,13 @@ impl Tracked {
         self.drift = None;
     }
 
+    /// Notes that a withdrawn role exists. If it was gone in between, Muster opens an incident. The agent
+    /// does not remove it again, because an administrator of the cluster may have given it on purpose.
     pub(super) fn mark_left_behind(&mut self, now: Timestamp) {
-        let detail = "it was also bound in the cluster itself, or came back with a restore";
+        if self.drift.as_ref().is_some_and(|it| it.kind == i32::from(DriftKind::LeftBehind)) {
+            return;
+        }
+        let detail = if self.origin.is_none() { ROLE_RETURNED } else { BOUND_IN_CLUSTER };
         self.set_drift(DriftKind::LeftBehind, detail.to_owned(), now);
     }
 
@@ -221,6 +230,13 @@ impl Policies {
         for tracked in self.0.values_mut() {
             tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCH_PERIOD_US);
             tracked.withdraw(now);
+        }
+    }
+
+    /// Keeps the remaining time of each grant when the agent's clock has been set by this amount.
+    pub(super) fn shift_ends(&mut self, step_us: i64) {
+        for ends_us in self.0.values_mut().filter_map(|tracked| tracked.ends_us.as_mut()) {
+            *ends_us = ends_us.saturating_add_signed(step_us);
         }
     }
 
@@ -297,7 +313,7 @@ impl Policies {
         // A claimed role is also watched, because its policy may have ended in the meantime.
         let claimed = Tracked { origin: Some(Origin::Claimed), ..watched.clone() };
         let mut watched_with_drift = watched.clone();
-        watched_with_drift.mark_left_behind(now);
+        watched_with_drift.set_drift(DriftKind::LeftBehind, BOUND_IN_CLUSTER.to_owned(), now);
 
         // These roles come first, so that a role in both lists keeps its drift.
         for role in left_behind {

@@ -60,10 +60,17 @@ pub(super) struct Groups {
     /// Until this time, a login with an earlier ID token can bring back the previous groups. So
     /// every round sets the groups again.
     pub(super) repeat_until_us: u64,
-    /// A round has run after `repeat_until_us`. From then on, the groups are only checked now and
-    /// then.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_settled: bool,
+    /// The agent removes other groups, but adds none. That holds for a removal by a directory, and for
+    /// any change once a round has run after `repeat_until_us`.
+    #[serde(rename = "is_settled", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) only_removes: bool,
+}
+
+impl Groups {
+    /// Settled groups are only checked now and then.
+    pub(super) fn is_settled(&self, now: Timestamp) -> bool {
+        self.only_removes && now.0 > self.repeat_until_us
+    }
 }
 
 /// The secrets of an unfinished rotation. An empty secret means that the current one stays.
@@ -122,7 +129,7 @@ impl ManagementRecord {
     }
 
     pub(super) fn receive(&mut self, response: SyncResponse, now: Timestamp) {
-        self.receive_revisions(&response);
+        self.receive_revisions(&response, now);
 
         self.policies.adopt(response.bound_roles, response.left_roles, now);
         if let Some(mut policies) = response.policies {
@@ -144,10 +151,15 @@ impl ManagementRecord {
         self.locks.forget_old(now);
 
         for change in response.groups {
-            let repeat_until_us = repeat_until_us(change.id_tokens_expire_at, response.time, now);
+            // A removal that arrives late must not count as settled before it is applied.
+            let mut expiry = change.id_tokens_expire_at;
+            if change.only_removes {
+                expiry = expiry.into_iter().chain(response.time).max_by_key(|time| time.seconds);
+            }
+            let repeat_until_us = repeat_until_us(expiry, response.time, now);
             self.groups.insert(
                 change.user,
-                Groups { names: change.groups, repeat_until_us, is_settled: false },
+                Groups { names: change.groups, repeat_until_us, only_removes: change.only_removes },
             );
         }
 
@@ -156,7 +168,7 @@ impl ManagementRecord {
     }
 
     /// Stores the revisions, and notices a server that was restored or replaced.
-    fn receive_revisions(&mut self, response: &SyncResponse) {
+    fn receive_revisions(&mut self, response: &SyncResponse, now: Timestamp) {
         let had_locks = self.received.locks != 0;
         self.received = response.revisions.unwrap_or_default().into();
         if response.has_last_lock {
@@ -177,7 +189,7 @@ impl ManagementRecord {
         self.group.clone_from(&response.group);
         // A restored server may see no change in a user's groups at the next login, and then sends
         // none. The agent would keep enforcing outdated groups, so it drops the settled ones.
-        self.groups.retain(|_, groups| !groups.is_settled);
+        self.groups.retain(|_, groups| !groups.is_settled(now));
 
         self.locks.mark_all_inherited();
         // `has_last_lock` shows that all locks have arrived only if the request asked for all.

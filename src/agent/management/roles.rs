@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_system::Timestamp;
 use muster_types::v1::DriftKind;
 use tonic::{Code, Status};
 use tracing::info;
@@ -47,8 +48,33 @@ fn refusal_kind(status: &Status) -> Option<DriftKind> {
 }
 
 impl Manager {
-    pub(super) async fn withdraw_ended(&self) -> Result<(), Status> {
+    /// Reads the clock, and moves the ends of the policies if it has been set.
+    pub(super) async fn now_for_policies(&self) -> Result<Timestamp, Status> {
+        let Some(steps) = &self.clock_steps else { return Ok(self.clock.now()) };
+        let mut steps = steps.lock().await;
         let now = self.clock.now();
+        if let Some(step_us) = steps.take_step(now) {
+            info!(
+                seconds = step_us / 1_000_000,
+                "the clock was set; temporary roles keep their remaining time"
+            );
+            self.change(|stored| stored.policies.shift_ends(step_us)).await?;
+        }
+        Ok(now)
+    }
+
+    async fn awaits_ends_from_muster(&self) -> bool {
+        let Some(steps) = &self.clock_steps else { return false };
+        let has_just_started = steps.lock().await.has_just_started();
+        let shared = self.shared.borrow();
+        has_just_started && !shared.has_synced && shared.sync_problem.is_none()
+    }
+
+    pub(super) async fn withdraw_ended(&self) -> Result<(), Status> {
+        if self.awaits_ends_from_muster().await {
+            return Ok(());
+        }
+        let now = self.now_for_policies().await?;
         if self.record().policies.next_end().is_none_or(|end| now.0 < end.0) {
             return Ok(());
         }

@@ -135,6 +135,19 @@ pub(super) fn directories(Facts { server, state, .. }: &Facts) -> Vec<DoctorFind
     findings
 }
 
+pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let finding = |user: &str| {
+        advice(
+            &format!(
+                "A directory has locked {user} only because an inactive entry has that address."
+            ),
+            "If the person has left, confirm the lock with muster auth lock. Otherwise end it.",
+            &format!("muster auth unlock {}", quote(user)),
+        )
+    };
+    state.locks_by_address_only().into_iter().map(finding).collect()
+}
+
 pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     let mut bindings = state.auth().bindings().get(&Resource::Cluster).into_iter().flatten();
     let has_administrator = bindings.any(|(name, roles)| {

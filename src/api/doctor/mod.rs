@@ -53,6 +53,7 @@ const CHECKS: &[Check] = &[
     Check { name: "agents", added_in: None, goal: "Every enrolled cluster has an agent", find: access::agents },
     Check { name: "enrollments", added_in: Some(Release::V0_6), goal: "No agent is known to lack a token for enrolling again", find: access::enrollments },
     Check { name: "directories", added_in: Some(Release::V0_6), goal: "No followed directory is known to miss a leaver", find: access::directories },
+    Check { name: "address_locks", added_in: Some(Release::V0_7), goal: "No lock by a directory rests only on an address", find: access::address_locks },
     Check { name: "voters", added_in: None, goal: "The group has at least three voters", find: availability::voters },
     Check { name: "zones", added_in: None, goal: "The voters are not known to share one zone", find: availability::zones },
     Check { name: "failure_domains", added_in: Some(Release::V0_7), goal: "The quorum is not known to depend on one node or zone", find: availability::failure_domains },

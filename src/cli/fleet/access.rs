@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::v1::{
-    AccessGrant, BoundRole, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
-    ListAccessRequest, ListRequest,
+    AccessGrant, BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest,
+    GetAccessResponse, LeftoverRole, ListAccessRequest, ListRequest,
 };
 use muster_state::auth::principal::USER_PREFIX;
 use muster_text::go_duration;
-use muster_views::management::resource_text;
+use muster_views::management::{end_text, resource_text};
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
 use super::filter::{Filter, Selection};
 use super::list::fetch_page;
 use super::policy_format::policy_json;
-use super::review::{self, ReportedRoles, ReviewFormat};
+use super::review::{self, ReviewFormat};
 use super::{fleet_failure, sample};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -24,13 +24,14 @@ use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 use crate::output::{self, Failure};
 use crate::pachctl::auth::locks::lock_json;
+use crate::user::description::Description;
 
 #[derive(Debug, Args)]
 pub(crate) struct Access {
     /// E-mail address of a user, or `group:NAME` or `robot:NAME`.
     #[arg(required_unless_present = "all")]
     principal: Option<String>,
-    /// Print the roles of everybody, as the clusters report them.
+    /// Print the roles of everybody, at Muster and at the clusters.
     #[arg(long, conflicts_with = "principal")]
     all: bool,
     /// Only these roles of the report.
@@ -66,7 +67,7 @@ impl Access {
         let server = self.connection.connect(invocation).await?;
         let filter = Some(self.cluster_filter(&server).await?);
         let request = ListAccessRequest {
-            filter: filter.clone(),
+            filter,
             principals: Vec::from_iter(self.principal.clone()),
             roles: self.role,
             findings_only: self.findings,
@@ -80,15 +81,11 @@ impl Access {
             Some(_) | None => return review::print(&server, request, self.output).await,
         };
 
-        let question = GetAccessRequest { principal, filter };
-        let response = server.call(server.management().get_access(question)).await;
-        let access =
-            response.map_err(|status| fleet_failure(&server, "cannot get roles from", &status))?;
-        let reported = ReportedRoles::matching(&server, request).await;
+        let (description, access) = describe(&server, principal, request).await?;
         if self.output == ReviewFormat::Table {
-            return output::data(&format!("{}\n{}", access_text(&access), reported.text()));
+            return output::data(&description.text);
         }
-        output::data(&format!("{:#}\n", reported.added_to(access_json(&access))))
+        output::data(&format!("{:#}\n", description.reported.added_to(access_json(&access))))
     }
 
     /// The server does not know the filters of a [`Selection`], so these become a list of IDs.
@@ -125,12 +122,42 @@ impl Access {
     }
 }
 
+/// Describes the person behind a name, and returns the policies for exactly that name.
+async fn describe(
+    server: &Server,
+    name: String,
+    request: ListAccessRequest,
+) -> Result<(Description, GetAccessResponse), Failure> {
+    let policies_for = async |principal: String| {
+        let question = GetAccessRequest { principal, filter: request.filter.clone() };
+        let response = server.call(server.management().get_access(question)).await;
+        response.map_err(|status| fleet_failure(server, "cannot get roles from", &status))
+    };
+    let named = policies_for(name.clone()).await?;
+
+    // This fails for groups, robots and unknown users, and without the role accessViewer.
+    let question = DescribeUserRequest { user: name };
+    let person = server.call(server.management().describe_user(question)).await.ok();
+    let mut access = Vec::new();
+    for address in person.iter().flat_map(|person| &person.access) {
+        if address.principal.eq_ignore_ascii_case(&named.principal) {
+            access.push(named.clone());
+        } else {
+            access.push(policies_for(address.principal.clone()).await?);
+        }
+    }
+    if access.is_empty() {
+        access.push(named.clone());
+    }
+    Ok((Description::fetch(server, person.as_ref(), &access, request).await, named))
+}
+
 pub(crate) fn access_text(access: &GetAccessResponse) -> String {
     let rows: Vec<_> = access.grants.iter().map(row).collect();
     let grants = if rows.is_empty() {
         "no policy grants a role\n".to_owned()
     } else {
-        table(["ROLES", "ON", "POLICY", "THROUGH", "IN"], &rows)
+        table(["ROLES", "ON", "POLICY", "THROUGH", "IN", "ENDS"], &rows)
     };
 
     let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
@@ -179,14 +206,15 @@ fn leftover_json(leftover: &LeftoverRole) -> Value {
     })
 }
 
-fn row(grant: &AccessGrant) -> [String; 5] {
+fn row(grant: &AccessGrant) -> [String; 6] {
     let policy = grant.policy.clone().unwrap_or_default();
     [
         policy.roles.join(", "),
         resource_text(&policy.project),
-        policy.name,
+        policy.name.clone(),
         grant.through.join(", "),
         sample::text(grant.clusters.as_ref()),
+        end_text(&policy),
     ]
 }
 

@@ -126,7 +126,7 @@ fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
 }
 
 fn table_text(rows: &[[String; 9]], first: &ListAccessResponse) -> String {
-    if first.clusters == 0 {
+    if first.clusters == 0 && rows.is_empty() {
         return "no cluster matches\n".to_owned();
     }
     let header = [
@@ -187,6 +187,8 @@ fn row_json(row: &AccessRow) -> Value {
         "through": row.through,
         "source": row.source,
         "policy": row.policy,
+        "ends_at": time_json(row.ends_at.as_ref()),
+        "from_next_login": row.from_next_login,
         "last_login_at": time_json(row.last_login_at.as_ref()),
         "locked_at": time_json(row.locked_at.as_ref()),
         "tokens_without_expiry": row.tokens_without_expiry,
@@ -222,7 +224,7 @@ impl ReportedRoles {
         ReportedRoles::matching(server, request).await
     }
 
-    pub(super) async fn matching(server: &Server, mut request: ListAccessRequest) -> ReportedRoles {
+    pub(crate) async fn matching(server: &Server, mut request: ListAccessRequest) -> ReportedRoles {
         let all_pages = async {
             let mut all = server.call(server.management().list_access(request.clone())).await?;
             while !all.next_page_token.is_empty() {
@@ -234,11 +236,6 @@ impl ReportedRoles {
             Ok(all)
         };
         ReportedRoles(all_pages.await)
-    }
-
-    /// Whether a cluster knows one of the principals.
-    pub(crate) fn has_rows(&self) -> bool {
-        self.0.iter().flat_map(|all| &all.rows).any(|row| row.principal != ALL_CLUSTER_USERS)
     }
 
     /// Adds the field `reported` to an object. It is null if the report cannot be read.
@@ -305,6 +302,9 @@ impl ReportedRoles {
             ));
         }
 
+        if all.clusters == 0 && own.len() <= ROLES_SHOWN_MAX {
+            return;
+        }
         let is_complete = own.len() <= ROLES_SHOWN_MAX && all.incomplete == 0;
         let age = ago(all.oldest_read_at.as_ref(), all.time.as_ref());
         let extent = if is_complete { "" } else { " is not complete, and" };

@@ -6,7 +6,7 @@ use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use crate::directory::format::removal_json;
-use crate::fleet::access::{access_json, access_text};
+use crate::fleet::access::access_json;
 use crate::fleet::cluster::time_json;
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
@@ -47,12 +47,10 @@ pub(super) fn account_json(account: &UserAccount) -> Value {
     })
 }
 
-pub(super) fn description(user: &DescribeUserResponse) -> String {
+pub(super) fn person_text(user: &DescribeUserResponse) -> String {
     let facts = fields(user, &|time| ago(Some(&time), user.time.as_ref()));
     let facts: Vec<_> = facts.into_iter().map(|(name, value)| (name, or_dash(&value))).collect();
-    let mut parts = vec![properties(&facts), accounts_table(&user.accounts, user.time.as_ref())];
-    parts.extend(user.access.iter().map(access_text));
-    parts.join("\n")
+    format!("{}\n{}", properties(&facts), accounts_table(&user.accounts, user.time.as_ref()))
 }
 
 pub(super) fn description_json(user: &DescribeUserResponse) -> Value {

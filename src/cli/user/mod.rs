@@ -1,16 +1,19 @@
 //! `muster user …`: the people who have logged in at the built-in provider.
 
+pub(crate) mod description;
 pub(crate) mod forget;
 mod format;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    DescribeUserRequest, ListUsersRequest, ListUsersResponse, ReleaseFromLockRequest,
+    DescribeUserRequest, ListAccessRequest, ListUsersRequest, ListUsersResponse,
+    ReleaseFromLockRequest,
 };
 use muster_views::shell::quote;
 use serde_json::json;
 use tonic::{Code, Status};
 
+use self::description::Description;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::fleet::fleet_failure;
@@ -115,32 +118,21 @@ impl Describe {
         let request = DescribeUserRequest { user: self.user.clone() };
         let user = match server.call(server.management().describe_user(request)).await {
             Ok(user) => user,
-            Err(status) => return Err(self.failure(&server, &status).await),
+            Err(status) => return Err(Describe::failure(&server, &status)),
         };
 
-        let mut principals: Vec<String> =
-            user.access.iter().map(|it| it.principal.clone()).collect();
-        principals.push(self.user);
-        let reported = ReportedRoles::of(&server, principals).await;
-        self.remote.output.print(
-            || format!("{}\n{}", format::description(&user), reported.text()),
-            || reported.added_to(format::description_json(&user)),
-        )
+        let request = ListAccessRequest { principals: vec![self.user], ..Default::default() };
+        let Description { text, reported } =
+            Description::fetch(&server, Some(&user), &user.access, request).await;
+        self.remote.output.print(|| text, || reported.added_to(format::description_json(&user)))
     }
 
-    async fn failure(&self, server: &Server, status: &Status) -> Failure {
-        let mut failure = fleet_failure(server, "cannot find the user at", status);
+    fn failure(server: &Server, status: &Status) -> Failure {
+        let failure = fleet_failure(server, "cannot find the user at", status);
         if status.code() != Code::NotFound {
             return failure;
         }
 
-        if ReportedRoles::of(server, vec![self.user.clone()]).await.has_rows() {
-            failure = failure
-                .cause(
-                    "a cluster knows this address, although it has never signed in through Muster",
-                )
-                .hint(format!("muster fleet access {}", quote(&self.user)));
-        }
         failure.hint("muster user list").hint(
             "if the first login fails, an idpAdmin runs muster idp check-connector ID, for LDAP with --user NAME",
         )

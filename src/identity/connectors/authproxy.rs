@@ -91,6 +91,7 @@ impl RedirectConnector for AuthProxy {
             authenticated_at: None,
             password_changed_us: 0,
             other_names: Vec::new(),
+            directory_server: None,
             has_groups_overage: false,
         })
     }

@@ -158,6 +158,7 @@ impl Crowd {
             authenticated_at: None,
             password_changed_us: 0,
             other_names: Vec::new(),
+            directory_server: None,
             has_groups_overage: false,
         }))
     }

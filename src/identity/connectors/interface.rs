@@ -158,6 +158,8 @@ pub struct ConnectorIdentity {
     pub preferred_username: String,
     /// Login names and further addresses, by which an administrator may name the user.
     pub other_names: Vec<String>,
+    /// The LDAP server that has responded. Other servers of the directory may lag behind it.
+    pub directory_server: Option<String>,
     /// Identifies the user in Pachyderm.
     pub email: String,
     pub email_verified: bool,

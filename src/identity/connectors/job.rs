@@ -180,6 +180,7 @@ impl JobConnector {
             username: id.to_owned(),
             preferred_username: String::new(),
             other_names: Vec::new(),
+            directory_server: None,
             email: format!("{id}@{JOB_DOMAIN}"),
             email_verified: true,
             groups: self.groups.clone(),

@@ -211,6 +211,7 @@ impl Keystone {
             authenticated_at: None,
             password_changed_us: 0,
             other_names: Vec::new(),
+            directory_server: None,
             has_groups_overage: list.truncated,
         }))
     }

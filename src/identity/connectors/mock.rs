@@ -106,6 +106,7 @@ pub(super) fn mock_identity(groups: &[&str]) -> ConnectorIdentity {
         authenticated_at: None,
         password_changed_us: 0,
         other_names: Vec::new(),
+        directory_server: None,
         has_groups_overage: false,
     }
 }

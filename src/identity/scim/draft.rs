@@ -51,12 +51,22 @@ impl Draft {
             return Err(ScimError::invalid_value(format!("{name_attribute} is required")));
         }
 
-        let emails = self.document.get("emails").into_iter().flat_map(items);
+        // The first address counts as the primary one. Some providers mark none, and only name its type.
+        let mut emails: Vec<_> = self.document.get("emails").into_iter().flat_map(items).collect();
+        emails.sort_by_key(|email| {
+            let is_primary = email.get("primary") == Some(&Value::Bool(true));
+            let is_for_work = email.get("type").and_then(Value::as_str) == Some("work");
+            (!is_primary, !is_for_work)
+        });
+
         Ok(ScimContent {
             document: Value::Object(self.document.clone()).to_string(),
             name: text(name_attribute).to_owned(),
             external_id: text(EXTERNAL_ID).to_owned(),
-            emails: emails.filter_map(|it| Some(it.get("value")?.as_str()?.to_owned())).collect(),
+            emails: emails
+                .iter()
+                .filter_map(|it| Some(it.get("value")?.as_str()?.to_owned()))
+                .collect(),
             is_inactive: self.document.get(ACTIVE) == Some(&Value::Bool(false)),
         })
     }

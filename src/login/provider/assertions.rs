@@ -125,6 +125,7 @@ impl Provider {
         let key = self.data_key()?;
         let identity = ConnectorIdentity {
             other_names: Vec::new(),
+            directory_server: None,
             has_groups_overage: record.has_groups_overage,
             ..connector_identity(record.person.as_ref(), record.signed_in_us, key)?
         };

@@ -507,6 +507,10 @@ pub(super) fn person_record(
         password_changed_us,
         claimed_us: if view.state.has(Feature::Accounts) { claimed.0 } else { 0 },
         asserted_us: 0,
+        directory_server: identity
+            .directory_server
+            .filter(|_| view.state.has(Feature::ExactIdentities))
+            .unwrap_or_default(),
         other_names: if view.state.has(Feature::People) {
             identity.other_names
         } else {
@@ -539,6 +543,7 @@ pub(super) fn connector_identity(
         authenticated_at: (signed_in_seconds > 0).then_some(signed_in_seconds),
         password_changed_us: person.password_changed_us,
         other_names: person.other_names,
+        directory_server: None,
         has_groups_overage: false,
     })
 }

@@ -18,6 +18,7 @@ mod token_commands;
 pub mod tokens;
 mod unfinished_logins;
 pub(super) mod unused_root_token;
+pub mod user_name;
 mod user_tokens;
 
 use std::sync::Arc;

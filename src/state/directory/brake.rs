@@ -138,7 +138,15 @@ impl State {
         let mut due_for_groups = Vec::new();
 
         for (user_id, removal) in &directory.pending {
-            let finding = self.pending_finding(AccountRef { connector, user_id });
+            let key = AccountRef { connector, user_id };
+            let finding = self.pending_finding(key);
+            // The groups of a reported account are unreliable, so nothing is done about them.
+            if finding.absence() == Absence::None
+                && self.stored_account(key).is_some_and(|it| it.is_reported)
+            {
+                continue;
+            }
+
             let all = Reason::all_of(&finding);
             let mut kept = kept_reasons(removal, &finding, &held_reasons);
             // Lower levels cannot carry out a part of a removal.
@@ -174,7 +182,7 @@ impl State {
             return tally.by_reason.into_keys().collect();
         }
 
-        let lasting = self.lasting_holds(connector, brake.now);
+        let lasting = self.lasting_holds(connector, brake);
         let mut held = Reasons::new();
         let mut locks = Vec::new();
         let mut groups = Vec::new();
@@ -200,17 +208,39 @@ impl State {
     }
 
     /// The recorded holds, unless their repair has ended or the connector has changed.
-    fn lasting_holds(&self, connector: &str, now: LogTime) -> Reasons {
+    fn lasting_holds(&self, connector: &str, brake: Brake<'_>) -> Reasons {
         let status = self.directory_status(connector);
         let version = self.identity.connectors.get(connector).map(|it| it.version);
         if version != Some(status.reviewed_version) {
             return Reasons::new();
         }
 
-        let is_repair_over = LogTime(status.repaired_us).plus_seconds(WINDOW_SECONDS) < now;
+        let is_repair_over = LogTime(status.repaired_us).plus_seconds(WINDOW_SECONDS) < brake.now;
         let mut holds = status.holds;
         holds.retain(|hold| status.repaired_us < hold.since_us || !is_repair_over);
+
+        // A group may turn out to have no roles. What was held together with it is then judged again.
+        let is_harmless = self.harmless_reasons(brake.reported);
+        let mut void_times = BTreeSet::new();
+        for hold in &holds {
+            if hold.reason.as_ref().is_some_and(|it| is_harmless(&Reason::from_message(it))) {
+                void_times.insert(hold.since_us);
+            }
+        }
+        holds.retain(|hold| !void_times.contains(&hold.since_us));
         holds.iter().filter_map(|hold| hold.reason.as_ref()).map(Reason::from_message).collect()
+    }
+
+    /// The loss of a group without roles harms nobody. A cluster without a report may have roles for any
+    /// group.
+    fn harmless_reasons<'a>(&'a self, reported: &'a Reported) -> impl Fn(&Reason) -> bool {
+        let with_roles = self.groups_with_roles(reported);
+        move |reason| match reason {
+            Reason::Absent(_) => false,
+            Reason::LeftGroup(group) => {
+                !reported.lacks_cluster && !with_roles.contains(group.as_str())
+            }
+        }
     }
 
     /// None if the brake is off, or has nothing to hold.
@@ -252,15 +282,8 @@ impl State {
             }
         }
 
-        // The loss of a group without roles harms nobody. A cluster without a report may have roles for
-        // any group.
-        if !brake.reported.lacks_cluster {
-            let with_roles = self.groups_with_roles(brake.reported);
-            by_reason.retain(|reason, _| match reason {
-                Reason::Absent(_) => true,
-                Reason::LeftGroup(group) => with_roles.contains(group.as_str()),
-            });
-        }
+        let is_harmless = self.harmless_reasons(brake.reported);
+        by_reason.retain(|reason, _| !is_harmless(reason));
         Some(Tally { by_reason, account_count, login_count, percent_max: brake.percent_max })
     }
 }

@@ -9,7 +9,7 @@ use muster_text::case;
 use super::findings::is_absent;
 use super::reported::Reported;
 use super::scim::{GroupNames, ScimTable, content_of};
-use crate::auth::principal::USER_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{current_address, held_addresses};
 use crate::{LogTime, State, limits};
@@ -30,8 +30,6 @@ pub enum GapKind {
     AccountsDisplaced,
     /// Accounts match no active SCIM user.
     UnmatchedAccounts,
-    /// Clusters report users whom no connector and no directory knows.
-    UnknownUsers,
     /// The directory has removed users whom an administrator has unlocked since.
     UnlockedLeavers,
     /// Clusters report users in groups that their accounts lack, as after a restore.
@@ -110,9 +108,6 @@ impl State {
         now: LogTime,
     ) -> Vec<Gap> {
         let mut gaps = self.directory_faults(connector, protocol, now);
-        let without_account = self.users_without_account(connector, reported).into_iter();
-        let unknown = without_account.map(|user| user.address).filter(|it| self.is_unknown(it));
-        gaps.extend(Gap::about(GapKind::UnknownUsers, unknown));
         gaps.extend(Gap::about(GapKind::UnlockedLeavers, self.unlocked_leavers(connector)));
         let memberships = self.unknown_memberships(connector, reported, now);
         gaps.extend(Gap::about(GapKind::UnknownMemberships, memberships));
@@ -130,7 +125,7 @@ impl State {
 
     fn unlocked_leavers(&self, connector: &str) -> Vec<String> {
         let locks = self.management.locks();
-        let leavers = self.accounts_at(connector).filter(|account| is_absent(account));
+        let leavers = self.accounts_at(connector).filter(|it| is_absent(it) && !it.is_reported);
         let unlocked =
             leavers.filter(|account| !locks.is_account_locked(AccountRef::of_row(account)));
         let addresses =
@@ -148,15 +143,16 @@ impl State {
         let followed = self.accounts_at(connector).filter(|it| self.keeps_access(it));
         let mut memberships = BTreeSet::new();
         for email in followed.flat_map(held_addresses).map(|address| &address.email) {
+            let user = UserName::of_address(email);
             // The revision of a user is the time of the last change.
-            let records = self.management.users().spellings(&format!("{USER_PREFIX}{email}"));
+            let records = self.management.users().spellings(user.principal());
             let changed = LogTime(records.iter().map(|it| it.revision).max().unwrap_or(0));
             if now < changed.plus_seconds(REPORT_AGE_SECONDS_MAX) {
                 continue;
             }
 
             let holders = self.holders_of(email);
-            for group in reported.groups_of(email) {
+            for group in reported.groups_of(&user) {
                 if !holders.iter().any(|holder| holder.account.groups.contains(group)) {
                     memberships.insert(format!("{email} in {group}"));
                 }
@@ -210,6 +206,7 @@ impl State {
     fn keeps_access(&self, account: &Account) -> bool {
         let key = AccountRef::of_row(account);
         !is_absent(account)
+            && !account.is_reported
             && self.pending_finding(key).absence() == Absence::None
             && !self.management.locks().is_account_locked(key)
     }

@@ -180,7 +180,7 @@ impl ReplicatedCommand for RecordFindings {
         if self.entry_changes.len() > limits::ENTRY_CHANGES_PER_COMMAND_MAX {
             return Err(rejection::too_many("entries", limits::ENTRY_CHANGES_PER_COMMAND_MAX));
         }
-        if self.findings.len() > limits::FINDINGS_PER_COMMAND_MAX {
+        if self.findings.len() + self.replicated.len() > limits::FINDINGS_PER_COMMAND_MAX {
             return Err(rejection::too_many("findings", limits::FINDINGS_PER_COMMAND_MAX));
         }
 
@@ -204,6 +204,14 @@ impl ReplicatedCommand for RecordFindings {
             let key = AccountRef { connector, user_id: &change.user_id };
             if state.account_unchanged_since(key, asked).is_some() {
                 state.follow_entry(connector, change);
+            }
+        }
+
+        for user_id in &self.replicated {
+            let key = AccountRef { connector, user_id };
+            if let Some(mut account) = state.account_unchanged_since(key, asked).cloned() {
+                account.gained_at_server.clear();
+                state.identity.sign_ins.accounts.set(account);
             }
         }
 

@@ -4,6 +4,9 @@
 //! So after a *switch* to another server, a finding waits if it contradicts a recent *fact*, which is a
 //! removal or a gain of the account. It waits until the first server is back, or until the fact is so old
 //! that all servers have it.
+//!
+//! Without any switch, a login at another replica may have used another server than the leader does. A
+//! finding that contradicts such a login waits until the leader's server has caught up with it.
 
 use muster_log::{Absence, Account, DirectoryServer, DirectoryStatus, Finding};
 
@@ -28,6 +31,20 @@ pub(super) fn note_server(status: &mut DirectoryStatus, server: &DirectoryServer
     if previous.is_first {
         status.left_first_us = if server.is_first { 0 } else { now.0 };
     }
+}
+
+/// Whether a finding ends access, and may describe the directory as it was before the account's last gain.
+pub fn may_predate_gain(
+    account: &Account,
+    finding: &Finding,
+    entry_changed: Option<LogTime>,
+) -> bool {
+    let gained = LogTime(account.gained_us);
+    let is_newer = entry_changed.is_none_or(|it| it.plus_seconds(CLOCK_SLACK_SECONDS) >= gained);
+    if is_certain(finding) && is_newer {
+        return false;
+    }
+    ends_access(finding)
 }
 
 /// How far one server's answers can be believed.
@@ -56,13 +73,16 @@ impl Trust {
             return finding.absence() == Absence::None && self.may_lack(removed);
         }
 
-        let gained = LogTime(account.gained_us);
-        let is_newer =
-            entry_changed.is_none_or(|it| it.plus_seconds(CLOCK_SLACK_SECONDS) >= gained);
-        if is_certain(finding) && is_newer {
-            return false;
-        }
-        ends_access(finding) && self.may_lack(gained)
+        may_predate_gain(account, finding, entry_changed)
+            && self.may_lack(LogTime(account.gained_us))
+    }
+
+    /// Whether another server has reported the account's last gain, which this one has not shown yet.
+    pub fn awaits_replication(&self, account: &Account) -> bool {
+        let is_recent = self.now <= LogTime(account.gained_us).plus_seconds(LAG_SECONDS_MAX);
+        let source = &account.gained_at_server;
+        let is_other_server = self.status.server.as_ref().is_some_and(|it| it.name != *source);
+        is_recent && !source.is_empty() && is_other_server
     }
 
     /// Whether the server may not know yet what Muster has learned at the time `fact`.

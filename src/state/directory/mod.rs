@@ -12,8 +12,8 @@
 //!
 //! Only `RemoveAccess` ends access. The return of a user needs no review, and applies at once.
 //!
-//! Users whom only clusters know get an account first, see [`reported`]. [`coverage`] lists whose
-//! access would not end.
+//! Users whom only clusters know are signed out once, see `management::sign_outs`. [`coverage`] lists
+//! whose access would not end.
 
 pub mod brake;
 pub mod coverage;
@@ -25,6 +25,7 @@ pub mod reason;
 mod records;
 mod removal;
 pub mod reported;
+pub mod reported_accounts;
 pub mod scim;
 
 use imbl::OrdMap;

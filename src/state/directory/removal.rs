@@ -11,7 +11,7 @@ use crate::audit::command_records::{RecordPolicy, sanitized};
 use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
-use crate::identity::addresses::{current_address, held_addresses};
+use crate::identity::addresses::current_address;
 use crate::level::Feature;
 use crate::management::connector_locks::connector_principal;
 use crate::{LogTime, State, limits, rejection};
@@ -108,12 +108,7 @@ impl State {
 
         account.groups.retain(|group| !groups.contains(group));
         if account.is_reported {
-            for address in held_addresses(&account) {
-                let name = format!("{USER_PREFIX}{}", address.email);
-                self.sign_out_of_clusters(&name, self.time, "the directory has taken a group");
-                self.publish_cluster_groups(&name, &account.groups);
-            }
-            self.identity.sign_ins.accounts.set(account);
+            self.take_groups_of_reported(account);
             return;
         }
 
@@ -126,7 +121,9 @@ impl State {
         // Sessions and refresh tokens with older claims then take the groups of the account.
         account.claimed_us = self.time.0;
         self.identity.sign_ins.accounts.set(account);
+        let revision = self.management.revision();
         self.derive_groups(key, &groups.iter().cloned().collect());
+        self.mark_as_removals(revision);
     }
 
     /// Runs when the directory has the user of an account. A removed user can then sign in again,
@@ -139,6 +136,7 @@ impl State {
             account.last_removal = None;
             if self.has(Feature::DirectoryCoverage) {
                 account.gained_us = self.time.0;
+                account.gained_at_server.clear();
             }
             self.note_repair(key.connector);
             self.identity.sign_ins.accounts.set(account);

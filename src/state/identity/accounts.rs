@@ -22,7 +22,9 @@ use super::connector_type::ConnectorType;
 use super::grants::grant_invalid;
 use super::table::Row;
 use crate::access::AccessRule;
+use crate::audit::command_records::sanitized;
 use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::findings::is_absent;
 use crate::level::Feature;
@@ -109,6 +111,13 @@ pub(crate) enum ClaimsSource {
 impl State {
     pub fn stored_account(&self, key: AccountRef<'_>) -> Option<&Account> {
         self.identity.sign_ins.accounts.get(&key.text(), self.time)
+    }
+
+    /// The accounts that have had this address, even unverified or before its next owner.
+    pub(crate) fn accounts_that_used(&self, user: &UserName) -> Vec<&Account> {
+        let mut accounts = self.accounts_named(user.address());
+        accounts.retain(|account| account.addresses.iter().any(|it| user.has_address(&it.email)));
+        accounts
     }
 
     pub(crate) fn delete_account(&mut self, key: AccountRef<'_>) {
@@ -224,11 +233,11 @@ impl State {
         if is_for_cluster && has_groups {
             account.cluster_login_us = self.time.0;
         }
-        self.store_account(account);
+        self.store_account(account, &person.directory_server);
     }
 
     /// Stores an account, and derives all that depends on its addresses and groups.
-    fn store_account(&mut self, mut account: Account) {
+    fn store_account(&mut self, mut account: Account, directory_server: &str) {
         let before = self.stored_account(AccountRef::of_row(&account));
         let mut removed_groups: BTreeSet<String> =
             before.iter().flat_map(|it| &it.groups).cloned().collect();
@@ -240,6 +249,9 @@ impl State {
         if self.has(Feature::DirectoryCoverage) {
             if before.is_none_or(|before| has_gained(before, &account)) {
                 account.gained_us = self.time.0;
+                if self.has(Feature::ExactIdentities) {
+                    account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
+                }
             }
             if before.is_none() {
                 let rows = self.identity.sign_ins.accounts.displaceable(&account);

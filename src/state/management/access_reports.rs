@@ -48,10 +48,10 @@ impl AccessReport {
         all
     }
 
-    /// What the report lacks; empty if nothing. The agent says so in its last part.
-    pub fn omission(&self) -> String {
+    /// The last part, which has `omission` and `has_exact_groups` of the whole report.
+    pub fn last_part(&self) -> AccessFacts {
         let last = self.parts.last().map(|part| AccessFacts::decode(part.facts.clone()));
-        last.and_then(Result::ok).unwrap_or_default().omission
+        last.and_then(Result::ok).unwrap_or_default()
     }
 
     fn bytes(&self) -> usize {

@@ -11,6 +11,7 @@
 use muster_log::{
     ClusterObservation, ConditionKind as Kind, LicenseState, ManagedCluster, SyncReport,
 };
+use muster_types::sync_report::ROLE_RETURNED;
 use muster_types::v1::DriftKind;
 
 use super::conditions::{Verdict, applied_locks};
@@ -186,7 +187,8 @@ impl<'a> Checks<'a> {
             self.observation()
                 .map_or(&self.report.problem, |observation| &observation.locks_problem),
         )?;
-        let has_all = applied_locks(self.report) >= self.state.management.locks.revision();
+        let has_all =
+            applied_locks(self.report) >= self.state.management.lock_revision_for(&self.row.id);
         if has_all { Ok(()) } else { Err(Verdict::Pending("its agent has not applied all locks")) }
     }
 
@@ -361,14 +363,16 @@ impl<'a> Checks<'a> {
         require_no_problem(&self.report.observation.as_ref().ok_or(NOT_OBSERVED)?.settings_problem)
     }
 
-    /// Fails if pachd has `Refused` a change of a role, or if the agent of an earlier release has
-    /// `Kept` the last administrator after its policy ended. Other drift is no failure. For
-    /// example, a role is `LeftBehind` on purpose if the agent has not bound that role itself.
+    /// Fails if pachd has `Refused` a change of a role, if a withdrawn role has come back, or if the
+    /// agent of an earlier release has `Kept` the last administrator after its policy ended. Other drift
+    /// is no failure. For example, a role stays on purpose if the agent has not bound it itself.
     fn roles(&self) -> Check {
         self.require_admin_access()?;
         let failing_kinds = [DriftKind::Refused, DriftKind::Kept].map(i32::from);
         for drift in &self.report.drift {
-            require(!failing_kinds.contains(&drift.kind), || {
+            let has_returned =
+                self.state.has(Feature::ExactIdentities) && drift.detail == ROLE_RETURNED;
+            require(!has_returned && !failing_kinds.contains(&drift.kind), || {
                 format!(
                     "the role {} of {} differs from the policies: {}",
                     drift.role, drift.principal, drift.detail

@@ -18,6 +18,7 @@ use crate::State;
 use crate::auth::principal::{GROUP_PREFIX, USER_PREFIX};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{Holder, current_address, held_addresses};
+use crate::level::Feature;
 
 impl State {
     /// Records the time of a login under the current address of the account.
@@ -104,8 +105,19 @@ impl State {
         if has_changed || is_first_login {
             user.revision = self.management.next_revision(self.time);
             user.is_first_login = !has_changed;
+            user.only_removes = false;
         }
         self.management.users.set(KnownUser { groups, groups_seen_us: account.claimed_us, ..user });
+    }
+
+    /// Keeps agents from adding any group with the changes after `revision`.
+    pub(crate) fn mark_as_removals(&mut self, revision: u64) {
+        if !self.has(Feature::ExactIdentities) {
+            return;
+        }
+        for user in self.management.users.clone().changed_after(revision) {
+            self.management.users.set(KnownUser { only_removes: true, ..user.clone() });
+        }
     }
 
     /// For a user who has no login, and whose tokens have just ended.

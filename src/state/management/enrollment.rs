@@ -331,6 +331,10 @@ impl Enrollment<'_> {
             if !self.command.by_agent {
                 cluster.enrollment_token_id = self.token_id();
             }
+            // The cluster's database may have been restored, together with the revoked tokens.
+            if let Some(sign_outs) = &mut cluster.sign_outs {
+                sign_outs.done.clear();
+            }
             if cluster.enrolled_us == 0 {
                 cluster.enrolled_us = now.0;
             }

@@ -215,6 +215,7 @@ impl State {
     /// Makes all clusters apply and confirm the active locks again after a restore. Since the
     /// backup, a user may have been unlocked and got new tokens.
     pub(crate) fn repeat_locks(&mut self) {
+        self.management.repeat_sign_outs();
         for lock in self.management.locks.clone().active() {
             let revision = self.management.next_revision(self.time);
             let id_tokens_until_us = self.id_token_expiry(self.time).0;

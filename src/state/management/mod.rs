@@ -28,6 +28,7 @@ pub mod reports;
 pub mod restores;
 mod rollbacks;
 mod rotation;
+mod sign_outs;
 pub mod sync;
 mod unlocking;
 pub mod users;

@@ -116,8 +116,9 @@ impl State {
         let empty_report = SyncReport::default();
         let stored_report = management.clusters.report(&request.id).unwrap_or(&empty_report);
         // An agent cannot confirm a lock in advance.
-        let confirmed_revision =
-            management.known_revision(sent_report.locks).min(management.locks.revision());
+        let confirmed_revision = management
+            .known_revision(sent_report.locks)
+            .min(management.lock_revision_for(&request.id));
         let has_newer_state = self.has_newer_state(&request.id, &received);
 
         // The agent of an earlier release, which sends no observation, lists its locked users only

@@ -85,7 +85,9 @@ impl State {
         let provider = management.login_provider(id);
 
         let update = self.policies_since(id, cluster, report, received);
-        let locks = management.locks_since(received.locks);
+        let locks = management.locks_since(id, received.locks);
+        let mut lock_changes = locks_to_apply(&locks.changes, report, provider);
+        lock_changes.extend(self.sign_outs_to_apply(id, received.locks));
         let groups = management.groups_since(received.groups, provider);
         let (rotation, rotation_revision) = management.pending_rotation(id).unzip();
 
@@ -106,7 +108,7 @@ impl State {
             revisions: Some(revisions),
             policies: update.policies,
             unlocks: unlocks.collect(),
-            locks: locks_to_apply(&locks.changes, report, provider),
+            locks: lock_changes,
             groups: groups.changes.into_iter().map(|user| group_change(self, user)).collect(),
             rotation,
             has_newer_state: self.has_newer_state(id, received),
@@ -121,6 +123,19 @@ impl State {
             announced_ca: management.ca_to_follow(id),
             access: self.access_request(id),
         })
+    }
+
+    /// The policies of a cluster, if its agent already has exactly these.
+    pub fn unchanged_policies(
+        &self,
+        id: &str,
+        received: &SyncRevisions,
+    ) -> Option<ClusterPolicies> {
+        let current = self.management.policies.of(self.fleet.get(id)?);
+        if policies::version(current.iter().copied()) != received.policies {
+            return None;
+        }
+        Some(ClusterPolicies { policies: current.iter().map(|it| it.for_agents()).collect() })
     }
 
     /// An agent gets the policies of its cluster if its own differ, unless they would undo newer
@@ -187,10 +202,13 @@ impl Management {
         if has_clients { LoginProvider::BuiltIn } else { LoginProvider::Other }
     }
 
-    fn locks_since(&self, received: u64) -> Page<'_, UserLock> {
+    fn locks_since(&self, id: &str, received: u64) -> Page<'_, UserLock> {
         let known = self.known_revision(received);
         let changes = page(self.locks.changed_after(known));
-        let revision = changes.last().map_or(known, |lock| lock.revision);
+        let mut revision = changes.last().map_or(known, |lock| lock.revision);
+        if revision >= self.locks.revision() {
+            revision = revision.max(self.lock_revision_for(id));
+        }
         Page { changes, revision }
     }
 
@@ -265,6 +283,7 @@ fn group_change(state: &State, user: &KnownUser) -> GroupChange {
         user: user.user.clone(),
         groups: groups.collect(),
         id_tokens_expire_at: expiry.to_proto(),
+        only_removes: user.only_removes,
     }
 }
 

@@ -153,6 +153,8 @@ async fn the_roles_of_a_lost_record_are_removed_and_others_are_shown() {
     pachd.set_roles("", ANN, &["clusterAdmin"]);
     admin.ok("fleet policy remove other --yes");
     leftover("clusterAdmin");
+    let described = admin.run("fleet describe a").out;
+    assert!(described.contains("differs from the policies: it was withdrawn"), "{described}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

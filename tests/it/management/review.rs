@@ -19,7 +19,9 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     let (pachd, _agent) = admin.manage("a", 11, "--tier production").await;
     admin.ok("fleet policy set admins --all --principal group:ops --role clusterAdmin --yes");
     admin.wait_json("fleet describe a", "/management/policies_applied", true);
-    pachd.sign_in("ann@x.example", &["ops"]);
+    // pachd now lists Bob in the group ops, too.
+    pachd.sign_in("bob@x.example", &["all"]);
+    pachd.sign_in("ann@x.example", &["all", "ops"]);
     pachd.state().bindings.insert("default/images".to_owned(), Binding::new());
     pachd.set_roles("default/images", "user:ann@x.example", &["repoOwner"]);
     pachd.set_roles("", "group:=nobody", &["clusterAdmin"]);
@@ -32,11 +34,12 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     assert_eq!(
         lines_of(&csv, "user:ann@x.example"),
         [
-            "user:ann@x.example,clusterAdmin,a,cluster,group:ops,policy,admins,,TIME,,locked-user",
-            "user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user",
+            "user:ann@x.example,clusterAdmin,a,cluster,group:ops,policy,admins,,TIME,,locked-user,,",
+            "user:ann@x.example,repoOwner,a,repo default/images,,person,,,TIME,,locked-user,,",
         ]
     );
-    assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry"]);
+    assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry,,"]);
+    assert_eq!(lines_of(&csv, "user:bob@x.example"), ["user:bob@x.example,,a,,,,,,,,,,"]);
     assert!(!csv.contains(&token));
     assert!(admin.ok("fleet access ann@x.example").contains("repo default/images"));
 
@@ -85,4 +88,59 @@ async fn an_auditor_reads_the_report_and_learns_what_it_lacks() {
     wait::until("a stale report", || {
         admin.run(gap).err.find("a (stale): its agent does not report")
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_review_has_the_roles_at_muster_and_the_ends_of_roles() {
+    const END: &str = "2098-06-15T12:00:00Z";
+    let admin = Administrator::start().await;
+    let _managed = admin.manage("a", 11, "").await;
+    admin.ok("auth set enterprise clusterAdmin robot:deploy");
+    admin.ok("auth get-robot-token deploy --enterprise");
+    admin.ok(&format!(
+        "fleet policy set p --all --principal user:c@x.example --role debugger --until {END} --yes"
+    ));
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+
+    let csv = admin.ok(CSV);
+    assert_eq!(
+        lines_of(&csv, "robot:deploy"),
+        ["robot:deploy,clusterAdmin,(muster),cluster,,person,,,,never,token-without-expiry,,"]
+    );
+    assert!(
+        csv.contains(&format!("user:c@x.example,debugger,a,cluster,,policy,p,,,,,{END},")),
+        "{csv}"
+    );
+    for command in ["user describe", "fleet access"] {
+        let text = admin.ok(&format!("{command} c@x.example"));
+        assert!(text.contains("knows no login") && text.matches(END).count() == 2, "{text}");
+    }
+    admin.fails("user describe typo@x.example", 1, "knows no login");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_a_directory_signs_out_users_without_an_account() {
+    let admin = Administrator::start().await;
+    let (pachd, _agent) = admin.manage("a", 11, "").await;
+    let user = pachd.sign_in("ann@x.example", &[]);
+    let robot = pachd.state().issue_token("robot:ci");
+    admin.ok(CSV);
+
+    let config = format!(
+        "{{issuer: 'http://127.0.0.1:1', clientID: c, clientSecret: s, scimToken: {}}}",
+        "t".repeat(32)
+    );
+    admin.write(
+        "connector",
+        &format!("{{id: company, name: Company, type: oidc, config: {config}}}"),
+    );
+    let preview = admin.run("idp check-connector --config connector");
+    assert!(preview.out.contains("ann@x.example"), "{preview:?}");
+    assert!(pachd.state().tokens.contains_key(&user));
+
+    admin.ok("idp create-connector --config connector");
+    wait::until("the sign-out", || (!pachd.state().tokens.contains_key(&user)).then_some(()));
+    assert!(pachd.state().tokens.contains_key(&robot));
+    assert!(admin.ok("audit list").contains("1 without an account: user:ann@x.example"));
+    assert!(!admin.ok("auth list-locks").contains("user:"));
 }

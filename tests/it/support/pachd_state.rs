@@ -73,6 +73,8 @@ pub(crate) struct PachdState {
     pub(crate) bindings: BTreeMap<String, Binding>,
     /// The groups of everyone who has signed in, with their prefixes.
     pub(crate) members: BTreeMap<String, BTreeSet<String>>,
+    /// pachd's second table, with the members of each group. See `set_groups` for its defect.
+    groups: BTreeMap<String, BTreeSet<String>>,
     pub(crate) config: OidcConfig,
     issued_tokens: u64,
 }
@@ -154,7 +156,7 @@ impl PachdState {
     pub(crate) fn sign_in(&mut self, email: &str, groups: &[&str]) -> String {
         let subject = format!("user:{email}");
         let groups = groups.iter().map(|group| format!("group:{group}")).collect();
-        self.members.insert(subject.clone(), groups);
+        self.set_groups(&subject, groups);
         self.issue_token(&subject)
     }
 
@@ -311,7 +313,7 @@ impl PachdState {
             "SetGroupsForUser" => {
                 let request: auth::SetGroupsForUserRequest = decode(body);
                 check_subject(&request.username)?;
-                self.members.insert(request.username, request.groups.into_iter().collect());
+                self.set_groups(&request.username, request.groups.into_iter().collect());
                 Bytes::new()
             }
             "RevokeAuthTokensForUser" => encode(&self.revoke(&decode(body))?),
@@ -341,13 +343,33 @@ impl PachdState {
         Ok(auth::ActivateResponse { pach_token })
     }
 
-    fn users(&self, group: &str) -> Result<auth::GetUsersResponse, Status> {
-        let members = self.members.iter().filter(|(_, it)| group.is_empty() || it.contains(group));
-        let usernames: Vec<String> = members.map(|(user, _)| user.clone()).collect();
-        if usernames.is_empty() && !group.is_empty() {
-            return Err(Status::not_found(format!("groups {group} not found")));
+    /// pachd reuses one variable for all groups, so a new group inherits the members of the group that was
+    /// written before it.
+    fn set_groups(&mut self, user: &str, groups: BTreeSet<String>) {
+        let earlier = self.members.get(user).cloned().unwrap_or_default();
+        let mut reused = BTreeSet::new();
+        for group in earlier.difference(&groups).chain(&groups) {
+            let members = self.groups.entry(group.clone()).or_insert_with(|| reused.clone());
+            if groups.contains(group) {
+                members.insert(user.to_owned());
+            } else {
+                members.remove(user);
+            }
+            reused.clone_from(members);
         }
-        Ok(auth::GetUsersResponse { usernames })
+        self.members.insert(user.to_owned(), groups);
+    }
+
+    fn users(&self, group: &str) -> Result<auth::GetUsersResponse, Status> {
+        if group.is_empty() {
+            return Ok(auth::GetUsersResponse {
+                usernames: self.members.keys().cloned().collect(),
+            });
+        }
+        let members = self.groups.get(group);
+        let members =
+            members.ok_or_else(|| Status::not_found(format!("groups {group} not found")))?;
+        Ok(auth::GetUsersResponse { usernames: members.iter().cloned().collect() })
     }
 
     /// The messages of `ListProject` or `ListRepo`.

@@ -22,7 +22,7 @@ impl Report {
     /// What matters most to a review comes first: robots, the roles on the cluster and on projects,
     /// users, and then repos.
     pub(super) fn new(facts: AccessFacts, bytes_max: usize) -> Report {
-        let AccessFacts { bindings, members, robots, mut omission } = facts;
+        let AccessFacts { bindings, members, robots, mut omission, has_exact_groups } = facts;
         let (upper, repos): (Vec<_>, Vec<_>) =
             bindings.into_iter().partition(|it| it.repo.is_empty());
         let robots =
@@ -44,7 +44,9 @@ impl Report {
             report.add(bytes);
         }
 
-        report.add(AccessFacts { omission, ..AccessFacts::default() }.encode_to_vec());
+        report.add(
+            AccessFacts { omission, has_exact_groups, ..AccessFacts::default() }.encode_to_vec(),
+        );
         report
     }
 

@@ -1,17 +1,18 @@
 //! Reads from pachd who has access. pachd logs each request, and has none that returns all bindings. So
-//! a reading costs one request for each project, each repo and each group that has a role.
+//! a reading costs one request for each project, each repo and each user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_pachyderm::auth_v2::TokenInfo;
 use muster_types::v1::{AccessFacts, ClusterMember, ClusterRobot, PrincipalRoles, ResourceBinding};
 use prost::Message as _;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::pfs::{self, Place};
 use crate::management::Cluster as _;
 use crate::management::grpc::Connection;
 use crate::management::policies::{Grant, Policies};
+use crate::pachd::is_unsupported;
 
 const GROUP_PREFIX: &str = "group:";
 
@@ -23,7 +24,7 @@ pub(super) async fn read(
     now_seconds: i64,
     bytes_max: usize,
 ) -> Result<AccessFacts, Status> {
-    let mut facts = AccessFacts::default();
+    let mut facts = AccessFacts { has_exact_groups: true, ..AccessFacts::default() };
     let tokens = if_implemented(pachd.robot_tokens().await, "robot tokens", &mut facts.omission)?;
     facts.robots = robots(tokens, now_seconds);
 
@@ -43,7 +44,7 @@ pub(super) async fn read(
         }
     }
 
-    facts.members = read_members(pachd, &facts.bindings).await?;
+    facts.members = read_members(pachd, &facts.bindings, &mut facts.omission).await?;
     Ok(facts)
 }
 
@@ -53,7 +54,7 @@ fn if_implemented<T>(
     omission: &mut String,
 ) -> Result<Vec<T>, Status> {
     match found {
-        Err(status) if status.code() == Code::Unimplemented => {
+        Err(status) if is_unsupported(&status) => {
             *omission = format!("this pachd cannot list its {what}");
             Ok(Vec::new())
         }
@@ -106,22 +107,28 @@ async fn read_binding(
     Ok(ResourceBinding { project, repo, entries })
 }
 
-/// A cluster has far fewer groups with roles than users, so this asks for the members of each group.
+/// Asks for the groups of each user, because pachd authorizes by those. Its list of each group's members
+/// would cost fewer requests, but is wrong: a new group inherits the members of the one written before it.
 async fn read_members(
     pachd: &Connection,
     bindings: &[ResourceBinding],
+    omission: &mut String,
 ) -> Result<Vec<ClusterMember>, Status> {
-    let users = pachd.users().await?.into_iter();
-    let mut members: BTreeMap<String, Vec<String>> = users.map(|user| (user, Vec::new())).collect();
-
     let principals = bindings.iter().flat_map(|it| &it.entries).map(|entry| &entry.principal);
-    let groups: BTreeSet<&String> = principals.filter(|it| it.starts_with(GROUP_PREFIX)).collect();
-    for group in groups {
-        for member in pachd.members(group).await? {
-            members.entry(member).or_default().push(group.clone());
+    let with_roles: BTreeSet<&String> =
+        principals.filter(|it| it.starts_with(GROUP_PREFIX)).collect();
+
+    let mut members = Vec::new();
+    for principal in BTreeSet::from_iter(pachd.users().await?) {
+        let mut groups = Vec::new();
+        if !with_roles.is_empty() {
+            groups = if_implemented(pachd.groups(&principal).await, "groups", omission)?;
         }
+        groups.retain(|group| with_roles.contains(group));
+        groups.sort();
+        members.push(ClusterMember { principal, groups });
     }
-    Ok(members.into_iter().map(|(principal, groups)| ClusterMember { principal, groups }).collect())
+    Ok(members)
 }
 
 #[cfg(test)]

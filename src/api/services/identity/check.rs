@@ -8,12 +8,12 @@ use muster_identity::validation;
 use muster_proto::v1::check_connector_response::{Step, User};
 use muster_proto::v1::{
     CheckConnectorRequest, CheckConnectorResponse, ConnectorState, ListConnectorStatesRequest,
-    ListConnectorStatesResponse, Removals,
+    ListConnectorStatesResponse, Removal, Removals,
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
-use muster_state::LogTime;
 use muster_state::identity::connectors as stored;
+use muster_state::{LogTime, State};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
@@ -79,7 +79,23 @@ impl IdentityService {
                 Survey { state: &state, id, connector: &checked.connector, now: self.server.now() };
             response.removals = Box::pin(self.find_removals(&survey, &call, &mut warnings)).await;
         }
+        let has_directory =
+            checked.connector.can_look_up() || checked.connector.directory().is_followed();
+        if request.find_removals && has_directory {
+            response.sign_outs = Some(self.find_sign_outs(&state));
+        }
         Ok(with_warnings(response, warnings))
+    }
+
+    fn find_sign_outs(&self, state: &State) -> Removals {
+        let due = self.server.reported.due_sign_outs(state);
+        limited(due.iter().flat_map(|(cluster, users)| {
+            users.iter().map(move |user| Removal {
+                address: user.address().to_owned(),
+                reason: format!("known only to the cluster {cluster}"),
+                ..Removal::default()
+            })
+        }))
     }
 
     /// None if nobody has signed in through the connector, or if nothing can be said.

@@ -219,8 +219,13 @@ impl AgentService {
         // The agent must see nothing that happened after its secret was replaced.
         let digest = cluster_secret_digest(id, &request.secret);
         state.authenticate_agent(id, &digest).map_err(CallError::Rejected)?;
-        let response = state.sync_response(id, &request.received.unwrap_or_default(), now);
-        let group = state.group_for_agents(&self.server.replica.group_id().to_string());
-        Ok(SyncResponse { group, ..response.ok_or(CallError::UnexpectedReply)? })
+        let received = request.received.unwrap_or_default();
+        let mut response =
+            state.sync_response(id, &received, now).ok_or(CallError::UnexpectedReply)?;
+        response.group = state.group_for_agents(&self.server.replica.group_id().to_string());
+        if request.wants_policies && response.policies.is_none() {
+            response.policies = state.unchanged_policies(id, &received);
+        }
+        Ok(response)
     }
 }

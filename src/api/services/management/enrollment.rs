@@ -51,7 +51,8 @@ pub(super) async fn enroll(
         let effects = shows_effects.then(|| run.effects_on([planned.id.as_str()].into_iter()));
         Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
     };
-    let response = service.admission.dry_run(&call, &state, rehearse).await?;
+    let mut response = service.admission.dry_run(&call, &state, rehearse).await?;
+    response.signs_out_users = !server.followed_connectors(&state).is_empty();
 
     if is_dry_run {
         call.origin.set_plain_read();
@@ -151,6 +152,7 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
         labels: attributes.labels,
         policies: policies.map(|it| it.definition.name.clone()).collect(),
         effects: None,
+        signs_out_users: false,
     }
 }
 

@@ -12,6 +12,7 @@ use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::auth::user_name::UserName;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::identity::table::Row as _;
@@ -24,7 +25,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::locks::{lock_message, with_prefix};
-use super::{ManagementService, View, access, directories};
+use super::{ManagementService, View, access, directories, review};
 
 const PAGE_MAX: usize = 500;
 /// A page ends with the account that exceeds this size.
@@ -106,8 +107,13 @@ pub(super) fn describe(
     let address = if is_login_name { person.names.first() } else { None };
     let lock = view.state.applying_lock(address.unwrap_or(&name));
     if !person.is_known {
-        let lock = lock.ok_or_else(|| Status::not_found("Muster knows no login of this user"))?;
-        person.accounts.clone_from(&lock.accounts);
+        if let Some(lock) = lock {
+            person.accounts.clone_from(&lock.accounts);
+        } else if !UserName::of_principal(&name).is_some_and(|it| review::is_named(view, &it)) {
+            return Err(Status::not_found(
+                "Muster knows no login of this user, and no role names it",
+            ));
+        }
     }
 
     let accounts = view.state.accounts_of(&person).into_iter();

@@ -21,6 +21,16 @@ impl Enrollment<'_> {
     pub(super) fn changes(&self, plan: &EnrollPlan) -> Vec<String> {
         let mut changes = muster_changes(plan);
         changes.extend(self.pachd_changes(plan).iter().map(|change| format!("pachd:  {change}")));
+        let starts_management = !plan.facts.is_robot_token_valid || plan.login.is_some();
+        let uses_muster = plan
+            .login
+            .as_ref()
+            .or(plan.facts.login.as_ref())
+            .is_some_and(|login| login.issuer == plan.preview.issuer);
+        if plan.preview.signs_out_users && starts_management && uses_muster {
+            let text = "sign out users who have never signed in through Muster, once, so that the directory covers them";
+            changes.push(format!("agent:  {text}"));
+        }
         if let Some(old) = self.replaced_address() {
             let server = self.server_address();
             changes.push(format!("agent:  reach Muster at {server}, instead of at {old}"));

@@ -46,6 +46,7 @@ impl Check {
 
         let mut text = output::lines(report_lines(&report));
         text.extend(report.removals.as_ref().map(removals_text));
+        text.extend(report.sign_outs.as_ref().map(sign_outs_text));
         self.shown.print(&text, &report_json(&report))?;
 
         let Some(failed) = report.steps.iter().find(|step| !step.error.is_empty()) else {
@@ -71,7 +72,8 @@ fn report_json(report: &CheckConnectorResponse) -> Value {
     let user =
         report.user.as_ref().map(|user| json!({ "email": user.email, "groups": user.groups }));
     let removals = report.removals.as_ref().map(|removals| removals_json(Some(removals)));
-    json!({ "steps": steps.collect::<Vec<_>>(), "user": user, "removals": removals })
+    let sign_outs = report.sign_outs.as_ref().map(|users| removals_json(Some(users)));
+    json!({ "steps": steps.collect::<Vec<_>>(), "user": user, "removals": removals, "sign_outs": sign_outs })
 }
 
 fn removals_text(removals: &Removals) -> String {
@@ -79,6 +81,14 @@ fn removals_text(removals: &Removals) -> String {
         return "\nfollowDirectory would remove nobody.\n".to_owned();
     }
     format!("\nfollowDirectory would remove this access:\n{}", planned_removals_table(removals))
+}
+
+fn sign_outs_text(users: &Removals) -> String {
+    if users.total == 0 {
+        return String::new();
+    }
+    let title = "When a directory is followed, these users without an account are signed out once";
+    format!("\n{title}:\n{}", planned_removals_table(users))
 }
 
 fn report_lines(report: &CheckConnectorResponse) -> Vec<String> {

@@ -81,7 +81,7 @@ impl PasswordConnector for LdapConnector {
         let login = login.to_owned();
         let password = password.to_owned();
         let checked = run_with_timeout(async move {
-            let mut connection = servers::connect(&settings).await?;
+            let (server, mut connection) = servers::connect(&settings).await?;
             let found = authenticate(&mut connection, &settings, &login, &password).await;
             let Ok(Some(person)) = found else {
                 connection.close().await;
@@ -90,7 +90,9 @@ impl PasswordConnector for LdapConnector {
             if requirements.groups && settings.groups.is_some() {
                 connection.bind_for_search(&settings).await?;
             }
-            load_identity(connection, &settings, &person, login, requirements).await.map(Some)
+            let identity =
+                load_identity(connection, &settings, &person, login, requirements).await?;
+            Ok(Some(ConnectorIdentity { directory_server: Some(server.name), ..identity }))
         });
         let Some(identity) = checked.await? else { return Ok(None) };
 
@@ -116,7 +118,7 @@ impl IdentitySource for LdapConnector {
         let settings = Arc::clone(&self.settings);
         run_with_timeout(async move {
             let Some(login) = known.connector_data.clone() else { return Ok(None) };
-            let mut connection = servers::connect(&settings).await?;
+            let (server, mut connection) = servers::connect(&settings).await?;
             let Some(person) = find_user(&mut connection, &settings, &login).await? else {
                 connection.close().await;
                 return Ok(None);
@@ -126,6 +128,7 @@ impl IdentitySource for LdapConnector {
 
             let mut identity_now =
                 load_identity(connection, &settings, &person, login, requirements).await?;
+            identity_now.directory_server = Some(server.name);
             // This server of the directory may lag behind the server that handled the login.
             identity_now.password_changed_us =
                 identity_now.password_changed_us.max(known.password_changed_us);
@@ -265,6 +268,7 @@ async fn load_identity(
         authenticated_at: None,
         password_changed_us: account::password_changed_us(person),
         other_names: names.take(limits::ACCOUNT_NAMES_MAX).cloned().collect(),
+        directory_server: None,
         has_groups_overage: false,
     })
 }

@@ -108,9 +108,11 @@ impl Servers {
 }
 
 /// A connection to a server that works, bound for searches. A person waits for it.
-pub(super) async fn connect(settings: &LdapSettings) -> Result<LdapConnection, ConnectorError> {
+pub(super) async fn connect(
+    settings: &LdapSettings,
+) -> Result<(DirectoryServer, LdapConnection), ConnectorError> {
     let start = settings.servers.start_of_login();
-    connect_from(settings, start).await.map(|(_, connection)| connection)
+    connect_from(settings, start).await
 }
 
 /// A connection to the earliest server that works, even if finding it takes a few seconds.

@@ -103,6 +103,7 @@ fn identity(user_id: String, username: String, email: String) -> ConnectorIdenti
         authenticated_at: None,
         password_changed_us: 0,
         other_names: Vec::new(),
+        directory_server: None,
         has_groups_overage: false,
     }
 }

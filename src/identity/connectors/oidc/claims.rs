@@ -109,6 +109,7 @@ impl ClaimMapping {
             email: email.unwrap_or_default().to_owned(),
             email_verified: verified.unwrap_or(self.skips_email_verification),
             other_names: Vec::new(),
+            directory_server: None,
             has_groups_overage: groups.is_none() && has_groups_overage(claims),
             groups: self.modifications.apply(&groups.unwrap_or_default(), claims),
             connector_data: None,

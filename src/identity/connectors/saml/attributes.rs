@@ -155,6 +155,7 @@ impl AttributeMapping {
             authenticated_at: None,
             password_changed_us: 0,
             other_names: Vec::new(),
+            directory_server: None,
             has_groups_overage,
         })
     }

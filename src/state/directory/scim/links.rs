@@ -8,6 +8,7 @@ use super::{ScimKey, ScimTable, content_of};
 use crate::directory::findings::{Source, is_absent};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
+use crate::level::Feature;
 use crate::{State, limits};
 
 /// The attribute of a SCIM user that matches an account, from the weakest to the strongest.
@@ -23,14 +24,17 @@ struct AccountNames<'a> {
     user_id: &'a str,
     email: &'a str,
     login_names: &'a [String],
+    /// Below feature level 7, every address of a SCIM user matches.
+    needs_primary_address: bool,
 }
 
 impl<'a> AccountNames<'a> {
-    fn of(account: &'a Account) -> AccountNames<'a> {
+    fn of(state: &State, account: &'a Account) -> AccountNames<'a> {
         AccountNames {
             user_id: AccountRef::of_row(account).user_id,
             email: current_address(account).map_or("", |address| &address.email),
             login_names: &account.other_names,
+            needs_primary_address: state.has(Feature::ExactIdentities),
         }
     }
 
@@ -46,7 +50,9 @@ impl<'a> AccountNames<'a> {
         if self.all().any(|name| case::is_same(name, &content.name)) {
             return Some(Evidence::UserName);
         }
-        if content.emails.iter().any(|email| case::is_same(email, self.email)) {
+        // The primary address is the first one. Others are often forwarded, or shared with colleagues.
+        let count = if self.needs_primary_address { 1 } else { usize::MAX };
+        if content.emails.iter().take(count).any(|email| case::is_same(email, self.email)) {
             return Some(Evidence::Email);
         }
         None
@@ -59,6 +65,8 @@ impl<'a> AccountNames<'a> {
         keys.extend(self.all().map(ScimKey::name));
 
         let users = keys.into_iter().flat_map(|key| table.find(ScimKind::User, key));
+        let users =
+            users.filter(|user| !self.needs_primary_address || self.evidence(user).is_some());
         users.max_by_key(|user| (self.evidence(user), is_active(user)))
     }
 
@@ -81,11 +89,11 @@ impl<'a> AccountNames<'a> {
 
 /// Whether `user` already existed when the account was removed, and shares only its address. Such a
 /// user, for example the leaver's second user for administration, must not bring the leaver back.
-fn is_leftover_of(user: &ScimResource, account: &Account) -> bool {
+fn is_leftover_of(state: &State, user: &ScimResource, account: &Account) -> bool {
     let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
     is_absent(account)
         && user.created_us < removed_us
-        && AccountNames::of(account).evidence(user) == Some(Evidence::Email)
+        && AccountNames::of(state, account).evidence(user) == Some(Evidence::Email)
 }
 
 fn is_active(user: &ScimResource) -> bool {
@@ -164,8 +172,9 @@ impl State {
         for account in names.flat_map(|name| self.accounts_named(name)) {
             let key = AccountRef::of_row(account);
             if key.connector == connector
-                && !is_leftover_of(user, account)
-                && AccountNames::of(account).moves_to(user, &table)
+                && !self.is_other_leaver(user, key)
+                && !is_leftover_of(self, user, account)
+                && AccountNames::of(self, account).moves_to(user, &table)
             {
                 user_ids.push(key.user_id.to_owned());
             }
@@ -179,9 +188,10 @@ impl State {
     pub(crate) fn link_to_scim_user(&mut self, account: &Account) {
         let key = AccountRef::of_row(account);
         let table = self.scim_table(key.connector);
-        let names = AccountNames::of(account);
+        let names = AccountNames::of(self, account);
 
         if let Some(user) = names.best_match(&table)
+            && !self.is_other_leaver(user, key)
             && names.moves_to(user, &table)
         {
             self.directory_mut(key.connector).scim.link(user.id, key.user_id);
@@ -189,11 +199,19 @@ impl State {
         }
     }
 
-    /// Whether a SCIM user of this connector has the address.
-    pub fn has_scim_user(&self, connector: &str, email: &str) -> bool {
-        let table = self.scim_table(connector);
-        let keys = [ScimKey::name(email), ScimKey::email(email)];
-        keys.into_iter().any(|key| table.find(ScimKind::User, key).next().is_some())
+    /// Whether `user` is inactive and has the exact ID of another account. A name or an address that it
+    /// shares with this account then has a new owner.
+    fn is_other_leaver(&self, user: &ScimResource, key: AccountRef<'_>) -> bool {
+        let owner = AccountRef { user_id: &content_of(user).external_id, ..key };
+        self.has(Feature::ExactIdentities)
+            && !is_active(user)
+            && owner != key
+            && self.stored_account(owner).is_some()
+    }
+
+    pub(crate) fn is_id_of_active_scim_user(&self, key: AccountRef<'_>) -> bool {
+        let table = self.scim_table(key.connector);
+        table.find(ScimKind::User, ScimKey::ExternalId(key.user_id.to_owned())).any(is_active)
     }
 
     /// Whether this is the first login of a deactivated user. No lock refuses such a user, who had
@@ -206,8 +224,15 @@ impl State {
 
     /// Whether a login with this account and address would belong to a deactivated user.
     pub(crate) fn is_deactivated(&self, key: AccountRef<'_>, email: &str) -> bool {
-        let names = AccountNames { user_id: key.user_id, email, login_names: &[] };
-        names.best_match(&self.scim_table(key.connector)).is_some_and(|user| !is_active(user))
+        let names = AccountNames {
+            user_id: key.user_id,
+            email,
+            login_names: &[],
+            needs_primary_address: self.has(Feature::ExactIdentities),
+        };
+        names
+            .best_match(&self.scim_table(key.connector))
+            .is_some_and(|user| !is_active(user) && !self.is_other_leaver(user, key))
     }
 
     /// Sets the absence in the account's pending removal, and keeps the groups in that removal.

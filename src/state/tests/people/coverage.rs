@@ -1,20 +1,22 @@
-//! A directory follows the users that clusters report, and lists whose access it would not end.
+//! Users without an account are signed out, and a directory lists whose access it would not end.
 
 use muster_log::command::Kind;
-use muster_log::{Absence, AddReportedUsers, ChangeScimResource, Finding, MemberChanges, ScimKind};
+use muster_log::{
+    Absence, AddReportedUsers, ChangeScimResource, Finding, MemberChanges, ReportedUser,
+    ScimContent, ScimKind,
+};
 use muster_state::directory::coverage::Protocol;
-use muster_state::directory::reported::reported_id;
+use muster_state::directory::reported_accounts::reported_id;
 use muster_state::directory::scim::GroupNames;
 use muster_state::level;
 
 use super::scim::{active, inactive};
-use super::site::{Login, Site};
+use super::site::{ISSUER, Login, Site};
 
 impl Site {
-    /// Does what the leader does for the reported users whom the directory has.
-    pub(super) fn add_reported(&mut self, is_known: impl Fn(&str) -> bool) {
-        let mut users = self.state().users_without_account("ldap", &self.reported());
-        users.retain(|user| is_known(&user.address));
+    /// Does what a leader of release 0.6.0 did for a user whom only a cluster knew.
+    fn add_reported(&mut self, address: &str) {
+        let users = vec![ReportedUser { address: address.to_owned(), groups: Vec::new() }];
         let command = AddReportedUsers { connector_id: "ldap".to_owned(), users };
         assert_eq!(self.apply(Kind::AddReportedUsers(command)), "done");
     }
@@ -32,46 +34,47 @@ fn of_reported(address: &str, absence: Absence) -> Finding {
 }
 
 #[test]
-fn only_positive_evidence_removes_a_user_without_an_account() {
+fn a_user_without_an_account_is_signed_out_once() {
     let mut site = Site::new(level::NEWEST);
-    let tokens = ["ann@x", "bob@x", "guest@y"].map(|email| site.enter_without_muster(email, &[]));
-    site.add_reported(|address| address.ends_with("@x"));
-    assert_eq!(site.gaps(&Protocol::Ldap), ["UnknownUsers: guest@y"]);
-
-    site.find(vec![
-        of_reported("ann@x", Absence::Disabled),
-        of_reported("bob@x", Absence::NotFound),
-    ]);
-    assert_eq!(tokens.map(|token| site.groups_at_cluster(&token).is_some()), [false, true, true]);
-    assert_eq!(site.gaps(&Protocol::Ldap), ["UnknownUsers: bob@x, guest@y"]);
-
-    site.run("user-lock user:guest@y");
+    let ann = site.enter_without_muster("ann@x", &[]);
+    let bob = site.enter_without_muster("Bob@x", &[]);
     site.enter(Login { connector: "other", ..Login::ldap("bob", "bob@x") }).unwrap();
-    site.find(vec![of_reported("ann@x", Absence::None)]);
-    site.enter(Login::ldap("ann", "ann@x")).unwrap();
-    assert_eq!(site.gaps(&Protocol::Ldap), [""; 0]);
-    assert!(site.state().accounts_at("ldap").all(|account| !account.is_reported));
 
-    let unknown = AddReportedUsers { connector_id: "gone".to_owned(), users: Vec::new() };
-    assert_ne!(site.apply(Kind::AddReportedUsers(unknown)), "done");
+    site.sign_out("http://another-provider");
+    assert!(site.groups_at_cluster(&ann).is_some());
+    site.sign_out(ISSUER);
+    assert!(site.groups_at_cluster(&ann).is_none());
+    assert!(site.groups_at_cluster(&bob).is_some());
+    assert_eq!(site.gaps(&Protocol::Ldap), [""; 0]);
+
+    site.enter_without_muster("ann@x", &[]);
+    site.replace_agent();
+    site.sign_out(ISSUER);
+    assert!(site.groups_at_cluster(&ann).is_some());
 }
 
 #[test]
-fn scim_ends_the_tokens_of_users_without_an_account() {
+fn the_sign_out_is_repeated_for_an_account_that_a_restore_has_lost() {
     let mut site = Site::new(level::NEWEST);
-    let emails = ["early@x", "deleted@x", "demoted@x", "stays@x"];
-    let tokens = emails.map(|email| site.enter_without_muster(email, &["co/data".to_owned()]));
-    site.put_user(1, inactive(emails[0]));
-    for (id, email) in (2..).zip(&emails[1..]) {
-        site.put_user(id, active(email));
-    }
-    site.put_group("data", vec![3, 4]);
+    site.enter_without_muster("ann@x", &[]);
+    site.sign_out(ISSUER);
+    let backup = site.state().clone();
+    let token = site.enter(Login::ldap("ann", "ann@x")).unwrap();
 
-    site.add_reported(|_| true);
-    site.send(ChangeScimResource { id: 2, ..ChangeScimResource::default() });
-    site.put_group("data", vec![4]);
-    assert_eq!(tokens.map(|it| site.groups_at_cluster(&it).is_some()), [false, false, false, true]);
-    assert!(site.enter(Login::ldap("demoted", "demoted@x")).is_some());
+    site.restore(backup);
+    site.sign_out(ISSUER);
+    assert!(site.groups_at_cluster(&token).is_none());
+}
+
+#[test]
+fn a_lock_that_rests_on_an_address_yields_to_an_exact_id() {
+    let mut site = Site::new(level::NEWEST);
+    site.add_reported("ann@x");
+    site.put_user(1, inactive("ann@x"));
+    assert_eq!(site.state().locks_by_address_only(), ["user:ann@x"]);
+
+    site.put_user(2, ScimContent { external_id: "id-of-new".to_owned(), ..active("new") });
+    assert!((0..2).any(|_| site.enter(Login::ldap("new", "ann@x")).is_some()));
 }
 
 #[test]
@@ -118,13 +121,13 @@ fn a_refusal_is_a_gap_until_the_next_accepted_request_and_so_is_a_long_silence()
 #[test]
 fn a_reported_leaver_does_not_pass_for_the_next_owner_of_the_address() {
     let mut site = Site::new(level::NEWEST);
-    site.enter_without_muster("ann@x", &[]);
-    site.add_reported(|_| true);
+    site.add_reported("ann@x");
     site.find(vec![of_reported("ann@x", Absence::Disabled)]);
     for _ in 0..2 {
         assert_eq!(site.enter(Login::ldap("ann", "ann@x")), None);
     }
 
     site.run("user-unlock user:ann@x");
-    assert_eq!(site.gaps(&Protocol::Ldap), ["UnlockedLeavers: ann@x"]);
+    assert_eq!(site.gaps(&Protocol::Ldap), [""; 0]);
+    assert!(site.state().locks_by_address_only().is_empty());
 }

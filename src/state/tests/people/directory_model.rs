@@ -12,7 +12,7 @@ use muster_state::{LogTime, State, level};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::site::{Login, Site};
+use super::site::{ISSUER, Login, Site};
 
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
@@ -140,9 +140,7 @@ impl Company {
     }
 
     fn round(&mut self) {
-        let known = self.answering().iter().filter(|entry| entry.absence != Absence::NotFound);
-        let known: Vec<String> = known.map(|entry| entry.email.clone()).collect();
-        self.site.add_reported(|address| known.iter().any(|email| email == address));
+        self.site.sign_out(ISSUER);
 
         let is_first = !self.is_first_down;
         let server = DirectoryServer { name: format!("first: {is_first}"), is_first };
@@ -211,4 +209,24 @@ fn access_agrees_with_an_ok_directory_and_a_lagging_server_changes_none() {
         }
     }
     assert!(doubting_rounds > 0);
+}
+
+#[test]
+fn a_login_at_another_server_is_protected_until_it_is_replicated() {
+    let mut site = Site::new(level::NEWEST);
+    site.login_server = "near".to_owned();
+    site.enter(Login::ldap("new", "new@x")).unwrap();
+    let awaits = |site: &Site, server: &str, hours: u64| {
+        let state = site.state();
+        let server = DirectoryServer { name: server.to_owned(), is_first: false };
+        let now = state.time().plus_seconds(hours * 3600);
+        let trust = Trust::new(state.directory_status("ldap"), &server, now);
+        trust.awaits_replication(state.accounts_at("ldap").next().unwrap())
+    };
+    assert!(awaits(&site, "far", 5));
+    assert!(!awaits(&site, "far", 7) && !awaits(&site, "near", 0));
+
+    let replicated = vec!["id-of-new".to_owned()];
+    site.apply(Kind::RecordFindings(RecordFindings { replicated, ..site.findings(Vec::new()) }));
+    assert!(!awaits(&site, "far", 0));
 }

@@ -134,3 +134,34 @@ fn a_lock_finds_a_renamed_user_by_the_new_name() {
     assert_eq!(site.groups_of(&tokens[0]), None);
     assert!(site.groups_of(&tokens[1]).is_some());
 }
+
+#[test]
+fn an_inactive_user_locks_no_colleague() {
+    let (mut site, tokens) = Site::with_users(3);
+    let emails = ["left@x", "u0@x", "new@x"].map(str::to_owned).into();
+    site.put_user(1, ScimContent { emails, ..inactive("left") });
+    site.put_user(2, ScimContent { external_id: "id-of-u2".to_owned(), ..inactive("u1@x") });
+
+    let valid: Vec<bool> = tokens.iter().map(|token| site.groups_of(token).is_some()).collect();
+    assert_eq!(valid, [true, true, false]);
+    assert!(site.enter(Login::ldap("new", "new@x")).is_some());
+}
+
+#[test]
+fn a_removal_lets_agents_add_no_group_but_a_login_does() {
+    let mut site = Site::new(level::NEWEST);
+    let login = Login {
+        groups: &["co/data".to_owned(), "co/staff".to_owned()],
+        ..Login::ldap("ann", "ann@x")
+    };
+    let only_removes =
+        |site: &Site| site.state().management().users().spellings("user:ann@x")[0].only_removes;
+    site.enter(login).unwrap();
+    site.put_user(1, active("ann"));
+    site.put_group("data", vec![1]);
+    site.put_group("data", vec![]);
+    assert!(only_removes(&site));
+
+    site.enter(login).unwrap();
+    assert!(!only_removes(&site));
+}

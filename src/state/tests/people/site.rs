@@ -3,19 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::command::Kind;
-use muster_log::{AccountId, Command, Grant, IssueCode, Person, RecordRefusal};
+use muster_log::{
+    AccountId, Command, Grant, IssueCode, Person, RecordRefusal, RecordSyncs, SignOutUsers,
+};
 use muster_state::State;
 use muster_state::directory::reported::Reported;
+use muster_state::management::reports::ClientSecret;
 use muster_state::secret;
-use muster_types::v1::{AccessFacts, ClusterMember, SyncRevisions};
+use muster_types::v1::{
+    AccessFacts, ClusterMember, ClusterObservation, SyncReport, SyncRequest, SyncRevisions,
+};
 
 use crate::grants::prepared_replica;
 use crate::{ScriptReplica, command, format_reply, token_digest};
 
+pub(super) const ISSUER: &str = "http://muster";
 const PACHD_CALLBACK: &str = "http://pachd/authorization-code/callback";
 
 pub(super) struct Site {
     pub(super) replica: ScriptReplica,
+    /// The LDAP server that logins use.
+    pub(super) login_server: String,
     received: SyncRevisions,
     /// The names that the agent keeps revoking, by their lock.
     revoked: BTreeMap<String, Vec<String>>,
@@ -45,6 +53,7 @@ impl Site {
             replica: prepared_replica(level),
             received: SyncRevisions::default(),
             revoked: BTreeMap::new(),
+            login_server: String::new(),
             cluster_tokens: BTreeMap::new(),
             cluster_groups: BTreeMap::new(),
         };
@@ -102,6 +111,7 @@ impl Site {
             email: login.email.to_owned(),
             email_verified: true,
             groups: login.groups.to_vec(),
+            directory_server: self.login_server.clone(),
             claimed_us: self.state().time().0,
             ..Person::default()
         };
@@ -165,7 +175,48 @@ impl Site {
             principal: principal.clone(),
             groups: groups.clone(),
         });
-        Reported::of_cluster(&AccessFacts { members: members.collect(), ..AccessFacts::default() })
+        Reported::of_cluster(&AccessFacts {
+            members: members.collect(),
+            has_exact_groups: true,
+            ..AccessFacts::default()
+        })
+    }
+
+    /// The agent confirms its locks, and reports where pachd's users log in.
+    pub(super) fn report(&mut self, issuer: &str) {
+        let observation = ClusterObservation {
+            issuer: issuer.to_owned(),
+            client_id: "payroll".to_owned(),
+            ..ClusterObservation::default()
+        };
+        let report = SyncReport {
+            locks: self.received.locks,
+            observation: Some(observation),
+            ..SyncReport::default()
+        };
+        let request = SyncRequest {
+            id: "payroll".to_owned(),
+            secret: "a".to_owned(),
+            received: Some(self.received),
+            report: Some(report),
+            ..SyncRequest::default()
+        };
+        let record = self.state().sync_record(&request, ClientSecret::Valid, self.state().time());
+        self.apply(Kind::RecordSyncs(RecordSyncs { records: Vec::from_iter(record) }));
+    }
+
+    /// Proposes to sign out everybody whom the cluster knows, which leaves the choice to the state.
+    pub(super) fn sign_out(&mut self, issuer: &str) {
+        self.report(issuer);
+        let users = self.cluster_groups.keys().cloned().collect();
+        let command = SignOutUsers { cluster: "payroll".to_owned(), users };
+        assert_eq!(self.apply(Kind::SignOutUsers(command)), "done");
+        self.report(issuer);
+    }
+
+    pub(super) fn replace_agent(&mut self) {
+        self.received = SyncRevisions::default();
+        self.sync();
     }
 
     /// Muster goes back to a backup, and an operator ends the locks that it has lost.

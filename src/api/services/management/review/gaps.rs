@@ -1,7 +1,7 @@
 //! The clusters for which the report on access is missing or may be wrong.
 
 use muster_log::AccessReading;
-use muster_proto::v1::{AccessGap, AccessGapKind as Kind, ListAccessResponse};
+use muster_proto::v1::{AccessFacts, AccessGap, AccessGapKind as Kind, ListAccessResponse};
 use muster_state::level::Feature;
 use prost_types::Timestamp;
 
@@ -63,6 +63,13 @@ fn gap(view: &View<'_>, id: &str) -> Option<(Kind, String)> {
         return Some((Kind::Pending, "its agent has not answered yet".to_owned()));
     };
 
-    let omission = report.omission();
-    if omission.is_empty() { None } else { Some((Kind::Partial, omission)) }
+    let AccessFacts { omission, has_exact_groups, .. } = report.last_part();
+    if !omission.is_empty() {
+        return Some((Kind::Partial, omission));
+    }
+    if !has_exact_groups {
+        let detail = "the group memberships from its 0.6.0 agent are unreliable: upgrade the agent";
+        return Some((Kind::OldAgent, detail.to_owned()));
+    }
+    None
 }

@@ -1,21 +1,25 @@
-//! Who has which role where, according to the reports of the agents.
+//! Who has which role where: at Muster, and at the clusters according to their agents.
 
 mod gaps;
+mod muster;
 mod rows;
 
 use muster_log::RefreshAccess;
 use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{
-    ListAccessRequest, ListAccessResponse, RefreshAccessRequest, RefreshAccessResponse,
+    AccessFacts, ClusterFilter, ListAccessRequest, ListAccessResponse, RefreshAccessRequest,
+    RefreshAccessResponse,
 };
 use muster_replica::Call;
 use muster_replica::status::require_feature;
+use muster_state::auth::user_name::UserName;
 use muster_state::level::Feature;
 use muster_state::{State, limits};
 use prost::Message as _;
 use tonic::Status;
 
-use self::rows::{ClusterAccess, RowFilter};
+use self::muster::KnownMembers;
+use self::rows::{ClusterAccess, Place, RowFilter};
 use super::{ManagementService, View};
 use crate::services::fleet::Query;
 
@@ -26,7 +30,7 @@ const PAGE_BYTES_TARGET: usize = 2 << 20;
 /// Where a page begins.
 #[derive(Default)]
 struct Position<'a> {
-    cluster: &'a str,
+    place: Place<'a>,
     /// Of the cluster's report, because `skipped` means nothing in another one.
     digest: u64,
     /// The number of the cluster's entries that earlier pages have covered.
@@ -40,11 +44,16 @@ impl Position<'_> {
         }
         let (digest, rest) = token.split_once(':')?;
         let (skipped, cluster) = rest.split_once(':')?;
-        Some(Position { cluster, digest: digest.parse().ok()?, skipped: skipped.parse().ok()? })
+        let place = if cluster.is_empty() { Place::Muster } else { Place::Cluster(cluster) };
+        Some(Position { place, digest: digest.parse().ok()?, skipped: skipped.parse().ok()? })
     }
 
     fn token(&self) -> String {
-        format!("{}:{}:{}", self.digest, self.skipped, self.cluster)
+        let cluster = match self.place {
+            Place::Muster => "",
+            Place::Cluster(id) => id,
+        };
+        format!("{}:{}:{cluster}", self.digest, self.skipped)
     }
 }
 
@@ -67,20 +76,26 @@ pub(super) fn list(
         gaps::add(view, clusters().map(|(id, _)| id), &mut page);
     }
 
+    let mut places = Vec::new();
+    if request.filter.as_ref().is_none_or(|it| *it == ClusterFilter::default()) {
+        places.push(Place::Muster);
+    }
+    places.extend(clusters().map(|(id, _)| Place::Cluster(id)));
+
+    let known = KnownMembers::new(view, &filter);
     let mut bytes = page.encoded_len();
-    for (id, cluster) in clusters().filter(|(id, _)| *id >= start.cluster) {
-        let Some(report) = view.state.management().access_reports().get(id) else { continue };
-        let skipped = if id == start.cluster { start.skipped } else { 0 };
-        if skipped > 0 && report.digest() != start.digest {
+    for place in places.into_iter().filter(|place| *place >= start.place) {
+        let Some(facts) = facts_of(view, place) else { continue };
+        let access = ClusterAccess::new(view, place, &facts, &known);
+        let skipped = if place == start.place { start.skipped } else { 0 };
+        if skipped > 0 && access.digest() != start.digest {
             return Err(Status::aborted("the report of a cluster has just changed: start again"));
         }
 
-        let facts = report.facts();
-        let access = ClusterAccess::new(view, id, cluster, &facts);
         for (number, entry) in view.search.scan(access.entries().enumerate().skip(skipped)) {
             let Some(row) = access.row(&entry, &filter) else { continue };
             if page.rows.len() == page_size || bytes > PAGE_BYTES_TARGET {
-                let next = Position { cluster: id, digest: report.digest(), skipped: number };
+                let next = Position { place, digest: access.digest(), skipped: number };
                 return Ok(ListAccessResponse { next_page_token: next.token(), ..page });
             }
             bytes += row.encoded_len();
@@ -88,6 +103,29 @@ pub(super) fn list(
         }
     }
     Ok(page)
+}
+
+fn facts_of(view: &View<'_>, place: Place<'_>) -> Option<AccessFacts> {
+    match place {
+        Place::Muster => Some(muster::facts(view)),
+        Place::Cluster(id) => Some(view.state.management().access_reports().get(id)?.facts()),
+    }
+}
+
+/// Whether a policy, a role binding or a cluster names the user.
+pub(super) fn is_named(view: &View<'_>, user: &UserName) -> bool {
+    let policies = view.state.management().policies().iter();
+    if policies.flat_map(|it| &it.definition.principals).any(|it| user.matches_principal(it)) {
+        return true;
+    }
+
+    let places =
+        [Place::Muster].into_iter().chain(view.members().map(|(id, _)| Place::Cluster(id)));
+    places.filter_map(|place| facts_of(view, place)).any(|facts| {
+        let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
+        let members = facts.members.iter().map(|it| &it.principal);
+        holders.chain(members).any(|it| user.matches_principal(it))
+    })
 }
 
 pub(super) async fn refresh(

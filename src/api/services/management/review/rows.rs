@@ -4,6 +4,7 @@
 //! group, and one for each member.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use muster_proto::v1::{
     AccessFacts, AccessRow, ClusterRobot, ListAccessRequest, PrincipalRoles, ResourceBinding,
@@ -11,16 +12,17 @@ use muster_proto::v1::{
 use muster_state::LogTime;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
 use muster_state::auth::roles::ROLES;
-use muster_state::fleet::Cluster;
 use muster_state::management::policies::Policy;
 use muster_text::case;
 use muster_types::sync_report::AGENT_ROBOT;
-use muster_views::review::Finding;
+use muster_views::review::{Finding, MUSTER};
+use prost::Message as _;
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::super::View;
 use super::super::locks::with_prefix;
+use super::muster::KnownMembers;
 
 const ADMIN: &str = "clusterAdmin";
 
@@ -58,8 +60,11 @@ impl RowFilter {
     fn admits(&self, entry: &Entry<'_>) -> bool {
         let has_role = |bound: Bound<'_>| self.roles.contains(&bound.role);
         (self.roles.is_empty() || entry.bound.is_some_and(has_role))
-            && (self.principals.is_empty()
-                || self.principals.contains(&case::fold(entry.principal)))
+            && self.admits_principal(entry.principal)
+    }
+
+    pub(super) fn admits_principal(&self, principal: &str) -> bool {
+        self.principals.is_empty() || self.principals.contains(&case::fold(principal))
     }
 }
 
@@ -138,45 +143,99 @@ pub(super) struct Entry<'a> {
     bound: Option<Bound<'a>>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Membership {
+    Current,
+    FromNextLogin,
+}
+
+/// Where roles apply. The review is in this order.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place<'a> {
+    #[default]
+    Muster,
+    Cluster(&'a str),
+}
+
+impl Place<'_> {
+    fn uses_built_in_provider(self, view: &View<'_>) -> bool {
+        match self {
+            Place::Cluster(id) => view.state.provides_login_of(id),
+            Place::Muster => {
+                let both = view.state.auth().configuration().zip(view.state.identity().config());
+                both.is_some_and(|(login, provider)| login.issuer == provider.issuer)
+            }
+        }
+    }
+}
+
 pub(super) struct ClusterAccess<'a> {
     view: &'a View<'a>,
-    id: &'a str,
+    place: Place<'a>,
     facts: &'a AccessFacts,
     policies: Vec<&'a Policy>,
-    members_by_group: BTreeMap<&'a str, Vec<&'a str>>,
+    members_by_group: BTreeMap<&'a str, BTreeMap<&'a str, Membership>>,
     robots: BTreeMap<&'a str, &'a ClusterRobot>,
 }
 
 impl<'a> ClusterAccess<'a> {
     pub(super) fn new(
         view: &'a View<'a>,
-        id: &'a str,
-        cluster: &Cluster,
+        place: Place<'a>,
         facts: &'a AccessFacts,
+        known: &'a KnownMembers<'a>,
     ) -> ClusterAccess<'a> {
-        let mut members_by_group: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for member in &facts.members {
-            for group in &member.groups {
-                members_by_group.entry(group).or_default().push(&member.principal);
+        let mut members_by_group: BTreeMap<&str, BTreeMap<&str, Membership>> = BTreeMap::new();
+        if place.uses_built_in_provider(view) {
+            for entry in facts.bindings.iter().flat_map(|resource| &resource.entries) {
+                let members = known.of(&entry.principal).iter();
+                let members = members.map(|user| (user.principal(), Membership::FromNextLogin));
+                members_by_group.entry(&entry.principal).or_insert_with(|| members.collect());
             }
         }
+        for member in &facts.members {
+            for group in &member.groups {
+                members_by_group
+                    .entry(group)
+                    .or_default()
+                    .insert(&member.principal, Membership::Current);
+            }
+        }
+
+        let cluster = match place {
+            Place::Muster => None,
+            Place::Cluster(id) => view.state.fleet().get(id),
+        };
         ClusterAccess {
             view,
-            id,
+            place,
             facts,
-            policies: view.state.management().policies().of(cluster),
+            policies: cluster
+                .map(|it| view.state.management().policies().of(it))
+                .unwrap_or_default(),
             members_by_group,
             robots: facts.robots.iter().map(|robot| (robot.principal.as_str(), robot)).collect(),
         }
     }
 
-    /// They depend only on the report, so that a page can continue after a number of them.
+    /// While this stays the same, so do the entries, and a page can continue after a number of them.
+    pub(super) fn digest(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.facts.encode_to_vec(), &self.members_by_group).hash(&mut hasher);
+        hasher.finish()
+    }
+
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         let roles = self.facts.bindings.iter().flat_map(|resource| {
             resource.entries.iter().flat_map(move |entry| Bound::all(resource, entry))
         });
         let with_roles = roles.flat_map(|bound| {
-            let members = self.members_by_group.get(bound.holder).into_iter().flatten().copied();
+            let members = self
+                .members_by_group
+                .get(bound.holder)
+                .into_iter()
+                .flat_map(BTreeMap::keys)
+                .copied();
             let principals = [bound.holder].into_iter().chain(members);
             principals.map(move |principal| Entry { principal, bound: Some(bound) })
         });
@@ -191,8 +250,8 @@ impl<'a> ClusterAccess<'a> {
         for entry in self.facts.bindings.iter().flat_map(|resource| &resource.entries) {
             principals.remove(entry.principal.as_str());
         }
-        for member in self.members_by_group.values().flatten() {
-            principals.remove(member);
+        for member in self.facts.members.iter().filter(|it| !it.groups.is_empty()) {
+            principals.remove(member.principal.as_str());
         }
         principals
     }
@@ -204,7 +263,10 @@ impl<'a> ClusterAccess<'a> {
 
         let mut row = AccessRow {
             principal: entry.principal.to_owned(),
-            cluster: self.id.to_owned(),
+            cluster: match self.place {
+                Place::Muster => MUSTER.to_owned(),
+                Place::Cluster(id) => id.to_owned(),
+            },
             ..AccessRow::default()
         };
         if let Some(bound) = entry.bound {
@@ -225,7 +287,7 @@ impl<'a> ClusterAccess<'a> {
         row.resource = bound.resource_text();
         bound.source().name().clone_into(&mut row.source);
         if bound.holder != row.principal {
-            bound.holder.clone_into(&mut row.through);
+            self.add_membership(row, bound.holder);
         }
 
         let grants = |policy: &&&Policy| {
@@ -235,16 +297,36 @@ impl<'a> ClusterAccess<'a> {
                 && definition.roles.iter().any(|role| role == bound.role)
                 && definition.principals.iter().any(|principal| principal == bound.holder)
         };
-        if let Some(policy) = self.policies.iter().find(grants) {
+        let granting: Vec<_> = self.policies.iter().filter(grants).collect();
+        if let Some(policy) = granting.first() {
             row.policy.clone_from(&policy.definition.name);
         }
+        // A role that a person has given outlasts the policies.
+        if bound.is_by_agent {
+            let ends: Option<Vec<Timestamp>> =
+                granting.iter().map(|it| LogTime(it.definition.end_us).to_proto()).collect();
+            row.ends_at = ends.into_iter().flatten().max_by_key(|end| end.seconds);
+        }
 
-        let is_given = [Source::Policy, Source::Person].contains(&bound.source());
-        if bound.role == ADMIN && is_given && row.policy.is_empty() {
+        // No policy applies to Muster itself.
+        let needs_policy = self.place != Place::Muster
+            && [Source::Policy, Source::Person].contains(&bound.source());
+        if bound.role == ADMIN && needs_policy && row.policy.is_empty() {
             Finding::AdminOutsidePolicy.add_to(row);
         }
         if bound.holder == ALL_CLUSTER_USERS {
             Finding::AllUsers.add_to(row);
+        }
+    }
+
+    fn add_membership(&self, row: &mut AccessRow, group: &str) {
+        group.clone_into(&mut row.through);
+        let membership =
+            self.members_by_group.get(group).and_then(|it| it.get(row.principal.as_str()));
+        if membership == Some(&Membership::FromNextLogin) {
+            row.from_next_login = true;
+        } else if !self.facts.has_exact_groups {
+            Finding::UnreliableMembership.add_to(row);
         }
     }
 
@@ -270,7 +352,7 @@ impl<'a> ClusterAccess<'a> {
         }
 
         // The agent needs one such token, but a second one belongs to somebody else.
-        let expected = u32::from(robot.principal == AGENT_ROBOT);
+        let expected = u32::from(self.place != Place::Muster && robot.principal == AGENT_ROBOT);
         if robot.tokens_without_expiry > expected {
             Finding::TokenWithoutExpiry.add_to(row);
         }

@@ -145,7 +145,7 @@ fn roles(visit: &Visit, rows: &[AccessRow]) -> Section {
         Row { name: or_dash(&row.principal), cells }
     };
     Section {
-        title: "Roles at the clusters",
+        title: "Roles at Muster and the clusters",
         columns: vec![
             column("Principal"),
             column("Role"),
@@ -181,7 +181,7 @@ fn gaps(first: &ListAccessResponse) -> Section {
 /// The first roles of these principals, for the pages about one person.
 pub(super) async fn section(visit: &Visit, principals: Vec<String>) -> Result<Section, Status> {
     if !super::may(visit, "ListAccess") {
-        return Ok(Section::needs_role("Roles at the clusters", "accessViewer"));
+        return Ok(Section::needs_role("Roles at Muster and the clusters", "accessViewer"));
     }
     let first_principal = principals.first().cloned().unwrap_or_default();
     let request = ListAccessRequest { principals, page_size: PAGE_SIZE, ..Default::default() };

@@ -6,7 +6,7 @@ use muster_proto::v1::{
     AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
 };
 use muster_state::auth::principal::USER_PREFIX;
-use muster_views::management::resource_text;
+use muster_views::management::{end_text, resource_text};
 use tonic::Code;
 
 use super::lock_actions::LOCK_PATH;
@@ -94,10 +94,9 @@ pub(super) fn add_roles(page: &mut Page<'_>, access: &GetAccessResponse) {
 }
 
 fn roles(grant: &AccessGrant) -> String {
-    let policy = grant.policy.as_ref();
-    let text = policy
-        .map(|policy| format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project)));
-    text.unwrap_or_default()
+    let Some(policy) = &grant.policy else { return String::new() };
+    let roles = format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project));
+    if policy.end.is_none() { roles } else { format!("{roles} until {}", end_text(policy)) }
 }
 
 fn policy_name(grant: &AccessGrant) -> &str {

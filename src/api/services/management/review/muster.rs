@@ -1,0 +1,97 @@
+//! What Muster itself adds to the access review: its own roles, and the members of groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_proto::v1::{AccessFacts, ClusterMember, ClusterRobot, PrincipalRoles, ResourceBinding};
+use muster_state::auth::bindings::Resource;
+use muster_state::auth::principal::{GROUP_PREFIX, ROBOT_PREFIX};
+use muster_state::auth::user_name::UserName;
+use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::addresses::current_address;
+
+use super::super::View;
+use super::rows::RowFilter;
+
+/// The report that an agent would send about Muster.
+pub(super) fn facts(view: &View<'_>) -> AccessFacts {
+    let auth = view.state.auth();
+    let mut facts =
+        AccessFacts { robots: robots(view), has_exact_groups: true, ..AccessFacts::default() };
+
+    let mut with_roles = BTreeSet::new();
+    for (resource, binding) in auth.bindings().iter() {
+        with_roles.extend(binding.keys());
+        let (project, repo) = match resource {
+            Resource::Cluster => (String::new(), String::new()),
+            Resource::Project(project) => (project.to_string(), String::new()),
+            Resource::Repo(project, repo) => (project.to_string(), repo.to_string()),
+        };
+        let entries = binding.iter().map(|(principal, roles)| PrincipalRoles {
+            principal: principal.to_string(),
+            direct: roles.iter().map(|role| role.name.to_owned()).collect(),
+            by_agent: Vec::new(),
+        });
+        facts.bindings.push(ResourceBinding { project, repo, entries: entries.collect() });
+    }
+
+    for principal in view.search.scan(auth.groups().principals()) {
+        let groups = auth.groups().of(principal).filter(|group| with_roles.contains(group));
+        let groups = groups.map(ToString::to_string).collect();
+        facts.members.push(ClusterMember { principal: principal.to_string(), groups });
+    }
+    facts
+}
+
+fn robots(view: &View<'_>) -> Vec<ClusterRobot> {
+    let mut robots: BTreeMap<&str, ClusterRobot> = BTreeMap::new();
+    for (_, token) in view.search.scan(view.state.auth().tokens().by_subject_prefix(ROBOT_PREFIX)) {
+        if token.is_expired(view.now) {
+            continue;
+        }
+        let robot = robots.entry(&token.subject).or_default();
+        robot.principal = token.subject.to_string();
+        match token.expires.to_proto() {
+            Some(expiry) => robot.last_expiry = robot.last_expiry.max(expiry.seconds),
+            None => robot.tokens_without_expiry += 1,
+        }
+    }
+    robots.into_values().collect()
+}
+
+/// The groups that users would get with their next login, according to their accounts.
+pub(super) struct KnownMembers<'a> {
+    by_group: BTreeMap<&'a str, Vec<UserName>>,
+}
+
+impl<'a> KnownMembers<'a> {
+    pub(super) fn new(view: &View<'a>, filter: &RowFilter) -> KnownMembers<'a> {
+        let identity = view.state.identity();
+        let locks = view.state.management().locks();
+        let mut by_group: BTreeMap<&str, Vec<UserName>> = BTreeMap::new();
+
+        for account in view.search.scan(identity.sign_ins().accounts.iter()) {
+            let Some(address) = current_address(account).filter(|it| !it.is_passed_on) else {
+                continue;
+            };
+            let user = UserName::of_address(&address.email);
+            if account.is_reported || !filter.admits_principal(user.principal()) {
+                continue;
+            }
+
+            let key = AccountRef::of_row(account);
+            let is_locked = locks.is_account_locked(key) || locks.is_locked(user.principal());
+            if !is_locked && identity.connectors().get(key.connector).is_some() {
+                for group in &account.groups {
+                    by_group.entry(group).or_default().push(user.clone());
+                }
+            }
+        }
+        KnownMembers { by_group }
+    }
+
+    /// Empty unless `principal` is a group.
+    pub(super) fn of(&self, principal: &str) -> &[UserName] {
+        let members = principal.strip_prefix(GROUP_PREFIX).and_then(|it| self.by_group.get(it));
+        members.map_or(&[], Vec::as_slice)
+    }
+}

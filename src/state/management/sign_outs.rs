@@ -1,0 +1,142 @@
+//! Signs users without an account out of a cluster, once.
+//!
+//! A directory can end only the access of accounts. A cluster can also have tokens from before its
+//! enrollment, and a restore loses the newest accounts. An address does not prove who such a user is,
+//! so the tokens are simply revoked: the next login creates an account, and a leaver cannot log in.
+//!
+//! The agent receives each batch as a lock that has already ended, which agents of all releases apply
+//! once. The next batch waits until the agent has confirmed that lock.
+
+use muster_log::{ConditionKind, Rejection, SignOutUsers, SignOuts, reply};
+use muster_types::v1::LockChange;
+
+use super::Management;
+use super::checks::Checks;
+use super::conditions::Verdict;
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::{LogTime, State, limits, rejection};
+
+/// The name of the lock that carries a batch. A lock with a user's own name would replace a real lock of
+/// that user at the agent.
+const BATCH_LOCK: &str = "user:muster/sign-out";
+
+impl Management {
+    fn sign_outs(&self, cluster: &str) -> Option<&SignOuts> {
+        self.clusters.get(cluster)?.sign_outs.as_ref()
+    }
+
+    fn unconfirmed_sign_outs(&self, cluster: &str) -> Option<&SignOuts> {
+        let confirmed = self.clusters.report(cluster)?.locks;
+        self.sign_outs(cluster).filter(|sign_outs| sign_outs.revision > confirmed)
+    }
+
+    /// The revision of the last lock, unlock or sign-out that concerns a cluster.
+    pub(super) fn lock_revision_for(&self, cluster: &str) -> u64 {
+        let last_batch = self.sign_outs(cluster).map_or(0, |sign_outs| sign_outs.revision);
+        self.locks.revision().max(last_batch)
+    }
+
+    /// The number of users who have been signed out of a cluster.
+    pub fn sign_out_count(&self, cluster: &str) -> usize {
+        self.sign_outs(cluster).map_or(0, |sign_outs| sign_outs.done.len())
+    }
+
+    /// Runs after a restore, which may have lost the account that a user got after the sign-out.
+    pub(crate) fn repeat_sign_outs(&mut self) {
+        for row in self.clusters.clone().iter().filter(|row| row.sign_outs.is_some()) {
+            self.clusters.modify(&row.id, |row| row.sign_outs.get_or_insert_default().done.clear());
+        }
+    }
+}
+
+impl State {
+    /// Whether the users of a cluster log in through this server.
+    pub fn provides_login_of(&self, cluster: &str) -> bool {
+        let report = self.management.clusters.report(cluster);
+        let observation = report.and_then(|report| report.observation.as_ref());
+        observation.is_some_and(|observation| self.uses_current_issuer(observation))
+    }
+
+    /// Nobody is signed out of a cluster at which a new login would fail, or would create no account.
+    /// The conditions `login` and `client` report such a cluster.
+    pub fn is_ready_for_sign_outs(&self, cluster: &str) -> bool {
+        let checks = Checks::new(self, cluster, self.time);
+        self.provides_login_of(cluster)
+            && checks.is_some_and(|it| matches!(it.verdict(ConditionKind::Client), Verdict::Ok))
+            && self.management.unconfirmed_sign_outs(cluster).is_none()
+            && self.management.sign_out_count(cluster) < limits::SIGN_OUTS_MAX
+    }
+
+    /// Whether a user whom the cluster reports has yet to be signed out there.
+    pub fn needs_sign_out(&self, cluster: &str, user: &UserName) -> bool {
+        if self.has_logged_in(user) || self.management.locks.is_locked(user.principal()) {
+            return false;
+        }
+        let sign_outs = self.management.sign_outs(cluster);
+        sign_outs.is_none_or(|it| it.done.binary_search(&user.fingerprint()).is_err())
+    }
+
+    fn has_logged_in(&self, user: &UserName) -> bool {
+        self.accounts_that_used(user).iter().any(|account| !account.is_reported)
+    }
+
+    /// The batch for an agent that has `received` the locks up to that revision.
+    pub(super) fn sign_outs_to_apply(&self, cluster: &str, received: u64) -> Option<LockChange> {
+        let sign_outs = self.management.unconfirmed_sign_outs(cluster)?;
+        if sign_outs.revision <= self.management.known_revision(received) {
+            return None;
+        }
+
+        // While the agent was away, some of the users may have got an account.
+        let mut users = sign_outs.batch.clone();
+        users
+            .retain(|name| UserName::of_principal(name).is_some_and(|it| !self.has_logged_in(&it)));
+        let time = LogTime(sign_outs.revision).to_proto();
+        Some(LockChange {
+            user: BATCH_LOCK.to_owned(),
+            spellings: users,
+            locked_at: time,
+            id_tokens_expire_at: time,
+            unlocked: true,
+        })
+    }
+}
+
+impl ReplicatedCommand for SignOutUsers {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// Revoking access must also work when a disk is nearly full.
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        let SignOutUsers { cluster, users } = self;
+        Some(format!("cluster:{cluster}: {} without an account: {}", users.len(), users.join(", ")))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::ExactIdentities)?;
+        if self.users.len() > limits::SIGN_OUTS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("users", limits::SIGN_OUTS_PER_COMMAND_MAX));
+        }
+
+        let users = self.users.iter().filter_map(|name| UserName::of_principal(name));
+        let users: Vec<_> =
+            users.filter(|user| state.needs_sign_out(&self.cluster, user)).collect();
+        if users.is_empty() || !state.is_ready_for_sign_outs(&self.cluster) {
+            return Ok(DONE);
+        }
+
+        let revision = state.management.next_revision(state.time);
+        state.management.clusters.modify(&self.cluster, |row| {
+            let sign_outs = row.sign_outs.get_or_insert_default();
+            sign_outs.revision = revision;
+            sign_outs.batch = users.iter().map(|user| user.principal().to_owned()).collect();
+            sign_outs.done.extend(users.iter().map(UserName::fingerprint));
+            sign_outs.done.sort_unstable();
+        });
+        Ok(DONE)
+    }
+}
