@@ -13,7 +13,7 @@ use muster_proto::v1::{
 };
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::{STATES, state_name};
-use muster_views::group_health::findings::including_outside_failures;
+use muster_views::group_health::findings::{including_outside_failures, is_cut_off};
 use muster_views::upgrade::PendingUpgrade;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
@@ -238,8 +238,9 @@ fn problems_text(problems: &[Problem]) -> String {
 
 fn group_text(group: &GroupStatus, health: &GroupHealth) -> String {
     let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
+    let doubt = if is_cut_off(health) { " here; the others may still be serving" } else { "" };
     format!(
-        "{}, {} of {} {} respond, can lose {}, {}",
+        "{}, {} of {} {} respond, can lose {}, {}{doubt}",
         level_name(health).to_uppercase(),
         health.responding,
         health.voters,
@@ -295,6 +296,7 @@ fn problems(
     // Findings with the same command share a paragraph.
     let mut problems = Vec::<Problem>::new();
     let mut findings: Vec<_> = health.findings.iter().collect();
+    let of_incidents = incidents.map(|response| incident_problems(response, &mut findings));
     findings.sort_by_key(|finding| finding.effect() == HealthEffect::Notice);
     for HealthFinding { text, command, .. } in findings {
         match problems.iter_mut().find(|problem| problem.command == *command) {
@@ -303,8 +305,8 @@ fn problems(
         }
     }
 
-    if let Some(incidents) = incidents {
-        problems.extend(incident_problems(incidents));
+    if let Some(of_incidents) = of_incidents {
+        problems.extend(of_incidents);
         problems.extend(fleet.and_then(suppressed_problem));
     } else {
         problems.extend(fleet.map(fleet_problems).unwrap_or_default());

@@ -38,6 +38,7 @@ pub(crate) fn of(
     now: LogTime,
 ) -> Vec<Value> {
     let is_stored = incident.id != 0;
+    let gets_resolution = is_stored || incident.kind() == IncidentKind::Quorum;
     let starts = incident.updates.iter().filter(|update| {
         // An incident of feature level 2 is not stored, and so is addressed to no receiver.
         let is_addressed = update.addressed & receiver_bit != 0 || !is_stored;
@@ -49,7 +50,9 @@ pub(crate) fn of(
         let start = LogTime(event.time_us).min(now);
         let end = match incident.resolution() {
             Some(end) => LogTime(end.time_us).clamp(start, now),
-            None => now.plus_seconds(if is_stored { VALID_SECONDS } else { SHORT_VALID_SECONDS }),
+            None => {
+                now.plus_seconds(if gets_resolution { VALID_SECONDS } else { SHORT_VALID_SECONDS })
+            }
         };
         let alert = json!({
             "labels": incident_labels(incident, event, state),

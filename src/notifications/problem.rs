@@ -1,12 +1,12 @@
 //! The name of each problem, and what an operator should do about it.
 
 use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind, Incident};
-use muster_replica::health::RecordedProblem;
+use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::management::conditions;
 use muster_state::monitoring::sentences::{
-    LOCKED_OUT, event_sentence, format_seconds, silent_sender_note,
+    CUT_OFF, LOCKED_OUT, event_sentence, format_seconds, silent_sender_note,
 };
 
 use crate::summary::{CertificateOwner, Summary};
@@ -57,7 +57,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails. If its node has failed, follow the runbook \"A node is dead\"."),
     (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond. If their nodes have failed, follow the runbook \"A node is dead\"."),
     (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Apply the remedy that the problem names, then check muster replica list."),
-    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider."),
+    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider. If it follows an LDAP directory, leavers keep their access meanwhile."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
     (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
@@ -90,6 +90,8 @@ impl Problem {
 
         let advice = if event.kind() == Kind::ReplicaProblem {
             RecordedProblem::of(incident).map_or(problem.advice, |it| it.kind.wording().remedy)
+        } else if event.kind() == Kind::QuorumLost && event.reason == CUT_OFF {
+            ProblemKind::CutOff.wording().remedy
         } else if event.kind() == Kind::CertificateExpiring {
             match CertificateOwner::of(event) {
                 CertificateOwner::Replica => problem.advice,
@@ -149,10 +151,13 @@ impl Problem {
 
     /// What to do about an incident, with the command that shows more.
     pub fn next_step(incident: &Incident) -> String {
-        let advice = Problem::of_incident(incident).advice;
+        let mut advice = Problem::of_incident(incident).advice.to_owned();
+        if let Some(problem) = RecordedProblem::of(incident) {
+            advice.extend([" Runbook: \"", problem.kind.wording().runbook, "\"."]);
+        }
         match incident.id {
             // An incident without an ID is not stored, so the command could not show it.
-            0 => advice.to_owned(),
+            0 => advice,
             id => format!("{advice} Details: muster incident describe {id}"),
         }
     }

@@ -7,6 +7,7 @@ use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate,
     ReceiverKind, ReceiverRecord, Severity,
 };
+use muster_state::monitoring::sentences::CUT_OFF;
 use muster_state::notifications::Route;
 use muster_state::{LogTime, State};
 
@@ -20,11 +21,21 @@ impl QuorumAlarm {
     /// `since` is the time of the last entry before the loss, which gives the messages of all replicas
     /// the same ID.
     pub fn raised(replica: &str, since: LogTime) -> QuorumAlarm {
+        QuorumAlarm::open(replica, since, "")
+    }
+
+    /// For a replica that cannot tell whether the others are down.
+    pub fn cut_off(replica: &str, since: LogTime) -> QuorumAlarm {
+        QuorumAlarm::open(replica, since, CUT_OFF)
+    }
+
+    fn open(replica: &str, since: LogTime, reason: &str) -> QuorumAlarm {
         let event = FleetEvent {
             kind: FleetEventKind::QuorumLost.into(),
             severity: Severity::Critical.into(),
             time_us: since.0,
             current: replica.to_owned(),
+            reason: reason.to_owned(),
             ..FleetEvent::default()
         };
         let incident = Incident {

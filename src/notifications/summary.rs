@@ -3,6 +3,7 @@
 use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
 use muster_replica::health::{Concern, INSTALLATION, PUBLIC_ADDRESS, RecordedProblem};
 use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::sentences::CUT_OFF;
 
 use crate::problem::Problem;
 
@@ -73,6 +74,7 @@ impl Summary {
             Kind::FleetDisrupted => ("Most clusters have problems".to_owned(), About::Region(String::new())),
             Kind::RegionDisconnected => (format!("The replicas in region {subject} are unreachable"), part(Replica)),
             Kind::MemberUnreachable => (format!("Replica {subject} is unreachable"), part(Replica)),
+            Kind::QuorumLost if event.reason == CUT_OFF => (format!("Replica {current} is cut off, or the other replicas are down"), part(Replica)),
             Kind::QuorumLost => ("Muster has lost the majority of its replicas".to_owned(), part(Replica)),
             Kind::ConnectorFailing => (format!("Nobody can sign in through {subject}"), named(Connector)),
             Kind::LicenseExpiring => ("The license expires soon".to_owned(), part(License)),

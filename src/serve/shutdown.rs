@@ -37,6 +37,7 @@ async fn drain_in_order(running: &mut Running) {
     let drain_timeout = *settings.drain_timeout.borrow();
 
     server.replica.set_draining();
+    server.replica.announce_shutdown();
     // The leader steps down before the delay, so that new requests are forwarded to a leader that
     // keeps running.
     server.replica.step_down().await;
@@ -58,6 +59,8 @@ async fn drain_in_order(running: &mut Running) {
         Err(_) => tracing::warn!("drain timeout exceeded, aborting requests in progress"),
     }
 
+    // The time for its return counts from here.
+    server.replica.announce_shutdown();
     if timeout(AUDIT_FLUSH_TIMEOUT, audit::flush(server)).await.is_err() {
         tracing::warn!("cannot write the last audit records before the exit");
     }

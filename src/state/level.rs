@@ -113,6 +113,8 @@ pub enum Feature {
     /// Users without an account are signed out once. SCIM ignores secondary addresses, accounts record
     /// the LDAP server of a gain, and a withdrawn role that returns fails the condition `roles`.
     ExactIdentities,
+    /// A clean shutdown opens no incident, and a removed region is not called reconnected.
+    PlannedRestarts,
 }
 
 impl Feature {
@@ -160,7 +162,7 @@ impl Feature {
             | Self::DirectoryCoverage
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
-            Self::Probes | Self::ExactIdentities => 7,
+            Self::Probes | Self::ExactIdentities | Self::PlannedRestarts => 7,
         }
     }
 }

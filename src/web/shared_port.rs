@@ -66,7 +66,14 @@ impl SharedPort {
     }
 
     fn respond(&self, request: Request<Body>) -> ResponseFuture {
-        let LimitedPages { pages, connections } = match route(&request) {
+        let route = route(&request);
+        if route != Route::Ready
+            && let Some(authority) = authority(&request)
+        {
+            self.server.replica.note_request_for(authority.host().trim_matches(['[', ']']));
+        }
+
+        let LimitedPages { pages, connections } = match route {
             Route::Grpc if request.version() == Version::HTTP_2 => {
                 return self.api.call_from_shared_port(request);
             }
@@ -126,10 +133,14 @@ fn readiness(server: &ServerContext, request: &Request<Body>) -> Response<Body> 
     }
 }
 
+fn authority<B>(request: &Request<B>) -> Option<Authority> {
+    let from_header = || Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok();
+    request.uri().authority().cloned().or_else(from_header)
+}
+
 /// The port stays, as it has TLS too. Only port 80 becomes 443.
 fn https_url<B>(request: &Request<B>) -> Option<HeaderValue> {
-    let from_header = || Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok();
-    let authority = request.uri().authority().cloned().or_else(from_header)?;
+    let authority = authority(request)?;
     let port = authority.port_u16().filter(|port| *port != 80);
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let path = request.uri().path_and_query().filter(|it| it.path().starts_with('/'))?;

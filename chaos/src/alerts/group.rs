@@ -249,6 +249,7 @@ impl<'a> Group<'a> {
             votes: true,
             unreachable: stopped == Some(region),
             unsteady: false,
+            restarting: false,
             region: region.to_owned(),
         };
         REGIONS.map(member).into()

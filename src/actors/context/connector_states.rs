@@ -31,6 +31,7 @@ pub struct CheckResult {
     pub error: Option<String>,
     /// The failure affects all users.
     prevents_logins: bool,
+    token_issuer: Option<String>,
     pub checked: LogTime,
     /// In seconds since the Unix epoch.
     pub certificate_expires_at: Option<u64>,
@@ -81,6 +82,28 @@ fn failing_problem(connector: &str) -> Problem {
     })
 }
 
+/// One problem for each failing issuer of job tokens. It is named after the first of its connectors,
+/// because anybody can read a problem, and the issuer may be an internal host.
+fn issuer_problems(entries: &BTreeMap<String, Entry>) -> impl Iterator<Item = Problem> {
+    let mut by_issuer = BTreeMap::new();
+    for (id, entry) in entries.iter().filter(|(_, entry)| entry.failed_last_check()) {
+        let Some(CheckResult { token_issuer: Some(issuer), prevents_logins, .. }) = &entry.result
+        else {
+            continue;
+        };
+        let (kind, effect) = if *prevents_logins {
+            (ProblemKind::IssuerKeysMissing, "its jobs cannot sign in")
+        } else {
+            (ProblemKind::IssuerUnreachable, "its jobs sign in with cached keys for up to 6 hours")
+        };
+        let describe = |id: &str| {
+            format!("the issuer of the connector {id} does not serve its keys, so {effect}")
+        };
+        by_issuer.entry(issuer).or_insert_with(|| Problem::about(kind, id, describe));
+    }
+    by_issuer.into_values()
+}
+
 /// Its object has a digest of the error, so that it excuses only the same error at a peer.
 fn disproved_problem(connector: &str, error: &str) -> Problem {
     let digest = hex::encode(token_digest(error).get(..4).unwrap_or_default());
@@ -120,7 +143,8 @@ impl ConnectorStates {
         let failed = report.steps.iter().find_map(|it| Some((&it.action, it.error.as_ref()?)));
         let result = (!report.steps.is_empty()).then(|| CheckResult {
             error: failed.map(|(action, error)| format!("cannot {action}: {error}")),
-            prevents_logins: failed.is_some() && !report.has_only_sample_failed,
+            prevents_logins: failed.is_some() && !report.may_logins_work,
+            token_issuer: report.token_issuer.clone(),
             checked: now,
             certificate_expires_at: report.certificate_expires_at,
         });
@@ -175,6 +199,7 @@ impl ConnectorStates {
             }
 
             match &entry.result {
+                Some(result) if result.token_issuer.is_some() => (),
                 Some(_) if entry.evidence == Evidence::Disproved => problems.extend(disproof),
                 Some(result) if result.prevents_logins => problems.push(problem),
                 // An incident is open, as after a restart, and only a check shows if it still holds.
@@ -182,6 +207,7 @@ impl ConnectorStates {
                 Some(_) | None => (),
             }
         }
+        problems.extend(issuer_problems(&entries));
         server.replica.report(Check::Connectors, problems);
     }
 

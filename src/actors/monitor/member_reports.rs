@@ -6,6 +6,7 @@ use std::time::Duration;
 use muster_cluster::group::GroupStatus;
 use muster_cluster::types::ReplicaId;
 use muster_log::GroupMemberState;
+use muster_replica::Replica;
 use muster_replica::health::{Delays, Episodes};
 use muster_state::State;
 use muster_state::level::Feature;
@@ -24,6 +25,8 @@ pub(super) struct MemberReports {
     last_answers: BTreeMap<ReplicaId, Instant>,
     /// When each replica was unreachable, by its ID.
     links: BTreeMap<String, Episodes>,
+    /// Until when each replica is expected back after its clean shutdown, by its ID.
+    expected_back: BTreeMap<String, Instant>,
     /// The replicas at the last check.
     observed: Vec<GroupMemberState>,
     /// When `observed` last changed.
@@ -36,6 +39,7 @@ impl MemberReports {
             leading_since: now,
             last_answers: BTreeMap::new(),
             links: BTreeMap::new(),
+            expected_back: BTreeMap::new(),
             observed: Vec::new(),
             observed_since: now,
         }
@@ -58,16 +62,26 @@ impl MemberReports {
     /// settled. The first report does not wait. An empty list means that no report is due.
     pub(super) fn due_report(
         &mut self,
-        status: GroupStatus,
+        replica: &Replica,
         state: &State,
         delays: Delays,
         now: Instant,
     ) -> Vec<GroupMemberState> {
+        let status = replica.group().status();
         let reported = state.fleet().monitoring().members();
         self.note_answers(&status, now);
         let mut members = self.member_states(status, reported, now);
         if state.has(Feature::UnsteadyLinks) {
             self.mark_unsteady(&mut members, reported, delays, now);
+        }
+        if state.has(Feature::PlannedRestarts) {
+            self.mark_restarting(
+                &mut members,
+                reported,
+                &replica.announced_shutdowns(),
+                delays,
+                now,
+            );
         }
 
         if members != self.observed {
@@ -78,6 +92,27 @@ impl MemberReports {
         let has_settled = now - self.observed_since >= SETTLE_TIME;
         let is_due = self.observed != reported && (reported.is_empty() || has_settled);
         if is_due { self.observed.clone() } else { Vec::new() }
+    }
+
+    fn mark_restarting(
+        &mut self,
+        members: &mut [GroupMemberState],
+        reported: &[GroupMemberState],
+        shutdowns: &BTreeMap<String, Instant>,
+        delays: Delays,
+        now: Instant,
+    ) {
+        self.expected_back.retain(|id, _| members.iter().any(|it| it.id == *id && it.unreachable));
+        for member in members.iter_mut().filter(|member| member.unreachable) {
+            // A leader that has started since the announcement knows it only from the last report.
+            let is_inherited = reported.iter().any(|old| old.id == member.id && old.restarting);
+            let stopped = shutdowns.get(&member.name).copied().or(is_inherited.then_some(now));
+            if let Some(stopped) = stopped {
+                self.expected_back.entry(member.id.clone()).or_insert(stopped + delays.restart());
+            }
+            member.restarting =
+                self.expected_back.get(&member.id).is_some_and(|until| now < *until);
+        }
     }
 
     fn mark_unsteady(
@@ -130,6 +165,7 @@ impl MemberReports {
                 votes: replica.is_voter,
                 unreachable,
                 unsteady: false,
+                restarting: false,
                 region: replica.placement.region,
             });
         }

@@ -147,8 +147,8 @@ impl Leadership {
             return self;
         }
 
-        let status = server.replica.group().status();
-        let members = self.members.due_report(status, &state, server.delays(), Instant::now());
+        let members =
+            self.members.due_report(&server.replica, &state, server.delays(), Instant::now());
         let has_due_window = monitoring.maintenance().is_due(now);
         // `self` moves to a blocking thread, and comes back as `this`.
         let evaluation = move || {

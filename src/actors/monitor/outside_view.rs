@@ -10,7 +10,7 @@ use muster_base::net::address::Address;
 use muster_base::net::failover::visit::{self, Outcome, ServedCertificate, Trust, Visit};
 use muster_base::runtime::clock;
 use muster_replica::Expiry;
-use muster_replica::health::{PublicAddress, Sighting, Surroundings};
+use muster_replica::health::{FailingRoute, PublicAddress, Sighting, Surroundings};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -20,6 +20,8 @@ use crate::context::notes::Note;
 use crate::context::public_address::PublicVisit;
 
 const NOTE: &str = "public-address.json";
+/// If clients arrive although the check has failed for this long, the route is blocked on purpose.
+const PERMANENT_BLOCK: Duration = Duration::from_hours(1);
 /// Longer than an election, which needs no search.
 const SEARCH_DELAY: Duration = Duration::from_millis(1500);
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
@@ -89,11 +91,23 @@ async fn check(server: &ServerContext) -> PublicAddress {
         let is_explained = server.replica.group().status().leader.is_none();
         let failure = (history.is_some() && !is_explained).then(|| shorten(failure));
         let unreached = if is_explained { Vec::new() } else { unreached(&public) };
+        let failing_route =
+            if is_explained { None } else { failing_route(server, &public.address) };
+        let is_permanent = failing_route
+            .as_ref()
+            .and_then(|it| it.bypassed_since)
+            .is_some_and(|since| since.elapsed() > PERMANENT_BLOCK);
+        if is_permanent && history.is_some() {
+            // From now on, a quiet night does not look like an outage.
+            Note::new(server, NOTE).remove().await;
+        }
+
         // Nothing new is known about the certificate, so its incident must not end.
         return PublicAddress {
             is_reached: false,
             failure,
             unreached,
+            failing_route,
             ..server.replica.public_address()
         };
     }
@@ -118,7 +132,22 @@ async fn check(server: &ServerContext) -> PublicAddress {
         lifetime_seconds: Some(served.end - served.start),
     });
     let unreached = unreached(&public);
-    PublicAddress { is_reached: true, failure: None, unreached, certificate_defect, expiry }
+    PublicAddress {
+        is_reached: true,
+        failure: None,
+        unreached,
+        certificate_defect,
+        expiry,
+        failing_route: None,
+    }
+}
+
+fn failing_route(server: &ServerContext, address: &Address) -> Option<FailingRoute> {
+    let Address::Tcp { host, .. } = address else { return None };
+    let earlier = server.replica.public_address().failing_route.filter(|it| it.host == *host);
+    let since = earlier.and_then(|it| it.bypassed_since).unwrap_or_else(Instant::now);
+    let bypassed_since = server.replica.has_public_clients(server.delays()).then_some(since);
+    Some(FailingRoute { host: host.clone(), bypassed_since })
 }
 
 fn unreached(public: &PublicVisit) -> Vec<String> {

@@ -2,8 +2,11 @@
 //!
 //! There is no leader to do that, so every remaining replica may. They take turns in the order of
 //! their names, and each tells only the receivers that no other has reached.
+//!
+//! The sender resolves its alert. It may be restarted or replaced before that, so the leader also
+//! resolves the alert after each recovery that no sender has taken care of, see [`super::recoveries`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
@@ -12,19 +15,19 @@ use futures::future::join_all;
 use muster_log::ReceiverRecord;
 use muster_notifications::message::{self, SendError};
 use muster_notifications::quorum_alarm::QuorumAlarm;
+use muster_replica::health::Surroundings;
 use muster_state::notifications::{name_of, urls_of};
 use muster_state::{LogTime, State};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::NotifierActor;
+use super::recoveries::Recoveries;
 use crate::context::ServerContext;
-use crate::context::notes::Note;
 
-const NOTE: &str = "quorum-alarm.json";
 /// An Alertmanager ends an alert that is not repeated.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// For this time after a recovery, a sender tells the leader which receivers it takes care of.
+const CLAIM_DURATION: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -33,19 +36,17 @@ pub(super) struct WatchQuorum;
 #[derive(Default)]
 pub(super) struct QuorumWatch {
     leaderless_since: Option<Instant>,
-    /// `None` until the note was read.
-    sent: Option<SentAlarm>,
+    /// When the outage began.
+    since: LogTime,
+    /// The IDs of the receivers that have got the alert from this replica during the current outage.
+    alerted: BTreeSet<u64>,
+    /// The receivers to which this replica owes the resolution.
+    unresolved: BTreeSet<u64>,
+    /// The receivers whose resolution this replica has recently taken on, and when.
+    claimed: BTreeMap<u64, Instant>,
+    recoveries: Recoveries,
     next_attempt: Option<Instant>,
     repeated_at: Option<Instant>,
-}
-
-/// It is stored, because an operator often restarts the replica that owes the resolution.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-struct SentAlarm {
-    since_us: u64,
-    /// The IDs of the receivers that have got the alarm from this replica, and not yet its end.
-    receivers: BTreeSet<u64>,
 }
 
 impl Handler<WatchQuorum> for NotifierActor {
@@ -61,39 +62,52 @@ impl QuorumWatch {
     async fn step(mut self, server: &'static ServerContext) -> QuorumWatch {
         let now = Instant::now();
         let status = server.replica.group().status();
-        let serves_elsewhere = server.replica.surroundings().map(|it| it.has_quorum_elsewhere());
-        let has_quorum = status.leader.is_some() || serves_elsewhere == Some(true);
+        let surroundings = server.replica.surroundings();
+        let has_quorum = status.leader.is_some()
+            || surroundings.as_ref().is_some_and(Surroundings::has_quorum_elsewhere);
         if has_quorum || status.superseded {
             self.leaderless_since = None;
         } else {
             self.leaderless_since.get_or_insert(now);
         }
-        if self.next_attempt.is_some_and(|at| now < at) {
-            return self;
+
+        if has_quorum {
+            self.take_on_resolutions(server, now);
+        }
+        if self.next_attempt.is_none_or(|at| now >= at) {
+            if has_quorum && !self.unresolved.is_empty() {
+                self.resolve(server).await;
+                self.next_attempt = Some(Instant::now() + server.delays().retry());
+            } else if let Some(surroundings) = surroundings.filter(|_| self.is_due(server, now)) {
+                self.raise(server, &surroundings).await;
+                self.next_attempt = Some(Instant::now() + server.delays().retry());
+            }
         }
 
-        let note = Note::new(server, NOTE);
-        let before = match self.sent.take() {
-            Some(sent) => sent,
-            None => note.read().await.unwrap_or_default(),
+        // A claim from the previous outage must not keep a peer from sending the next alert.
+        let published = if has_quorum {
+            self.claimed.keys().copied().collect()
+        } else {
+            self.alerted.iter().copied().collect()
         };
-        let mut sent = before.clone();
-        if has_quorum && !sent.receivers.is_empty() {
-            resolve(server, &mut sent).await;
-            self.next_attempt = Some(Instant::now() + server.delays().retry());
-        } else if serves_elsewhere == Some(false) && self.is_due(server, now) {
-            self.raise(server, &mut sent).await;
-            self.next_attempt = Some(Instant::now() + server.delays().retry());
-        }
-
-        if sent.receivers.is_empty() && !before.receivers.is_empty() {
-            note.remove().await;
-        } else if sent.receivers != before.receivers {
-            note.write(&sent).await;
-        }
-        server.replica.set_alerted_receivers(sent.receivers.iter().copied().collect());
-        self.sent = Some(sent);
+        server.replica.set_alerted_receivers(published);
         self
+    }
+
+    fn take_on_resolutions(&mut self, server: &ServerContext, now: Instant) {
+        self.claimed.retain(|_, at| now - *at < CLAIM_DURATION);
+        let mut receivers = std::mem::take(&mut self.alerted);
+
+        if let Some(recovery) = self.recoveries.take_new(server) {
+            let peers = server.replica.peers();
+            let is_claimed = |id: &u64| {
+                self.claimed.contains_key(id) || peers.iter().any(|peer| peer.has_alerted(*id))
+            };
+            receivers.extend(recovery.receivers.into_iter().filter(|id| !is_claimed(id)));
+            self.since = recovery.outage_start;
+        }
+        self.claimed.extend(receivers.iter().map(|id| (*id, now)));
+        self.unresolved.extend(receivers);
     }
 
     fn is_due(&self, server: &ServerContext, now: Instant) -> bool {
@@ -104,12 +118,17 @@ impl QuorumWatch {
         self.leaderless_since.is_some_and(|since| now - since >= delay)
     }
 
-    async fn raise(&mut self, server: &ServerContext, sent: &mut SentAlarm) {
+    async fn raise(&mut self, server: &ServerContext, surroundings: &Surroundings) {
         let state = server.reader.local();
-        if sent.receivers.is_empty() {
-            sent.since_us = state.time().0;
+        if self.alerted.is_empty() {
+            self.since = state.time();
+            self.claimed.clear();
         }
-        let alarm = QuorumAlarm::raised(server.replica.name(), LogTime(sent.since_us));
+        let alarm = if surroundings.may_serve_without_this_replica() {
+            QuorumAlarm::cut_off(server.replica.name(), self.since)
+        } else {
+            QuorumAlarm::raised(server.replica.name(), self.since)
+        };
         let must_repeat = self.repeated_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
         if must_repeat {
             self.repeated_at = Some(Instant::now());
@@ -119,7 +138,7 @@ impl QuorumWatch {
         let mut deliveries = Vec::new();
         for receiver in state.receivers().iter() {
             let Some(message) = alarm.message_for(receiver, &state) else { continue };
-            let is_due = if sent.receivers.contains(&receiver.id) {
+            let is_due = if self.alerted.contains(&receiver.id) {
                 must_repeat && matches!(message, message::Message::Alerts(_))
             } else {
                 !peers.iter().any(|peer| peer.has_alerted(receiver.id))
@@ -130,35 +149,29 @@ impl QuorumWatch {
         }
 
         for (receiver, result) in join_all(deliveries).await {
-            if result.is_ok() && sent.receivers.insert(receiver.id) {
+            if result.is_ok() && self.alerted.insert(receiver.id) {
                 tracing::error!(receiver = name_of(receiver), "reported the loss of the quorum");
             }
         }
     }
-}
 
-async fn resolve(server: &ServerContext, sent: &mut SentAlarm) {
-    let current = server.reader.read_linearizable(Instant::now() + READ_TIMEOUT).await;
-    let is_current = current.is_ok();
-    let state = current.unwrap_or_else(|_| server.reader.local());
-    let now = LogTime(server.replica.real_time().0);
-    let alarm = QuorumAlarm::resolved(server.replica.name(), LogTime(sent.since_us), now);
+    async fn resolve(&mut self, server: &ServerContext) {
+        let state = server.reader.local();
+        let now = LogTime(server.replica.real_time().0);
+        let alarm = QuorumAlarm::resolved(server.replica.name(), self.since, now);
 
-    let alerted = state.receivers().iter().filter(|it| sent.receivers.contains(&it.id));
-    let deliveries = alerted.filter_map(|receiver| {
-        Some(send(server, &state, receiver, alarm.message_for(receiver, &state)?))
-    });
+        let alerted = state.receivers().iter().filter(|it| self.unresolved.contains(&it.id));
+        let deliveries = alerted.filter_map(|receiver| {
+            Some(send(server, &state, receiver, alarm.message_for(receiver, &state)?))
+        });
 
-    // A receiver that refuses the message would also refuse its repetition.
-    let results = join_all(deliveries).await.into_iter();
-    let failed = results.filter(|(_, result)| {
-        matches!(result, Err(SendError::Unavailable(..) | SendError::Rejected(_)))
-    });
-    let failed: BTreeSet<u64> = failed.map(|(receiver, _)| receiver.id).collect();
-
-    // After a restart, the state lacks the newest receivers until the replica has caught up.
-    let may_be_unknown = |id: &u64| !is_current && state.receivers().iter().all(|it| it.id != *id);
-    sent.receivers.retain(|id| failed.contains(id) || may_be_unknown(id));
+        // A receiver that refuses the message would also refuse its repetition.
+        let results = join_all(deliveries).await.into_iter();
+        let failed = results.filter(|(_, result)| {
+            matches!(result, Err(SendError::Unavailable(..) | SendError::Rejected(_)))
+        });
+        self.unresolved = failed.map(|(receiver, _)| receiver.id).collect();
+    }
 }
 
 /// Succeeds if any URL of the receiver accepts the message.

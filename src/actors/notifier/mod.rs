@@ -8,6 +8,7 @@
 mod delivery;
 mod lost_quorum;
 mod receiver_checks;
+mod recoveries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

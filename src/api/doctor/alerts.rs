@@ -103,6 +103,7 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
         let remedy = match (incident, ProblemKind::with_label(&finding.kind)) {
             (Some(incident), _) => Problem::of_incident(incident).advice,
             (None, Some(kind)) => kind.wording().remedy,
+            (None, None) if findings::is_cut_off(&health) => ProblemKind::CutOff.wording().remedy,
             (None, None) if finding.kind == findings::NO_QUORUM => {
                 Problem::of(FleetEventKind::QuorumLost).advice
             }
@@ -141,12 +142,24 @@ fn with_title(incident: &Incident, details: &str) -> String {
 
 /// The kind of the finding that describes the same problem as the incident.
 #[expect(clippy::wildcard_enum_match_arm, reason = "most incidents are no part of the health")]
-fn finding_kind(incident: &Incident) -> Option<&'static str> {
+pub(crate) fn finding_kind(incident: &Incident) -> Option<&'static str> {
     match incident.problem().kind() {
-        FleetEventKind::MemberUnreachable => Some(findings::REPLICA_ABSENT),
+        FleetEventKind::MemberUnreachable | FleetEventKind::RegionDisconnected => {
+            Some(findings::REPLICA_ABSENT)
+        }
         FleetEventKind::RestoreQuarantined => Some(findings::QUARANTINE),
         FleetEventKind::BackupFailed => Some(ProblemKind::BackupsFailing.label()),
         FleetEventKind::ServerUnregistered => Some(ProblemKind::Unregistered.label()),
         _ => RecordedProblem::of(incident).map(|problem| problem.kind.label()),
+    }
+}
+
+/// The name that such a finding mentions; empty if all findings of the kind belong to the incident.
+pub(crate) fn finding_name(incident: &Incident) -> &str {
+    match RecordedProblem::of(incident) {
+        Some(problem) if problem.object.is_empty() => problem.replica.unwrap_or_default(),
+        Some(problem) => problem.object,
+        None if incident.problem().kind() == FleetEventKind::MemberUnreachable => &incident.subject,
+        None => "",
     }
 }

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use muster_backup::Destination;
 use muster_base::net::address::Address;
 use muster_base::net::place::Place;
+use muster_base::release::Release;
 use muster_log::ManagedCluster;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
 use muster_state::{LogTime, State};
@@ -21,13 +22,21 @@ const BACKUP_GAP_SECONDS_MAX: i64 = 8 * 24 * 60 * 60;
 /// A week of ordinary work shows most regressions.
 const UPGRADE_TRIAL_DAYS: i64 = 7;
 
-/// An address that has worked and now fails as a whole is an incident instead.
 pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> Vec<DoctorFinding> {
-    if checked.unreached.is_empty() || checked.failure.is_some() {
+    if checked.unreached.is_empty() {
         return Vec::new();
     }
 
     let unreached = checked.unreached.join("; ");
+    if checked.failure.is_some() {
+        let finding = advice(
+            &format!("This replica no longer reaches the public address ({unreached})."),
+            "If clients still do, let the replicas connect to it again, so that they can watch it and its \
+             certificate. If your network forbids that, use --ignore public_address.",
+            "",
+        );
+        return vec![DoctorFinding { added_in: Release::V0_7.to_string(), ..finding }];
+    }
     if checked.is_reached {
         return vec![advice(
             &format!("A part of the public address does not lead to Muster ({unreached})."),
@@ -37,7 +46,7 @@ pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> V
     }
     vec![advice(
         &format!(
-            "This replica has never reached the public address ({unreached}), so nobody watches it \
+            "This replica does not reach the public address ({unreached}), so nobody watches it \
              or its certificate."
         ),
         "Check the proxy and the DNS, and let the replicas connect to that address. If your network \

@@ -2,7 +2,7 @@
 //! incident nor a part of the group's health.
 
 mod access;
-mod alerts;
+pub(crate) mod alerts;
 mod availability;
 
 use std::collections::BTreeMap;

@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status};
 use url::form_urlencoded;
 
 use super::fleet::event_message;
+use crate::doctor::alerts::{finding_kind, finding_name};
 use crate::middleware::admission::RequestAdmission;
 
 /// Incidents in one response: more than a person reads, and below the size limit of a message.
@@ -204,6 +205,8 @@ fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
         subject: incident.subject.clone(),
         message: Problem::sentence(incident, event, now),
         merged: incident.merged,
+        finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
+        finding_name: finding_name(incident).to_owned(),
         next_step: problem.advice.to_owned(),
         region: incident.region.clone(),
         tier: event.tier.clone(),

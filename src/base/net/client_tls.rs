@@ -22,6 +22,12 @@ pub struct TrustedRoots {
     certificates: Arc<Vec<CertificateDer<'static>>>,
 }
 
+impl PartialEq for TrustedRoots {
+    fn eq(&self, other: &TrustedRoots) -> bool {
+        self.certificates == other.certificates
+    }
+}
+
 impl fmt::Debug for TrustedRoots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Roots({})", self.all.len())

@@ -1,6 +1,6 @@
 //! The open incidents in `muster status`: one paragraph for each alert and severity.
 
-use muster_proto::v1::{FleetIncident, IncidentCount, ListIncidentsResponse};
+use muster_proto::v1::{FleetIncident, HealthFinding, IncidentCount, ListIncidentsResponse};
 use muster_text::escape::escape_line;
 use muster_text::format_duration;
 
@@ -10,12 +10,25 @@ use crate::status::Problem;
 /// The rest of such an alert's name says what the cluster is, such as `Lost`.
 const CLUSTER_ALERT: &str = "MusterCluster";
 
-/// The most severe first.
-pub(crate) fn incident_problems(response: &ListIncidentsResponse) -> Vec<Problem> {
-    response.counts.iter().map(|count| problem(count, response)).collect()
+/// The most severe first. Takes those of the `findings` that describe an incident, and shows them with it.
+pub(crate) fn incident_problems(
+    response: &ListIncidentsResponse,
+    findings: &mut Vec<&HealthFinding>,
+) -> Vec<Problem> {
+    response.counts.iter().map(|count| problem(count, response, findings)).collect()
 }
 
-fn problem(count: &IncidentCount, response: &ListIncidentsResponse) -> Problem {
+fn describes(finding: &HealthFinding, incident: &FleetIncident) -> bool {
+    let name = &incident.finding_name;
+    let is_named = name.is_empty() || finding.text.split([' ', ',', ':']).any(|word| word == name);
+    !finding.kind.is_empty() && finding.kind == incident.finding_kind && is_named
+}
+
+fn problem(
+    count: &IncidentCount,
+    response: &ListIncidentsResponse,
+    findings: &mut Vec<&HealthFinding>,
+) -> Problem {
     let IncidentCount { alert, severity, incidents: total } = count;
     let listed = response.incidents.iter();
     let shown: Vec<_> =
@@ -36,7 +49,11 @@ fn problem(count: &IncidentCount, response: &ListIncidentsResponse) -> Problem {
         let lines = shown.iter().map(|it| {
             // An earlier release sends no title.
             let text = if it.title.is_empty() { &it.message } else { &it.title };
-            format!("{severity}: {}", with_age(text, it))
+            let mut line = format!("{severity}: {}", with_age(text, it));
+            for finding in findings.extract_if(.., |finding| describes(finding, it)) {
+                line.extend(["; ", &finding.text]);
+            }
+            line
         });
         lines.chain(more).collect::<Vec<_>>().join("\n")
     };

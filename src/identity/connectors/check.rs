@@ -6,8 +6,10 @@ use super::{ConnectorError, ConnectorIdentity};
 #[derive(Debug, Default)]
 pub struct CheckReport {
     pub steps: Vec<CheckStep>,
-    /// The failed step has only examined a sample of entries, so other users may be able to sign in.
-    pub has_only_sample_failed: bool,
+    /// The issuer of a connector for jobs. Several connectors may have the same one.
+    pub token_issuer: Option<String>,
+    /// The failed step has only examined a sample of entries, or cached keys make up for it.
+    pub may_logins_work: bool,
     /// The user that the check was asked to find, as a login would return it.
     pub user: Option<ConnectorIdentity>,
     /// Problems that do not prevent logins.

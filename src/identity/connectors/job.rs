@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use muster_base::net::client_tls::ClientTlsOptions;
 use muster_base::runtime::clock::Clock;
 use muster_text::case;
 use serde_json::{Map, Value};
@@ -74,6 +73,7 @@ struct RequiredClaim {
 }
 
 pub struct JobConnector {
+    issuer: String,
     keys: IssuerKeys,
     /// `iss` and `aud` come first.
     required: Vec<RequiredClaim>,
@@ -99,14 +99,14 @@ pub(super) fn create(
     }
     let keys = issuer_keys(config, &issuer, options)?;
     let mut required = Vec::from(
-        [("iss", issuer), ("aud", audience)]
+        [("iss", issuer.clone()), ("aud", audience)]
             .map(|(name, value)| RequiredClaim { name: name.to_owned(), values: vec![value] }),
     );
     required.extend(claims);
 
     let groups = config.strings("groups")?;
     let clock = Arc::clone(&options.clock);
-    Ok(LoginMethod::Token(Box::new(JobConnector { keys, required, groups, clock })))
+    Ok(LoginMethod::Token(Box::new(JobConnector { issuer, keys, required, groups, clock })))
 }
 
 fn required_claims(claims: ConfigObject<'_>) -> Result<Vec<RequiredClaim>, ConnectorConfigError> {
@@ -143,8 +143,8 @@ fn issuer_keys(
     if parse_url(url).is_none() {
         return Err(invalid_setting(format!("{key} must be a URL, unless jwks has the keys")));
     }
-    let trust = ClientTlsOptions::with_roots(&config.root_cas(&options.roots)?);
-    IssuerKeys::fetched(issuer, parse_url(&keys_url), &trust).map_err(invalid_setting)
+    let roots = config.root_cas(&options.roots)?;
+    IssuerKeys::fetched(issuer, parse_url(&keys_url), roots).map_err(invalid_setting)
 }
 
 /// Platforms send IDs and switches as texts, but YAML makes numbers and booleans of them.
@@ -213,6 +213,8 @@ impl IdentitySource for JobConnector {
     async fn check(&self, _: CheckRequest<'_>) -> CheckReport {
         let mut report = CheckReport::default();
         report.record("get the issuer's keys", self.keys.check().await.map_err(connector_error));
+        report.token_issuer = Some(self.issuer.clone());
+        report.may_logins_work = self.keys.are_usable();
         report
     }
 }

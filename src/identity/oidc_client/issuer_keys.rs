@@ -1,10 +1,11 @@
 //! Verifies the tokens of an issuer that has no login, such as a CI platform. Its discovery document
 //! lacks the endpoints that [`super::discovery`] requires.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use muster_base::net::client_tls::ClientTlsOptions;
+use muster_base::net::client_tls::TrustedRoots;
 use muster_base::net::http_client::{HttpClient, HttpError, read_body};
 use muster_system::Timestamp;
 use openidconnect::JsonWebKeySet;
@@ -42,16 +43,21 @@ const KEYS_MAX: usize = 256;
 
 type KeySet = Arc<JsonWebKeySet<CoreJsonWebKey>>;
 
+/// All connectors with one issuer share its keys, so a rule that is added or changed during an outage
+/// of the issuer works at once.
+static FETCHERS: Mutex<Vec<Weak<Fetcher>>> = Mutex::new(Vec::new());
+
 pub(crate) struct IssuerKeys(Source);
 
 enum Source {
     Given(KeySet),
-    Fetched(Box<Fetcher>),
+    Fetched(Arc<Fetcher>),
 }
 
 struct Fetcher {
     http: HttpClient,
     issuer: String,
+    roots: TrustedRoots,
     /// Replaces the discovery.
     keys_url: Option<Url>,
     /// The keys, and when they were fetched.
@@ -68,15 +74,32 @@ impl IssuerKeys {
     pub(crate) fn fetched(
         issuer: &str,
         keys_url: Option<Url>,
-        trust: &ClientTlsOptions,
+        roots: TrustedRoots,
     ) -> Result<IssuerKeys, String> {
-        Ok(IssuerKeys(Source::Fetched(Box::new(Fetcher {
-            http: HttpClient::new(trust)?,
+        let mut fetchers = FETCHERS.lock();
+        fetchers.retain(|fetcher| fetcher.strong_count() > 0);
+        let is_same =
+            |it: &Arc<Fetcher>| it.issuer == issuer && it.keys_url == keys_url && it.roots == roots;
+        if let Some(shared) = fetchers.iter().filter_map(Weak::upgrade).find(is_same) {
+            return Ok(IssuerKeys(Source::Fetched(shared)));
+        }
+
+        let fetcher = Arc::new(Fetcher {
+            http: HttpClient::new(&ClientTlsOptions::with_roots(&roots))?,
             issuer: issuer.to_owned(),
+            roots,
             keys_url,
             cached: Mutex::default(),
             last_request: tokio::sync::Mutex::default(),
-        }))))
+        });
+        fetchers.push(Arc::downgrade(&fetcher));
+        Ok(IssuerKeys(Source::Fetched(fetcher)))
+    }
+
+    /// Whether tokens can be verified without a request.
+    pub(crate) fn are_usable(&self) -> bool {
+        let Source::Fetched(fetcher) = &self.0 else { return true };
+        fetcher.cached.lock().as_ref().is_some_and(|(_, fetched)| fetched.elapsed() < USABLE_FOR)
     }
 
     /// Fetches the keys, unless they are given.

@@ -38,7 +38,13 @@ fn list(
         let member = status.members.iter().find(|it| it.member.id == process.replica);
         let name = member.map_or("a former replica", |it| &it.member.name);
         let copied = if process.exclusion == Exclusion::Namesake { "name" } else { "data of" };
-        places.push(format!("{} with the {copied} {name}", process.address));
+        // Behind a sidecar, every caller has a loopback address.
+        let is_local = |address: &str| address.starts_with("127.") || address.starts_with("[::1]");
+        let mut place = process.address.clone();
+        if is_local(&place) && member.is_some_and(|it| !is_local(&it.member.address)) {
+            "a process".clone_into(&mut place);
+        }
+        places.push(format!("{place} with the {copied} {name}"));
     }
 
     places.sort();

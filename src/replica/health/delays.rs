@@ -63,6 +63,11 @@ impl Delays {
         self.incident() + 2 * self.leadership() * u32::try_from(position).unwrap_or(0)
     }
 
+    /// 5 min for a replica to return after a clean shutdown.
+    pub fn restart(self) -> Duration {
+        self.steadiness()
+    }
+
     /// 1 min between two checks of something that works.
     pub fn routine(self) -> Duration {
         self.grace.max(Duration::from_secs(2))

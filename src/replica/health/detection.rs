@@ -126,6 +126,10 @@ pub(super) fn contact_problems(
     let has_leader = leads || status.leader_age.is_some_and(|age| age <= age_max);
     if !has_leader {
         problems.push(Problem::new(Kind::NoLeader, "no leader"));
+        if is_left_behind {
+            let text = "cannot reach the other voters, which may still be serving: first run muster status in another region or on another host";
+            problems.push(Problem::new(Kind::CutOff, text));
+        }
     } else if status.time_since_leader_contact > UNHEARD_MAX {
         let text = format!(
             "the leader has received nothing from this replica for {} s: check the network from \

@@ -9,8 +9,8 @@ use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
 use tokio::time::Instant;
 
-use super::kinds::Alarm;
-use super::{Delays, Episodes, MemberHealth, Problem, ProblemKind};
+use super::rule::Alarm;
+use super::{Concern, Delays, Episodes, MemberHealth, Problem, ProblemKind};
 
 /// The timers of one leader, by the subjects of incidents.
 #[derive(Default)]
@@ -43,6 +43,13 @@ impl ProblemIncidents {
         for member in members.iter().filter(|member| member.has_reported) {
             for problem in &member.problems {
                 present.insert(problem.subject(Some(&member.name)));
+                // A consequence ends a little later than its cause.
+                let is_explained = problem.cause().is_some_and(|cause| {
+                    member.has(&cause) || !self.has_settled(&cause.subject(None), delays, now)
+                });
+                if is_explained {
+                    continue;
+                }
                 if let Some(new) = incident_for(problem, member, members, delays) {
                     present.insert(new.incident.subject.clone());
                     wanted.entry(new.incident.subject.clone()).or_insert(new);
@@ -151,7 +158,7 @@ fn incident_for(
     let is_outage = degrees.iter().flatten().all(|it| it.kind.rule().alarm != Alarm::Forecast);
     let is_common = degrees.is_some_and(|degrees| degrees.len() > 1);
 
-    let delays = if problem.kind == ProblemKind::ConnectorFailing {
+    let delays = if problem.kind.wording().concern == Concern::Connector {
         delays.for_connectors()
     } else {
         delays
@@ -291,6 +298,27 @@ mod tests {
         assert_eq!(leader.observe(200, &group(&[], &[])), OPEN);
         assert_eq!(leader.observe(60, &group(&[], &[])), "");
         assert_eq!(minute_of_failure(&mut leader), "");
+    }
+
+    #[test]
+    fn an_outage_of_a_directory_or_an_issuer_is_one_incident() {
+        let ldap = [ConnectorFailing, ProblemKind::DirectoryFailing];
+        let open = "1 Critical all replicas: connector_failing";
+        let mut leader = Leader::new();
+        assert_eq!(leader.observe(200, &group(&ldap, &ldap)), open);
+        assert_eq!(leader.observe(25, &group(&ldap[1..], &ldap[1..])), open);
+
+        let (cached, missing) =
+            ([ProblemKind::IssuerUnreachable], [ProblemKind::IssuerKeysMissing]);
+        let mut leader = Leader::new();
+        assert_eq!(
+            leader.observe(200, &group(&missing, &cached)),
+            "1 Warning all replicas: issuer"
+        );
+        assert_eq!(
+            leader.observe(200, &group(&missing, &missing)),
+            "1 Critical all replicas: issuer"
+        );
     }
 
     #[test]

@@ -1,52 +1,16 @@
-//! The table of all kinds of problems, and of what follows from each.
+//! The table of all kinds of problems, and of what follows from each. `rule.rs` explains its columns.
 
 use muster_cluster::impairment::Impairment;
 
-/// Whether load balancers should use a replica with the problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Readiness {
-    Ready,
-    /// Some requests fail. Peers take them over only if that leaves a majority in service.
-    UnreadyIfMostServe,
-    /// Most requests fail, but the replica is better than none.
-    UnreadyIfAnyServes,
-    Unready,
-}
-
-/// How the operator learns of the problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Alarm {
-    /// The status mentions it, and the group counts as healthy.
-    Notice,
-    /// The group is degraded. The problem is intended, or an incident of another kind covers it.
-    Status,
-    /// A warning. If all replicas have the problem, they share one incident.
-    Warning,
-    /// A warning about what will fail. Until then, the group counts as healthy.
-    Forecast,
-    /// A warning after a longer time, because the problem often ends by itself.
-    LateWarning,
-    /// If all replicas have it, the cause is at the destination, which has its own incident.
-    WarningUnlessAll,
-    /// A warning, which is critical if all replicas have the problem.
-    Outage,
-    Critical,
-    /// One critical incident for the group, whichever replicas report it.
-    GroupCritical,
-    GroupWarning,
-    /// As `GroupCritical`, but only after the usual time, because a restart elsewhere can cause it.
-    GroupOutage,
-}
-
-pub(super) struct Rule {
-    label: &'static str,
-    pub(super) readiness: Readiness,
-    pub(super) impairment: Impairment,
-    pub(super) alarm: Alarm,
-}
+use super::rule::{Alarm, Concern, Readiness, Rule, Scope, Wording};
 
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident: $label:literal, $readiness:ident, $impairment:ident, $alarm:ident;)+) => {
+    ($($(#[$doc:meta])* $kind:ident = $label:literal {
+        scope: $scope:ident, alarm: $alarm:ident, readiness: $readiness:ident, impairment: $impairment:ident,
+        title: $title:literal,
+        remedy: $remedy:expr,
+        concern: $concern:ident, command: $command:literal, runbook: $runbook:literal,
+    })+) => {
         /// The most important kind is the smallest.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ProblemKind {
@@ -63,6 +27,14 @@ macro_rules! kinds {
                         readiness: Readiness::$readiness,
                         impairment: Impairment::$impairment,
                         alarm: Alarm::$alarm,
+                        scope: Scope::$scope,
+                        wording: Wording {
+                            concern: Concern::$concern,
+                            title: $title,
+                            remedy: $remedy,
+                            command: $command,
+                            runbook: $runbook,
+                        },
                     },)+
                 }
             }
@@ -70,93 +42,395 @@ macro_rules! kinds {
     };
 }
 
+const FREE_SPACE: &str = "Free some space on the disk of the data directory, or enlarge it.";
+const CHECK_DISK: &str = "Check the load of the disk, or move the data directory to a faster one.";
+const CHECK_PEER_PORT: &str = "Check the peer port between the replicas, in both directions.";
+const CHECK_LOG: &str =
+    "Check the replica's disk, and that large packets pass between the replicas.";
+const RIGHT_KEY: &str =
+    "Give the replica the data key with which the group has stored its secrets.";
+const CORRECT_VARIABLE: &str = "Correct the variable or the file that the replica's log names.";
+const SAME_SETTINGS: &str = "Give all voters the same settings.";
+const RENEW: &str = "Renew the certificate, for example with muster tls renew.";
+const STOP_COPY: &str = "Stop the process if it is a copy.";
+const CHECK_DIRECTORY: &str =
+    "Read the cause in muster directory describe, and repair the directory or the route to it.";
+const CHECK_DESTINATION: &str =
+    "Check that every replica reaches the same destination, and that a share is mounted.";
+const WAIT: &str = "Wait until that has ended.";
+const CHECK_ISSUER: &str = "Read the error in muster idp list-connector, and check the status of the platform and the route to it.";
+
 // A replica that lacks contact or entries needs no impairment: Raft does not let it take over.
 kinds! {
-    Draining: "draining", Unready, FAILS_ALL_REQUESTS, Status;
-    StateDiffers: "state_differs", Unready, FAILS_ALL_REQUESTS, Critical;
+    Draining = "draining" {
+        scope: Summarized, alarm: Status, readiness: Unready, impairment: FAILS_ALL_REQUESTS,
+        title: "A shutdown is in progress on REPLICA",
+        remedy: WAIT,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
+    StateDiffers = "state_differs" {
+        scope: Replica, alarm: Critical, readiness: Unready, impairment: FAILS_ALL_REQUESTS,
+        title: "The state of REPLICA differs from that of the majority",
+        remedy: "Replace the replica, and report this as a bug.",
+        concern: Replica, command: "muster replica status", runbook: "A replica lost its disk",
+    }
     /// Nothing was committed since the start.
-    Starting: "starting", Unready, NONE, Status;
+    Starting = "starting" {
+        scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
+        title: "A start is in progress on REPLICA",
+        remedy: WAIT,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
     /// Peers of a release before 0.6.0 have accepted a copy of its data folder instead.
-    Superseded: "superseded", Unready, NONE, Status;
-    ApiBlocked: "api_blocked", Unready, FAILS_SOME_REQUESTS, Outage;
-    NoLeader: "no_leader", Unready, NONE, Status;
+    Superseded = "superseded" {
+        scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
+        title: "A copy has taken the place of REPLICA",
+        remedy: "Stop the copy, and restart the replica.",
+        concern: Replica, command: "muster replica status", runbook: "Restored volumes",
+    }
+    ApiBlocked = "api_blocked" {
+        scope: Replica, alarm: Outage, readiness: Unready, impairment: FAILS_SOME_REQUESTS,
+        title: "The API is blocked on REPLICA",
+        remedy: "Check the load of the processor, or restart the replica.",
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
+    NoLeader = "no_leader" {
+        scope: Summarized, alarm: Status, readiness: Unready, impairment: NONE,
+        title: "No leader is heard on REPLICA",
+        remedy: CHECK_PEER_PORT,
+        concern: Replica, command: "muster replica status", runbook: "MusterNoLeader",
+    }
+    /// The other voters are silent or serve, so their failure must not be assumed.
+    CutOff = "cut_off" {
+        scope: Replica, alarm: Status, readiness: Ready, impairment: NONE,
+        title: "The other voters cannot be reached from REPLICA",
+        remedy: "First run muster status in another region. If Muster serves there, only repair the network.",
+        concern: Replica, command: "muster replica status", runbook: "MusterQuorumLost",
+    }
     /// The leader receives nothing from this replica.
-    Unheard: "unheard", Unready, NONE, Status;
-    Lagging: "lagging", Unready, NONE, Warning;
+    Unheard = "unheard" {
+        scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
+        title: "The leader receives nothing from REPLICA",
+        remedy: CHECK_PEER_PORT,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaUnreachable",
+    }
+    Lagging = "lagging" {
+        scope: Summarized, alarm: Warning, readiness: Unready, impairment: NONE,
+        title: "The log is far behind on REPLICA",
+        remedy: CHECK_LOG,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaLagging",
+    }
     /// A new group serves no client until its settings have activated auth.
-    AuthPending: "auth_pending", Unready, NONE, Status;
-    LogStuck: "log_stuck", UnreadyIfAnyServes, FAILS_SOME_REQUESTS, Warning;
-    LicenseUndecryptable: "secrets_closed", UnreadyIfAnyServes, FAILS_ALL_REQUESTS, Outage;
+    AuthPending = "auth_pending" {
+        scope: Group, alarm: Status, readiness: Unready, impairment: NONE,
+        title: "The new group cannot activate auth",
+        remedy: "Provide the root token and a valid license.",
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
+    LogStuck = "log_stuck" {
+        scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: FAILS_SOME_REQUESTS,
+        title: "The log makes no progress on REPLICA",
+        remedy: CHECK_LOG,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaLagging",
+    }
+    LicenseUndecryptable = "secrets_closed" {
+        scope: Summarized, alarm: Outage, readiness: UnreadyIfAnyServes, impairment: FAILS_ALL_REQUESTS,
+        title: "The data key is wrong on REPLICA",
+        remedy: RIGHT_KEY,
+        concern: Replica, command: "muster replica status", runbook: "Data key rotation",
+    }
     /// Clients refuse a certificate that is in use.
-    CertificateExpired: "certificate_expired", UnreadyIfAnyServes, MINOR, Status;
-    DiskStalled: "disk_hangs", UnreadyIfAnyServes, DELAYS_REQUESTS, Warning;
+    CertificateExpired = "certificate_expired" {
+        scope: Summarized, alarm: Status, readiness: UnreadyIfAnyServes, impairment: MINOR,
+        title: "A certificate for clients has expired on REPLICA",
+        remedy: RENEW,
+        concern: Replica, command: "muster replica status", runbook: "Certificate renewal",
+    }
+    DiskStalled = "disk_hangs" {
+        scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: DELAYS_REQUESTS,
+        title: "The disk hangs on REPLICA",
+        remedy: CHECK_DISK,
+        concern: Replica, command: "muster replica status", runbook: "MusterSlowDisk",
+    }
     /// The replica has started with a configuration that would harm the group.
-    ConfigurationRefused: "configuration_refused", UnreadyIfAnyServes, NONE, Warning;
+    ConfigurationRefused = "configuration_refused" {
+        scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: NONE,
+        title: "The configuration has a mistake on REPLICA",
+        remedy: CORRECT_VARIABLE,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
     /// States differ, and none of them has a majority.
-    StatesDisagree: "states_disagree", Ready, NONE, GroupCritical;
+    StatesDisagree = "states_disagree" {
+        scope: Group, alarm: GroupCritical, readiness: Ready, impairment: NONE,
+        title: "The replicas have different states",
+        remedy: "Start the missing voters. If no state gets a majority, restore a backup.",
+        concern: Replica, command: "muster replica status", runbook: "Restore from a snapshot",
+    }
     /// The group's time waits until an operator accepts the clocks. Only the leader knows it.
-    TimeBehind: "time_behind", Ready, NONE, GroupCritical;
-    SecretsUndecryptable: "other_secrets_closed", UnreadyIfMostServe, FAILS_TASK, Warning;
-    PreviousKeyUsed: "previous_key_used", Ready, NONE, Status;
-    DiskFull: "disk_full", Ready, FAILS_ALL_REQUESTS, Outage;
-    DiskLow: "disk_low", Ready, FAILS_SOME_REQUESTS, Outage;
-    DiskFilling: "disk_filling", Ready, NONE, Forecast;
-    DiskSlow: "disk_slow", UnreadyIfMostServe, DELAYS_REQUESTS, Warning;
-    ConnectorFailing: "connector_failing", UnreadyIfMostServe, MINOR, Outage;
+    TimeBehind = "time_behind" {
+        scope: Group, alarm: GroupCritical, readiness: Ready, impairment: NONE,
+        title: "The time of the group is far behind the clocks",
+        remedy: "If the clocks are right, run muster replica configure --accept-clock.",
+        concern: Replica, command: "muster replica status", runbook: "Accept the clocks",
+    }
+    SecretsUndecryptable = "other_secrets_closed" {
+        scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: FAILS_TASK,
+        title: "Some secrets cannot be decrypted on REPLICA",
+        remedy: "Give the replica their key as a previous data key, or set them again.",
+        concern: Replica, command: "muster replica status", runbook: "Data key rotation",
+    }
+    PreviousKeyUsed = "previous_key_used" {
+        scope: Replica, alarm: Status, readiness: Ready, impairment: NONE,
+        title: "Secrets still use a previous data key",
+        remedy: "Run muster data-key reencrypt.",
+        concern: Replica, command: "muster data-key reencrypt", runbook: "Data key rotation",
+    }
+    DiskFull = "disk_full" {
+        scope: Replica, alarm: Outage, readiness: Ready, impairment: FAILS_ALL_REQUESTS,
+        title: "The disk is full on REPLICA",
+        remedy: FREE_SPACE,
+        concern: Replica, command: "muster replica status", runbook: "Full disk",
+    }
+    DiskLow = "disk_low" {
+        scope: Replica, alarm: Outage, readiness: Ready, impairment: FAILS_SOME_REQUESTS,
+        title: "The disk is almost full on REPLICA",
+        remedy: FREE_SPACE,
+        concern: Replica, command: "muster replica status", runbook: "Full disk",
+    }
+    DiskFilling = "disk_filling" {
+        scope: Replica, alarm: Forecast, readiness: Ready, impairment: NONE,
+        title: "Disk space is running out on REPLICA",
+        remedy: FREE_SPACE,
+        concern: Replica, command: "muster replica status", runbook: "Full disk",
+    }
+    DiskSlow = "disk_slow" {
+        scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: DELAYS_REQUESTS,
+        title: "The disk is slow on REPLICA",
+        remedy: CHECK_DISK,
+        concern: Replica, command: "muster replica status", runbook: "MusterSlowDisk",
+    }
+    ConnectorFailing = "connector_failing" {
+        scope: ExternalFromReplica, alarm: Outage, readiness: UnreadyIfMostServe, impairment: MINOR,
+        title: "Signing in through NAME fails on REPLICA",
+        remedy: "Read the error in muster idp list-connector, and check the route from the replica to the identity provider.",
+        concern: Connector, command: "muster idp list-connector", runbook: "MusterConnectorFailing",
+    }
+    /// The issuer of job tokens does not respond, and no cached keys are usable.
+    IssuerKeysMissing = "issuer_keys_missing" {
+        scope: ExternalFromReplica, alarm: Outage, readiness: UnreadyIfMostServe, impairment: MINOR,
+        title: "Jobs with the token issuer of NAME cannot sign in at REPLICA",
+        remedy: CHECK_ISSUER,
+        concern: Connector, command: "muster idp list-connector", runbook: "MusterConnectorFailing",
+    }
+    /// Jobs still sign in with the cached keys.
+    IssuerUnreachable = "issuer_unreachable" {
+        scope: ExternalFromReplica, alarm: Forecast, readiness: Ready, impairment: NONE,
+        title: "The token issuer of NAME cannot be reached from REPLICA",
+        remedy: CHECK_ISSUER,
+        concern: Connector, command: "muster idp list-connector", runbook: "MusterReplicaProblem",
+    }
     /// The check of a connector fails with an error that successful logins have disproved.
-    ConnectorCheckUnreliable: "connector_check_unreliable", Ready, NONE, Notice;
+    ConnectorCheckUnreliable = "connector_check_unreliable" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
+        title: "The check of a connector fails, but its logins work",
+        remedy: "Nothing needs to be done.",
+        concern: Connector, command: "muster idp list-connector", runbook: "MusterReplicaProblem",
+    }
     /// No replica gets an answer at the address of the clients, although they did before.
-    PublicAddressFailing: "public_address_failing", Ready, NONE, GroupOutage;
-    PublicCertificateInvalid: "public_certificate_invalid", Ready, NONE, GroupCritical;
+    PublicAddressFailing = "public_address_failing" {
+        scope: ExternalFromReplica, alarm: GroupOutage, readiness: Ready, impairment: NONE,
+        title: "Muster does not answer at its public address",
+        remedy: "Check the proxy or load balancer, and the name in the DNS.",
+        concern: PublicAddress, command: "muster doctor", runbook: "MusterReplicaProblem",
+    }
+    PublicCertificateInvalid = "public_certificate_invalid" {
+        scope: ExternalFromReplica, alarm: GroupOutage, readiness: Ready, impairment: NONE,
+        title: "Clients refuse the certificate of the public address",
+        remedy: "Install the right certificate with its whole chain where TLS ends.",
+        concern: PublicAddress, command: "muster doctor", runbook: "MusterReplicaProblem",
+    }
     /// A process with a copy of a member's data folder keeps calling.
-    CopyRunning: "copy_running", Ready, NONE, GroupWarning;
+    CopyRunning = "copy_running" {
+        scope: Group, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "A copy of a replica is running",
+        remedy: STOP_COPY,
+        concern: Replica, command: "muster replica status", runbook: "Restored volumes",
+    }
     /// The same for a folder that has gone back in time, while no original answers.
-    OldData: "old_data", Ready, NONE, GroupWarning;
+    OldData = "old_data" {
+        scope: Group, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "A replica was started with old data",
+        remedy: STOP_COPY,
+        concern: Replica, command: "muster replica status", runbook: "Restored volumes",
+    }
     /// The brake holds a mass removal of users.
-    RemovalsHeld: "removals_held", Ready, NONE, GroupCritical;
+    RemovalsHeld = "removals_held" {
+        scope: External, alarm: GroupCritical, readiness: Ready, impairment: NONE,
+        title: "A mass removal in the directory NAME waits for approval",
+        remedy: "Check the removals in muster directory describe. Approve them, or repair the directory.",
+        concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
+    }
     /// The leader's last checks of a followed directory have failed.
-    DirectoryFailing: "directory_failing", Ready, NONE, GroupWarning;
+    DirectoryFailing = "directory_failing" {
+        scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "Leavers of the directory NAME keep their access",
+        remedy: CHECK_DIRECTORY,
+        concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
+    }
     /// The last SCIM request had a wrong token. Anybody can cause that.
-    ScimRefused: "scim_refused", Ready, NONE, GroupWarning;
+    ScimRefused = "scim_refused" {
+        scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "SCIM requests for the directory NAME are refused",
+        remedy: "Give the provider the connector's scimToken, and test the connection there. Then let it repeat the changes that have failed.",
+        concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
+    }
     /// Entries of a followed directory do not show whether they are disabled.
-    AccountStateUnreadable: "account_state_unreadable", Ready, NONE, GroupCritical;
+    AccountStateUnreadable = "account_state_unreadable" {
+        scope: External, alarm: GroupCritical, readiness: Ready, impairment: NONE,
+        title: "Disabled users of the directory NAME keep their access",
+        remedy: "Let the search account read the attribute userAccountControl of all users.",
+        concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
+    }
     /// A limit has displaced accounts of a followed directory.
-    AccountsDisplaced: "accounts_displaced", Ready, NONE, GroupWarning;
+    AccountsDisplaced = "accounts_displaced" {
+        scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
+        title: "Some users of the directory NAME are no longer followed",
+        remedy: "Reduce the groups that logins give. Lock leavers by hand until the tokens of the displaced users have expired.",
+        concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
+    }
     /// This replica could not follow a directory as the leader.
-    DirectoryUnreachable: "directory_unreachable", Ready, FAILS_TASK, Notice;
-    ReceiverUnreachable: "receiver_unreachable", Ready, FAILS_TASK, WarningUnlessAll;
+    DirectoryUnreachable = "directory_unreachable" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
+        title: "The directory NAME cannot be reached from REPLICA",
+        remedy: CHECK_DIRECTORY,
+        concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
+    }
+    ReceiverUnreachable = "receiver_unreachable" {
+        scope: Replica, alarm: WarningUnlessAll, readiness: Ready, impairment: FAILS_TASK,
+        title: "The receiver NAME cannot be reached from REPLICA",
+        remedy: "Check the replica's firewall, proxy and DNS, and that it trusts the receiver's CA.",
+        concern: Receiver, command: "muster notification list", runbook: "MusterNotificationsFailing",
+    }
     /// A receiver has accepted nothing from this replica as the leader, nor from a later leader.
-    DeliveriesFailing: "deliveries_failing", Ready, FAILS_TASK, Notice;
+    DeliveriesFailing = "deliveries_failing" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
+        title: "The receiver NAME accepts nothing from REPLICA",
+        remedy: "Read the error in muster notification list.",
+        concern: Receiver, command: "muster notification list", runbook: "MusterNotificationsFailing",
+    }
     /// This replica's last attempt to write a backup has failed.
-    BackupsUnwritable: "backups_unwritable", Ready, FAILS_TASK, WarningUnlessAll;
+    BackupsUnwritable = "backups_unwritable" {
+        scope: Replica, alarm: WarningUnlessAll, readiness: Ready, impairment: FAILS_TASK,
+        title: "Backups cannot be written on REPLICA",
+        remedy: CHECK_DESTINATION,
+        concern: Backups, command: "muster backup list", runbook: "MusterBackupFailing",
+    }
     /// Other voters have a schedule for backups, and this one has none.
-    BackupsUnscheduled: "backups_unscheduled", Ready, FAILS_TASK, Notice;
+    BackupsUnscheduled = "backups_unscheduled" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
+        title: "No backups are scheduled on REPLICA",
+        remedy: SAME_SETTINGS,
+        concern: Backups, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
     /// A changed file has a mistake, or the group has rejected a part of the configuration.
-    ConfigurationPending: "configuration_pending", Ready, NONE, Warning;
-    SettingsDiffer: "settings_differ", Ready, MINOR, Warning;
+    ConfigurationPending = "configuration_pending" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
+        title: "A change of the configuration does not apply on REPLICA",
+        remedy: CORRECT_VARIABLE,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
+    SettingsDiffer = "settings_differ" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: MINOR,
+        title: "Settings differ on REPLICA",
+        remedy: SAME_SETTINGS,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
     /// Settings differ, but not for longer than a rolling change takes.
-    SettingsChanging: "settings_changing", Ready, MINOR, Notice;
-    PeerCertificateExpired: "peer_certificate_expired", Ready, MINOR, Status;
+    SettingsChanging = "settings_changing" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: MINOR,
+        title: "Settings are being changed on REPLICA",
+        remedy: SAME_SETTINGS,
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
+    PeerCertificateExpired = "peer_certificate_expired" {
+        scope: Summarized, alarm: Status, readiness: Ready, impairment: MINOR,
+        title: "The peer certificate has expired on REPLICA",
+        remedy: RENEW,
+        concern: Replica, command: "muster replica status", runbook: "Certificate renewal",
+    }
     /// The files of a certificate have changed and are unusable, so the next start would fail.
-    CertificateReloadFailed: "certificate_reload_failed", Ready, NONE, Warning;
-    AuditFileFailing: "audit_file_failing", Ready, MINOR, Status;
-    ClockSkew: "clock_off", Ready, MINOR, LateWarning;
-    TaskRestarted: "task_restarted", Ready, MINOR, Warning;
+    CertificateReloadFailed = "certificate_reload_failed" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
+        title: "A new certificate is unusable on REPLICA",
+        remedy: "Install the certificate together with its key, before the next restart.",
+        concern: Replica, command: "muster replica status", runbook: "Certificate renewal",
+    }
+    AuditFileFailing = "audit_file_failing" {
+        scope: Replica, alarm: Status, readiness: Ready, impairment: MINOR,
+        title: "The audit file cannot be written on REPLICA",
+        remedy: "Read the log of the replica, and check the disk of its audit file.",
+        concern: Replica, command: "muster replica status", runbook: "MusterAuditLag",
+    }
+    ClockSkew = "clock_off" {
+        scope: Replica, alarm: LateWarning, readiness: Ready, impairment: MINOR,
+        title: "The clock on REPLICA disagrees with other voters",
+        remedy: "Compare the clocks of all voters with a time server, and correct those that are wrong.",
+        concern: Replica, command: "muster replica status", runbook: "Clock errors",
+    }
+    TaskRestarted = "task_restarted" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: MINOR,
+        title: "A task has crashed on REPLICA",
+        remedy: "Report the panic in the replica's log as a bug.",
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
     /// The settings ask for auth, but cannot activate it.
-    AuthOff: "auth_off", Ready, NONE, Status;
+    AuthOff = "auth_off" {
+        scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
+        title: "Auth is off, although the settings ask for it",
+        remedy: "Activate the license and auth.",
+        concern: License, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
     /// The group refuses users for lack of its own registration.
-    Unregistered: "unregistered", Ready, NONE, Status;
+    Unregistered = "unregistered" {
+        scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
+        title: "Muster refuses all users except administrators",
+        remedy: "Activate the license again with muster license activate.",
+        concern: License, command: "muster license activate", runbook: "MusterUnregistered",
+    }
     /// No replica has written the last scheduled backup.
-    BackupsFailing: "backups_failing", Ready, NONE, Status;
+    BackupsFailing = "backups_failing" {
+        scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
+        title: "The scheduled backup was not written",
+        remedy: CHECK_DESTINATION,
+        concern: Backups, command: "muster backup list", runbook: "MusterBackupFailing",
+    }
     /// The destination lacks the newest backup, or a later one is overdue.
-    BackupsMissing: "backups_missing", Ready, NONE, Warning;
-    Drill: "drill", Ready, NONE, Notice;
+    BackupsMissing = "backups_missing" {
+        scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
+        title: "No recent backup is seen on REPLICA",
+        remedy: CHECK_DESTINATION,
+        concern: Backups, command: "muster backup list", runbook: "MusterBackupMissing",
+    }
+    Drill = "drill" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
+        title: "This group is a drill",
+        remedy: "Stop it when the drill is over.",
+        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+    }
 }
 
 impl ProblemKind {
     /// Its name in metrics, in the API and between replicas.
     pub fn label(self) -> &'static str {
         self.rule().label
+    }
+
+    pub fn scope(self) -> Scope {
+        self.rule().scope
+    }
+
+    pub fn wording(self) -> Wording {
+        self.rule().wording
     }
 
     pub fn with_label(label: &str) -> Option<ProblemKind> {
@@ -173,7 +447,26 @@ impl ProblemKind {
             Self::Lagging | Self::LogStuck => "replication",
             Self::SettingsDiffer | Self::SettingsChanging => "settings",
             Self::ConfigurationRefused | Self::ConfigurationPending => "configuration",
+            Self::IssuerKeysMissing | Self::IssuerUnreachable => "issuer",
             other => other.label(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_is_documented_and_has_its_runbook() {
+        let read = |page| {
+            std::fs::read_to_string(format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR")))
+                .unwrap()
+        };
+        let (reference, runbooks) = (read("reference/problems.md"), read("runbooks.md"));
+        for kind in ProblemKind::ALL {
+            assert!(reference.contains(&format!("`{}`", kind.label())), "{kind:?}");
+            assert!(runbooks.contains(&format!("# {}\n", kind.wording().runbook)), "{kind:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use prost::Message as _;
 
 use super::certificates::ExpiringCertificate;
 use super::clocks::ClockReport;
-use super::kinds::Readiness;
+use super::rule::Readiness;
 use super::{Problem, ProblemKind};
 
 /// A digest of each setting that all voters should share, by its name. Zero means "not set".
@@ -50,6 +50,7 @@ pub(super) struct Observations {
     pub(super) clock: ClockReport,
     #[prost(message, repeated, tag = "2")]
     pub(super) expiring: Vec<ExpiringCertificate>,
+    /// Its own check gets through, or clients do.
     #[prost(bool, tag = "3")]
     pub(super) reaches_public_address: bool,
     /// The IDs of the receivers that it has told of a lost quorum.

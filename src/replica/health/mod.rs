@@ -7,7 +7,7 @@
 //!                                 └─► status, console, metrics
 //! ```
 //!
-//! `kinds.rs` has one row for each kind of problem, and `wording.rs` its title and remedy.
+//! `kinds.rs` has one row for each kind of problem.
 
 mod certificates;
 mod clocks;
@@ -21,12 +21,13 @@ mod kinds;
 mod leadership;
 mod member;
 mod problem;
+mod public_address;
 mod readiness;
+mod rule;
 mod settings;
 mod states;
 mod surroundings;
 mod watch;
-mod wording;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -36,6 +37,7 @@ use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cluster::types::Timestamp;
 use muster_log::IncidentKind;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 pub use self::certificates::{CertificateIncidents, INSTALLATION, PUBLIC_ADDRESS};
 pub use self::clocks::CLOCK_SKEW_MAX_MS;
@@ -43,14 +45,15 @@ pub use self::delays::Delays;
 pub use self::episodes::Episodes;
 pub use self::expected_auth::{ExpectedAuth, Opening};
 pub use self::incidents::ProblemIncidents;
-use self::kinds::Alarm;
 pub use self::kinds::ProblemKind;
 pub use self::member::{MemberHealth, SharedSettings, StateDigest};
 pub use self::problem::{Problem, RecordedProblem};
+pub use self::public_address::{FailingRoute, PublicAddress};
+use self::rule::Alarm;
+pub use self::rule::{Concern, Scope, Wording};
 pub use self::settings::lacks_majority;
-pub use self::surroundings::{PublicAddress, Sighting, Surroundings};
+pub use self::surroundings::{Sighting, Surroundings};
 pub use self::watch::HealthWatch;
-pub use self::wording::{Concern, Wording};
 use crate::Replica;
 
 /// The line of `/healthz` after which `muster install` may replace the data key.
@@ -95,6 +98,12 @@ pub(crate) struct Findings {
     has_seen_auth: AtomicBool,
     /// The last reported port of each peer by its name, which outlasts a partition.
     api_ports: Mutex<BTreeMap<String, u16>>,
+    /// The content of this replica's last bulletin.
+    published: Mutex<Option<MemberHealth>>,
+    /// When each peer announced its shutdown, by its name, unless it has reported again since.
+    shutdowns: Mutex<BTreeMap<String, Instant>>,
+    /// The last request through the public address while this replica could not reach that itself.
+    last_public_request: Mutex<Option<Instant>>,
 }
 
 impl Replica {
@@ -114,10 +123,14 @@ impl Replica {
         self.flags.health.problems.lock().get(&check).map(|problems| !problems.is_empty())
     }
 
-    /// All problems of this replica, the most important first.
+    /// All problems of this replica, the most important first, without those that another one causes.
     pub fn problems(&self) -> Vec<Problem> {
         self.report(Check::Secrets, self.secret_problems());
-        self.known_problems()
+        let all = self.known_problems();
+        let is_caused = |problem: &Problem| {
+            problem.cause().is_some_and(|cause| all.iter().any(|it| it.is_same(&cause)))
+        };
+        all.iter().filter(|problem| !is_caused(problem)).cloned().collect()
     }
 
     fn known_problems(&self) -> Vec<Problem> {
@@ -162,14 +175,6 @@ impl Replica {
             return None;
         }
         self.unready_reason()
-    }
-
-    pub fn public_address(&self) -> PublicAddress {
-        self.flags.health.public_address.lock().clone()
-    }
-
-    pub fn set_public_address(&self, checked: PublicAddress) {
-        *self.flags.health.public_address.lock() = checked;
     }
 
     /// Tells the peers which revision of the installation this host has.
@@ -236,10 +241,32 @@ impl Replica {
             if let Some(bulletin) = self.group.bulletin_of(other.member.id) {
                 peer.read_bulletin(bulletin);
                 self.flags.health.api_ports.lock().insert(peer.name.clone(), peer.api_port);
+                self.note_shutdown(&peer);
             }
             peers.push(peer);
         }
         peers
+    }
+
+    /// Tells the peers that this replica stops on purpose. Its timers send no further bulletin.
+    pub fn announce_shutdown(&self) {
+        let Some(mut own) = self.flags.health.published.lock().clone() else { return };
+        own.problems = self.known_problems();
+        self.group.publish_bulletin(own.bulletin());
+    }
+
+    fn note_shutdown(&self, peer: &MemberHealth) {
+        let mut shutdowns = self.flags.health.shutdowns.lock();
+        if peer.has_kind(ProblemKind::Draining) {
+            shutdowns.insert(peer.name.clone(), Instant::now());
+        } else {
+            shutdowns.remove(&peer.name);
+        }
+    }
+
+    /// When each peer was last known to be shutting down cleanly, by its name.
+    pub fn announced_shutdowns(&self) -> BTreeMap<String, Instant> {
+        self.flags.health.shutdowns.lock().clone()
     }
 
     /// `HOST:PORT` of each member's API by its ID. The host comes from its peer address.

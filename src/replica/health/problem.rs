@@ -70,6 +70,13 @@ impl Problem {
         self.kind == other.kind && self.object == other.object
     }
 
+    /// The problem that explains this one if both are present.
+    pub(super) fn cause(&self) -> Option<Problem> {
+        let needs_connector =
+            matches!(self.kind, ProblemKind::DirectoryFailing | ProblemKind::DirectoryUnreachable);
+        needs_connector.then(|| Problem { kind: ProblemKind::ConnectorFailing, ..self.clone() })
+    }
+
     /// The subject of its incident: for the replica with this name, or for the whole group.
     pub fn subject(&self, replica: Option<&str>) -> String {
         let topic = format!("{} {}", self.kind.topic(), self.object);

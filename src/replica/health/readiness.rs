@@ -2,8 +2,8 @@
 //! problem that all replicas have leaves all of them in service.
 
 use super::Problem;
-use super::kinds::Readiness;
 use super::member::{MemberHealth, most_voters};
+use super::rule::Readiness;
 
 /// The first problem that makes the replica unready. `is_outdone` says whether [`most_do_better`]
 /// has held for some time.

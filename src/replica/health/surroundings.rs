@@ -5,45 +5,6 @@
 //! checks, or a client that knows several addresses, uses another replica. It stays if those clients
 //! would find no better one, because it can at least explain what is wrong.
 
-use super::member::MemberHealth;
-use super::{Problem, ProblemKind};
-use crate::Expiry;
-
-/// The result of the regular check of the address that clients use.
-#[derive(Clone, Debug, Default)]
-pub struct PublicAddress {
-    /// A replica of this group has answered there.
-    pub is_reached: bool,
-    /// Why none has answered, although one did earlier.
-    pub failure: Option<String>,
-    /// Each of its IP addresses at which no replica has answered, with the reason.
-    pub unreached: Vec<String>,
-    /// Why clients refuse its certificate, apart from an expiry.
-    pub certificate_defect: Option<String>,
-    pub expiry: Option<Expiry>,
-}
-
-impl PublicAddress {
-    pub(super) fn problems(&self, peers: &[MemberHealth]) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        // If a peer gets through, only the route of this replica is at fault.
-        if let Some(failure) = &self.failure
-            && !peers.iter().any(MemberHealth::reaches_public_address)
-        {
-            let text = format!(
-                "Muster does not answer at its public address: {failure}; check the proxy or load \
-                 balancer, and the DNS"
-            );
-            problems.push(Problem::new(ProblemKind::PublicAddressFailing, text));
-        }
-        if let Some(defect) = &self.certificate_defect {
-            let text = format!("clients refuse the certificate of the public address: {defect}");
-            problems.push(Problem::new(ProblemKind::PublicCertificateInvalid, text));
-        }
-        problems
-    }
-}
-
 /// What has answered at one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sighting {
@@ -80,7 +41,8 @@ impl Surroundings {
         sightings.any(|it| matches!(it, Sighting::Serving(_) | Sighting::Unready))
     }
 
-    pub(super) fn may_serve_without_this_replica(&self) -> bool {
+    /// The one judgement behind the alert, the status and the shared port of a replica without a leader.
+    pub fn may_serve_without_this_replica(&self) -> bool {
         self.has_quorum_elsewhere() || self.may_voters_serve()
     }
 

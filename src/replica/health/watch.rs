@@ -70,10 +70,10 @@ impl HealthWatch {
             settings,
             digest: replica.state_digest(),
             api_port: replica.identity.api_port,
-            observations: Some(self.observations(replica, &members, now)),
+            observations: Some(self.observations(replica, &members, delays, now)),
         };
-        replica.report(Check::PublicAddress, replica.public_address().problems(&members));
         members.push(own.clone());
+        replica.report(Check::PublicAddress, replica.public_address().problems(&members));
 
         replica.report(Check::Settings, self.settings.problems(&own, &members, delays, now));
         replica.report(Check::Clock, clocks::problem(&own, replica.clock_ahead(), &members));
@@ -88,6 +88,7 @@ impl HealthWatch {
         // An older release would take a bulletin for a sign that Raft works.
         if replica.group.with_local(|state| state.has(Feature::ReplicaProblems)) {
             replica.group.publish_bulletin(own.bulletin());
+            *replica.flags.health.published.lock() = Some(own);
         }
         members
     }
@@ -96,6 +97,7 @@ impl HealthWatch {
         &mut self,
         replica: &Replica,
         peers: &[MemberHealth],
+        delays: Delays,
         now: Instant,
     ) -> Observations {
         let mut clock = ClockReport::default();
@@ -112,7 +114,8 @@ impl HealthWatch {
         Observations {
             clock,
             expiring: expiries.iter().filter_map(ExpiringCertificate::of).collect(),
-            reaches_public_address: replica.public_address().is_reached,
+            reaches_public_address: replica.public_address().is_reached
+                || replica.has_public_clients(delays),
             alerted_receivers: replica.flags.health.alerted_receivers.lock().clone(),
             bundle: replica.flags.health.bundle.lock().clone(),
         }

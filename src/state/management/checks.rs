@@ -173,6 +173,12 @@ impl<'a> Checks<'a> {
     /// Fails while the agent has locks or policies that a restore has discarded here.
     fn restore(&self) -> Check {
         if let Some(user) = self.state.management.orphaned_locks_in(self.report).next() {
+            let is_restored = self.state.quarantine.is_active() || self.report.has_newer_state;
+            if self.state.has(Feature::ExactIdentities) && !is_restored {
+                return Err(Verdict::Failed(format!(
+                    "its agent keeps locks from another Muster or from before a restore, such as that of {user}"
+                )));
+            }
             return Err(Verdict::Failed(format!("Muster has lost locks, such as that of {user}")));
         }
         require(

@@ -107,6 +107,9 @@ impl State {
         let unregistered = (self.has(Feature::Conditions) && self.is_unregistered())
             .then(|| plain_event(FleetEventKind::ServerUnregistered, Severity::Critical));
 
+        if self.has(Feature::PlannedRestarts) {
+            self.fleet.monitoring.close_removed_regions();
+        }
         let monitoring = &mut self.fleet.monitoring;
         monitoring.update_disruption_incidents(&self.fleet.counts);
         monitoring.update_member_incidents();
@@ -197,12 +200,26 @@ impl Monitoring {
         }
     }
 
+    fn close_removed_regions(&mut self) {
+        let open: Vec<_> =
+            self.incidents.open_of(IncidentKind::RegionDisconnected).cloned().collect();
+        for incident in open {
+            if self.members.iter().all(|member| member.region != incident.subject) {
+                let event = closure(&incident, "deleted", "the region has no replica any more");
+                self.resolve(IncidentKind::RegionDisconnected, &incident.subject, event);
+            }
+        }
+    }
+
     fn update_member_incidents(&mut self) {
         use FleetEventKind as Event;
         let is_open = |kind, subject: &str| self.incidents.find_open(kind, subject).is_some();
 
-        // An open incident lasts until its link is steady, so that a flapping link pages once.
         let mut regions = disconnected(&self.members);
+        regions
+            .retain(|region| self.members.iter().any(|it| it.region == *region && !it.restarting));
+
+        // An open incident lasts until its link is steady, so that a flapping link pages once.
         for region in self.members.iter().map(|member| member.region.as_str()) {
             let mut members = self.members.iter().filter(|member| member.region == region);
             if is_open(IncidentKind::RegionDisconnected, region)
@@ -217,7 +234,7 @@ impl Monitoring {
                 return it.unreachable || it.unsteady;
             }
             // The incident of a disconnected region covers its replicas.
-            it.unreachable && !regions.contains(it.region.as_str())
+            it.unreachable && !it.restarting && !regions.contains(it.region.as_str())
         });
         let replicas =
             replicas.map(|it| member_event(Event::MemberUnreachable, Severity::Warning, it));

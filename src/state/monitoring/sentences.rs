@@ -10,6 +10,9 @@ use crate::time::LogTime;
 /// The problem of a cluster that sends a secret which is no longer valid.
 pub const LOCKED_OUT: &str = "its secret was replaced and is rejected: register it again";
 
+/// The reason of a quorum alert whose sender cannot tell whether the other voters are down.
+pub const CUT_OFF: &str = "cut off";
+
 /// Replaces the state of a cluster that was not heard for a long time, most of which is excused.
 pub const UNOBSERVED: &str = "UNOBSERVED";
 
@@ -177,6 +180,9 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ReplicaProblem if subject.is_empty() => reason.clone(),
         Kind::ReplicaProblem => format!("replica {subject}{because}"),
         Kind::ConnectorFailing => format!("nobody can sign in through the connector {subject}"),
+        Kind::QuorumLost if event.reason == CUT_OFF => format!(
+            "replica {current} gets no response from the other voters, which may still be serving"
+        ),
         Kind::QuorumLost => format!(
             "replica {current} finds no majority of the voters, so logins, heartbeats and alerts \
              have stopped"

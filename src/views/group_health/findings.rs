@@ -3,6 +3,7 @@
 //! The kind of a replica's own problem is its label. The other kinds are named here.
 
 use muster_proto::v1::{GroupHealth, HealthEffect, HealthFinding, HealthLevel};
+use muster_replica::health::{ProblemKind, Scope};
 
 pub const NO_QUORUM: &str = "no_quorum";
 /// A replica does not respond, or does not keep up with the leader.
@@ -19,43 +20,35 @@ pub const SHARED_ZONE: &str = "shared_zone";
 /// Outdated data directories have cost the quorum, and a running replica has newer data.
 pub const NEWEST_DATA: &str = "newest_data";
 
-const REPLICA_STATUS: &str = "muster replica status";
+/// A problem that only a newer release knows counts as one of its replica.
+pub(super) fn scope(label: &str) -> Scope {
+    ProblemKind::with_label(label).map_or(Scope::Replica, ProblemKind::scope)
+}
 
-/// Failures of other systems. The replicas are healthy then, and scripts that wait for them go on.
-pub(super) const OUTSIDE: [(&str, &str); 9] = [
-    ("connector_failing", "muster idp list-connector"),
-    ("removals_held", "muster directory list"),
-    ("directory_failing", "muster directory list"),
-    ("scim_refused", "muster directory list"),
-    ("account_state_unreadable", "muster directory list"),
-    ("accounts_displaced", "muster directory list"),
-    ("public_address_failing", "muster doctor"),
-    ("public_certificate_invalid", "muster doctor"),
-    (PUBLIC_CERTIFICATE_EXPIRY, "muster doctor"),
-];
+fn command(kind: &str) -> &'static str {
+    match kind {
+        LICENSE_EXPIRY => "muster license activate --no-register",
+        CERTIFICATE_EXPIRY => "muster tls renew installation",
+        PUBLIC_CERTIFICATE_EXPIRY => "muster doctor",
+        QUARANTINE => "muster restore status",
+        label => ProblemKind::with_label(label)
+            .map_or("muster replica status", |it| it.wording().command),
+    }
+}
 
-/// The other kinds for which `muster replica status` would not help.
-const COMMANDS: [(&str, &str); 12] = [
-    (LICENSE_EXPIRY, "muster license activate --no-register"),
-    (CERTIFICATE_EXPIRY, "muster tls renew installation"),
-    (QUARANTINE, "muster restore status"),
-    ("unregistered", "muster license activate"),
-    ("connector_check_unreliable", "muster idp list-connector"),
-    ("directory_unreachable", "muster directory list"),
-    ("receiver_unreachable", "muster notification list"),
-    ("deliveries_failing", "muster notification list"),
-    ("backups_failing", "muster backup list"),
-    ("backups_missing", "muster backup list"),
-    ("backups_unwritable", "muster backup list"),
-    ("previous_key_used", "muster data-key reencrypt"),
-];
+/// Whether the responding replicas cannot tell if the others still serve.
+pub fn is_cut_off(health: &GroupHealth) -> bool {
+    health.leader.is_none()
+        && health.findings.iter().any(|it| it.kind == ProblemKind::CutOff.label())
+}
 
 pub fn is_single_point_of_failure(finding: &HealthFinding) -> bool {
     finding.kind == SHARED_NODE || finding.kind == SHARED_ZONE
 }
 
 pub(super) fn problem(kind: &str, text: String) -> HealthFinding {
-    let is_outside = OUTSIDE.iter().any(|(outside, _)| *outside == kind);
+    let is_outside = kind == PUBLIC_CERTIFICATE_EXPIRY
+        || matches!(scope(kind), Scope::External | Scope::ExternalFromReplica);
     finding(kind, text, if is_outside { HealthEffect::Outside } else { HealthEffect::Degrades })
 }
 
@@ -64,8 +57,7 @@ pub(super) fn notice(kind: &str, text: String) -> HealthFinding {
 }
 
 fn finding(kind: &str, text: String, effect: HealthEffect) -> HealthFinding {
-    let known = OUTSIDE.iter().chain(&COMMANDS).find(|(known, _)| *known == kind);
-    let command = known.map_or(REPLICA_STATUS, |(_, command)| command).to_owned();
+    let command = command(kind).to_owned();
     HealthFinding { kind: kind.to_owned(), text, command, effect: effect.into() }
 }
 

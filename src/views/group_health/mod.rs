@@ -9,6 +9,7 @@ use muster_proto::v1::{
     Expiry, GroupHealth, GroupStatus, HealthEffect, HealthFinding, HealthLevel, ReplicaStatus,
     Report, Role,
 };
+use muster_replica::health::{ProblemKind, Scope};
 use muster_text::format_duration;
 
 use self::findings::{notice, problem};
@@ -20,35 +21,9 @@ const LAG_MAX: u64 = 10_000;
 /// A notice is given this many seconds before something expires.
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 
-/// Problems that concern the whole group, and are listed without the name of a replica.
-const OF_GROUP: [&str; 13] = [
-    "removals_held",
-    "directory_failing",
-    "scim_refused",
-    "account_state_unreadable",
-    "accounts_displaced",
-    "unregistered",
-    "backups_failing",
-    "time_behind",
-    "states_disagree",
-    "copy_running",
-    "old_data",
-    "auth_pending",
-    "auth_off",
-];
-/// Problems that are described here from the statuses of all replicas, which tell more.
-const DESCRIBED_HERE: [&str; 6] = [
-    "draining",
-    "no_leader",
-    "lagging",
-    "secrets_closed",
-    "certificate_expired",
-    "peer_certificate_expired",
-];
-
 /// The values of [`Expiry::what`] for the two things that all replicas report.
 const LICENSE: &str = "the license";
-const PUBLIC_CERTIFICATE: &str = "the certificate of the public address";
+const PUBLIC_CERTIFICATE: &str = muster_replica::Expiry::PUBLIC_CERTIFICATE;
 
 /// The value of `group.health`. It depends only on the other fields, so a client can also evaluate
 /// the response of an older release.
@@ -153,7 +128,9 @@ fn newest_data(group: &GroupStatus) -> Option<HealthFinding> {
 
 /// A copy with an empty data directory may ask only one replica to join.
 fn copy_seen_by_follower(group: &GroupStatus, leader: &ReplicaStatus) -> Option<HealthFinding> {
-    let copy_at = |status| labelled_problems(status).find(|(label, _)| *label == "copy_running");
+    let copy_at = |status| {
+        labelled_problems(status).find(|(label, _)| *label == ProblemKind::CopyRunning.label())
+    };
     if copy_at(leader).is_some() {
         return None;
     }
@@ -169,7 +146,11 @@ fn count(items: impl Iterator) -> u32 {
 /// Whether a replica responds to clients, and can also acknowledge entries.
 fn is_available(report: &Report) -> bool {
     let is_cut_off = |label: &String| {
-        matches!(label.as_str(), "superseded" | "unheard" | "log_stuck" | "state_differs")
+        use ProblemKind::{LogStuck, StateDiffers, Superseded, Unheard};
+        matches!(
+            ProblemKind::with_label(label),
+            Some(Superseded | Unheard | LogStuck | StateDiffers)
+        )
     };
     report.status.as_ref().is_some_and(|status| !status.problem_labels.iter().any(is_cut_off))
 }
@@ -201,7 +182,8 @@ fn labelled_problems(status: &ReplicaStatus) -> impl Iterator<Item = Labelled<'_
 }
 
 fn own_problems(status: &ReplicaStatus) -> Vec<Labelled<'_>> {
-    let is_own = |label: &str| !DESCRIBED_HERE.contains(&label) && !OF_GROUP.contains(&label);
+    let is_own =
+        |label: &str| matches!(findings::scope(label), Scope::Replica | Scope::ExternalFromReplica);
     labelled_problems(status).filter(|(label, _)| is_own(label)).collect()
 }
 
@@ -235,7 +217,7 @@ fn with_replica_names(
 
 fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = HealthFinding> {
     labelled_problems(leader)
-        .filter(|(label, _)| OF_GROUP.contains(label))
+        .filter(|(label, _)| matches!(findings::scope(label), Scope::Group | Scope::External))
         .map(|(label, text)| problem(label, text.to_owned()))
 }
 
@@ -293,7 +275,6 @@ fn license_key_problems(group: &GroupStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use muster_proto::v1::Disk;
-    use muster_replica::health::ProblemKind;
 
     use super::*;
 
@@ -399,9 +380,6 @@ mod tests {
                 (HealthLevel::Degraded, vec![expected.to_owned()])
             );
         }
-        for label in OF_GROUP.iter().chain(&DESCRIBED_HERE) {
-            assert!(ProblemKind::ALL.iter().any(|kind| kind.label() == *label), "{label}");
-        }
     }
 
     #[test]
@@ -414,12 +392,6 @@ mod tests {
             let health = evaluate(&group(vec![report_with("a", kind)]));
             assert_eq!((health.level(), health.problems.len()), (HealthLevel::Healthy, 1));
             assert!(findings::has_outside_failure(&health), "{kind:?}");
-        }
-
-        assert_eq!(PUBLIC_CERTIFICATE, muster_replica::Expiry::PUBLIC_CERTIFICATE);
-        for (kind, _) in findings::OUTSIDE {
-            let is_own = kind == findings::PUBLIC_CERTIFICATE_EXPIRY;
-            assert!(is_own || ProblemKind::with_label(kind).is_some(), "{kind}");
         }
     }
 

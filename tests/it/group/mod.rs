@@ -8,6 +8,7 @@ mod failover;
 mod health;
 mod membership;
 mod outages;
+mod pages;
 mod regions;
 mod restart_settings;
 mod sick_replica;

@@ -155,9 +155,10 @@ impl Visit {
 
         let trust = match roots.verify(&self.chain, host) {
             Ok(()) => Trust::Trusted,
-            Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                Trust::UnknownIssuer
-            }
+            // A new CA often has the name of the previous one, whose key then does not match.
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            )) => Trust::UnknownIssuer,
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             )) => Trust::Expired,

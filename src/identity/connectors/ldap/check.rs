@@ -108,7 +108,7 @@ async fn run_checks(
             if check_searches(&mut connection, settings, report).await.is_none() {
                 let access =
                     check_access(&mut connection, settings, &mut CheckReport::default()).await;
-                report.has_only_sample_failed = access.is_some();
+                report.may_logins_work = access.is_some();
             }
         }
         Subject::Access => check_access(&mut connection, settings, report).await?,
