@@ -4,9 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use muster_base::net::failover::{DISCOVER, Discovery};
 use muster_identity::token_exchange::{ExchangeClient, ExchangeError};
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response};
 
 use crate::client::connect::{Invocation, Server};
+use crate::client::remote::request_failure;
 use crate::client::remote::{Connection, read_token};
 use crate::environment::Environment;
 use crate::output::{self, Failure};
@@ -60,9 +65,8 @@ impl JobOptions {
         cluster: &str,
         environment: &Environment,
     ) -> Result<String, Failure> {
-        let login_url = start_login(server).await?.login_url;
-        let client =
-            ExchangeClient::new(&login_url, &server.roots).map_err(|error| failure(&error))?;
+        let issuer = issuer(server).await?;
+        let client = ExchangeClient::new(issuer, &server.roots).map_err(|error| failure(&error))?;
         let own_token = self.own_token(&client, environment).await?;
 
         let connector = self.job.as_deref().unwrap_or_default();
@@ -89,6 +93,26 @@ impl JobOptions {
         let audience = self.job_audience.as_deref().unwrap_or(&client.issuer);
         client.github_token(url, bearer, audience).await.map_err(|error| failure(&error))
     }
+}
+
+async fn issuer(server: &Server) -> Result<String, Failure> {
+    let mut request = Request::new(InspectClusterRequest::default());
+    request.metadata_mut().insert(DISCOVER, MetadataValue::from_static("true"));
+    let discovery = server.call(async {
+        let response = server.admin().inspect_cluster(request).await?;
+        Ok(Response::new(Discovery::read(response.metadata())))
+    });
+    let discovery = discovery
+        .await
+        .map_err(|status| request_failure(server, "cannot get the issuer of", &status))?;
+    if let Some(issuer) = discovery.and_then(|it| it.issuer) {
+        return Ok(issuer);
+    }
+
+    // Release 0.6.0 tells its issuer only in the URL of a login.
+    let login_url = start_login(server).await?.login_url;
+    let issuer = login_url.split('?').next().and_then(|url| url.strip_suffix("/auth"));
+    issuer.map(str::to_owned).ok_or_else(|| failure(&ExchangeError::OtherProvider))
 }
 
 fn failure(error: &ExchangeError) -> Failure {

@@ -314,6 +314,11 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          of their clusters.",
     ),
     switch(
+        "notify-root-token",
+        "Notification about the root token. Its use or replacement opens one warning, which ends after \
+         15 minutes without further use.",
+    ),
+    switch(
         "allow-mock-connectors",
         "Whether to allow mock connectors, which do not authenticate users. Only for tests.",
     ),

@@ -56,6 +56,7 @@ pub struct Config {
     pub auto_join_token: Option<Secret>,
     pub promote_after: Duration,
     pub defer_finalization: bool,
+    pub notify_root_token: bool,
     pub replace_after: Duration,
     pub bootstrap_token: Option<Secret>,
     pub data_key: Option<DataKey>,

@@ -37,6 +37,35 @@ pub enum ExchangeError {
     Refused(String),
 }
 
+impl ExchangeError {
+    fn may_pass(&self) -> bool {
+        match self {
+            Self::Http(error) | Self::Github(error) => !matches!(
+                error,
+                HttpError::UntrustedCertificate(_)
+                    | HttpError::InvalidUrl
+                    | HttpError::Status(401 | 403)
+            ),
+            Self::Unavailable(_) => true,
+            Self::OtherProvider | Self::Tls(_) | Self::Refused(_) => false,
+        }
+    }
+}
+
+async fn with_retries(
+    request: impl AsyncFn() -> Result<String, ExchangeError>,
+) -> Result<String, ExchangeError> {
+    let give_up_at = Instant::now() + RETRY_TIME;
+    loop {
+        match request().await {
+            Err(error) if error.may_pass() && Instant::now() < give_up_at => {
+                sleep(RETRY_PAUSE).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
 /// The fields of all responses.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -46,6 +75,8 @@ struct Answer {
     access_token: String,
     /// GitHub's token.
     value: String,
+    #[serde(skip)]
+    status: u16,
 }
 
 pub struct ExchangeClient {
@@ -55,17 +86,16 @@ pub struct ExchangeClient {
 }
 
 impl ExchangeClient {
-    /// `login_url` is from `GetOIDCLogin`. The CAs in `trusted` count in addition to the system's CAs.
+    /// The CAs in `trusted` count in addition to the system's CAs.
     pub fn new(
-        login_url: &str,
+        issuer: String,
         trusted: &TrustedCertificates,
     ) -> Result<ExchangeClient, ExchangeError> {
-        let issuer = login_url.split('?').next().and_then(|url| url.strip_suffix("/auth"));
         let roots = TrustedRoots::load(trusted.pem().as_bytes()).map_err(ExchangeError::Tls)?;
         Ok(ExchangeClient {
             http: HttpClient::new(&ClientTlsOptions::with_roots(&roots))
                 .map_err(ExchangeError::Tls)?,
-            issuer: issuer.ok_or(ExchangeError::OtherProvider)?.to_owned(),
+            issuer,
         })
     }
 
@@ -76,15 +106,20 @@ impl ExchangeClient {
         bearer: &str,
         audience: &str,
     ) -> Result<String, ExchangeError> {
-        let request = async {
+        let request = async || {
             let mut url = Url::parse(url).map_err(|_| HttpError::InvalidUrl)?;
             url.query_pairs_mut().append_pair("audience", audience);
             let authorization = HeaderValue::try_from(format!("Bearer {bearer}"));
             let authorization = authorization.map_err(|_| HttpError::InvalidUrl)?;
-            self.send(Method::GET, url, HeaderMap::from_iter([(AUTHORIZATION, authorization)]), "")
-                .await
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);
+            let answer = self.send(Method::GET, url, headers, "").await?;
+            // A proxy's error can be JSON, too.
+            if answer.value.is_empty() { Err(HttpError::Status(answer.status)) } else { Ok(answer) }
         };
-        request.await.map(|answer| answer.value).map_err(ExchangeError::Github)
+        with_retries(async || {
+            request().await.map(|answer| answer.value).map_err(ExchangeError::Github)
+        })
+        .await
     }
 
     /// An ID token for the cluster with this ID, or for Muster if `cluster` is empty.
@@ -107,22 +142,17 @@ impl ExchangeClient {
         ];
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
 
-        let give_up_at = Instant::now() + RETRY_TIME;
-        loop {
-            let error = match self.send(Method::POST, url.clone(), headers.clone(), &body).await {
-                Ok(answer) if answer.error.is_empty() => return Ok(answer.access_token),
-                Ok(answer) if answer.error == "temporarily_unavailable" => {
-                    ExchangeError::Unavailable(answer.error_description)
+        with_retries(async || {
+            let answer = self.send(Method::POST, url.clone(), headers.clone(), &body).await?;
+            match answer.error.as_str() {
+                "" => Ok(answer.access_token),
+                "temporarily_unavailable" => {
+                    Err(ExchangeError::Unavailable(answer.error_description))
                 }
-                Ok(answer) => return Err(ExchangeError::Refused(answer.error_description)),
-                Err(error @ HttpError::UntrustedCertificate(_)) => return Err(error.into()),
-                Err(error) => error.into(),
-            };
-            if Instant::now() >= give_up_at {
-                return Err(error);
+                _ => Err(ExchangeError::Refused(answer.error_description)),
             }
-            sleep(RETRY_PAUSE).await;
-        }
+        })
+        .await
     }
 
     async fn send(
@@ -136,7 +166,9 @@ impl ExchangeClient {
         let status = response.status();
         let body = read_body(&mut response, RESPONSE_BYTES_MAX).await?;
         match serde_json::from_slice::<Answer>(&body) {
-            Ok(answer) if status.is_success() == answer.error.is_empty() => Ok(answer),
+            Ok(answer) if status.is_success() == answer.error.is_empty() => {
+                Ok(Answer { status: status.as_u16(), ..answer })
+            }
             Ok(_) | Err(_) => Err(HttpError::Status(status.as_u16())),
         }
     }

@@ -26,6 +26,8 @@ pub enum ValidationError {
     /// A required field is empty. These are Pachyderm's texts.
     #[error("{0}")]
     MissingField(&'static str),
+    #[error("{0}")]
+    IgnoredRestrictions(String),
     #[error(transparent)]
     Connector(#[from] ConnectorConfigError),
     #[error(transparent)]
@@ -71,10 +73,19 @@ pub struct CheckedConnector {
 }
 
 impl CheckedConnector {
+    /// For a configuration that is not stored yet.
+    pub fn require_effective_restrictions(&self) -> Result<(), ValidationError> {
+        match self.connector.ignored_restrictions() {
+            [] => Ok(()),
+            ignored => Err(ValidationError::IgnoredRestrictions(ignored.join("; "))),
+        }
+    }
+
     /// Warnings for the administrator about a valid configuration. `issuer` is this server's own,
     /// or empty. `has_others` is whether there are other connectors.
     pub fn warnings(&self, issuer: &str, has_others: bool) -> Vec<String> {
         let mut warnings = self.connector.warnings().to_vec();
+        warnings.extend_from_slice(self.connector.ignored_restrictions());
         if let Some(redirect) = self.connector.required_redirect_uri()
             && let Some(callback) = callback_url(issuer)
             && redirect != callback

@@ -54,7 +54,7 @@ impl ClockReset {
                 .protection
                 .clone()
                 .map(|old| Protection { renewed_us: old.renewed_us.min(self.now), ..old }),
-            downtimes: old.downtimes.iter().filter(is_past).copied().collect(),
+            downtimes: old.downtimes.iter().filter(is_past).cloned().collect(),
             downtimes_known_since_us: old.downtimes_known_since_us.min(self.now),
             ..ClusterHealth::default()
         };

@@ -36,6 +36,10 @@ pub(super) trait ReplicatedCommand {
     /// before the execution.
     fn audited_resource(&self, state: &State) -> Option<String>;
 
+    fn is_login_of_job(&self) -> bool {
+        false
+    }
+
     /// What the command changes, if the resource alone does not say it; no secrets. `state` is the
     /// state before the execution.
     fn audited_change(&self, _state: &State) -> Option<String> {
@@ -116,6 +120,7 @@ fn policy<C: ReplicatedCommand>(
     };
     match (has_effect, C::NEEDS_ROLE) {
         (false, _) => RecordPolicy::Aggregated,
+        (true, false) if command.is_login_of_job() => RecordPolicy::LimitedForJobs,
         (true, false) => RecordPolicy::Limited,
         (true, true) => RecordPolicy::Always,
     }

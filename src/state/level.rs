@@ -115,6 +115,8 @@ pub enum Feature {
     ExactIdentities,
     /// A clean shutdown opens no incident, and a removed region is not called reconnected.
     PlannedRestarts,
+    /// The audit log has the runs of jobs, and accounts have the reason of a refused login.
+    LoginDetails,
 }
 
 impl Feature {
@@ -162,7 +164,7 @@ impl Feature {
             | Self::DirectoryCoverage
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
-            Self::Probes | Self::ExactIdentities | Self::PlannedRestarts => 7,
+            Self::Probes | Self::ExactIdentities | Self::PlannedRestarts | Self::LoginDetails => 7,
         }
     }
 }

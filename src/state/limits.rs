@@ -246,6 +246,10 @@ pub const AUDIT_AUTHENTICATED_KINDS_MAX: usize = 256;
 /// that need no role: logging in and revoking own tokens. The same for reads of one secret.
 pub const AUDIT_UNPRIVILEGED_MAX: usize = 8;
 
+/// The same for the logins of one job, each of which names its run. A larger job array must not displace
+/// the rest of the audit log.
+pub const AUDIT_JOB_RUNS_MAX: usize = 100;
+
 /// Newest audit records that are searched for the repetitions that [`AUDIT_UNPRIVILEGED_MAX`]
 /// limits.
 pub const AUDIT_SEARCHED_MAX: usize = 512;

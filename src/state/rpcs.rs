@@ -62,6 +62,9 @@ pub enum RateClass {
 }
 
 pub const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClusters);
+
+/// Clients sign in with a token by calling this.
+pub const WHO_AM_I: &str = "/auth_v2.API/WhoAmI";
 /// For reading who has access: roles in clusters, users and directories.
 const ACCESS_READ: AccessRule = RefreshAccess::ACCESS;
 /// For reading the state of replicas.

@@ -27,6 +27,12 @@ fn sign_in(user: &DescribeUserResponse) -> String {
     if user.lock.is_some() {
         return "refused, because of the lock".to_owned();
     }
+    if let Some(account) = user.accounts.iter().find(|account| !account.refusal.is_empty()) {
+        return format!(
+            "Muster refused the last login through {}: {}",
+            account.connector, account.refusal
+        );
+    }
     let usable = user.accounts.iter().filter(|account| !account.connector_deleted);
     let newest = usable.max_by_key(|account| account.last_login_at.map(|time| time.seconds));
     let Some(account) = newest else {
@@ -70,6 +76,9 @@ pub fn fields(user: &DescribeUserResponse, format: TimeFormat<'_>) -> Vec<(&'sta
         ("refresh tokens", user.refresh_tokens.to_string()),
         ("tokens at Muster", user.tokens.to_string()),
     ];
+    if !user.job_rule.is_empty() {
+        fields.push(("rule of the job", user.job_rule.join(", ")));
+    }
     for account in &user.accounts {
         if let Some(removal) = &account.last_removal {
             let time = removal.time.map(format).unwrap_or_default();

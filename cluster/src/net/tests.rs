@@ -633,7 +633,7 @@ async fn peers_are_reached_at_the_address_that_they_report() {
     until("received", || b.events.payloads(Lane::Control) == [Bytes::from_static(b"there")]).await;
     let response = a.peers.request_status(&members[1], DEADLINE).await;
     assert_eq!(
-        response,
+        response.map_err(|error| error.to_string()),
         Err("it is running, but does not report its status".to_owned()),
         "requested from {address}"
     );

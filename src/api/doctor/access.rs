@@ -3,10 +3,13 @@
 use muster_actors::directory::gaps::{problem_of, wording};
 use muster_base::release::Release;
 use muster_config::Config;
+use muster_identity::connectors::job::JobConnector;
 use muster_log::OidcConfig;
 use muster_proto::v1::DoctorFinding;
+use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::identity::accounts::AccountRef;
 use muster_views::shell::quote;
 
 use super::{Facts, advice, clusters};
@@ -148,17 +151,58 @@ pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     state.locks_by_address_only().into_iter().map(finding).collect()
 }
 
+pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    for record in state.identity().connectors().iter() {
+        let Some(connector) = server.open_connector(record) else { continue };
+        let forks = connector.for_jobs().and_then(JobConnector::fork_warning);
+        for text in connector.ignored_restrictions().iter().map(String::as_str).chain(forks) {
+            findings.push(advice(
+                &format!("Connector {}: {text}.", record.id),
+                "Correct its configuration, and check in the audit log who has signed in through it.",
+                &format!("muster idp get-connector {}", quote(&record.id)),
+            ));
+        }
+    }
+    findings
+}
+
+/// A group counts unless Muster knows members of it, and all of them are locked.
+fn is_locked_out(state: &State, principal: &str) -> bool {
+    let locks = state.management().locks();
+    let Some(group) = principal.strip_prefix(GROUP_PREFIX) else {
+        return locks.is_locked(principal);
+    };
+
+    let accounts = state
+        .identity()
+        .sign_ins()
+        .accounts
+        .iter()
+        .filter(|it| it.groups.iter().any(|it| it == group));
+    let mut are_locked: Vec<bool> =
+        accounts.map(|it| locks.is_account_locked(AccountRef::of_row(it))).collect();
+    are_locked.extend(state.auth().groups().members(principal).map(|it| locks.is_locked(it)));
+    !are_locked.is_empty() && !are_locked.contains(&false)
+}
+
 pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
-    let mut bindings = state.auth().bindings().get(&Resource::Cluster).into_iter().flatten();
-    let has_administrator = bindings.any(|(name, roles)| {
-        let is_person = name.starts_with(GROUP_PREFIX) || name.starts_with(USER_PREFIX);
-        is_person && roles.iter().any(|role| role.name == "clusterAdmin")
-    });
-    if has_administrator {
+    let bindings = state.auth().bindings().get(&Resource::Cluster).into_iter().flatten();
+    let administrators: Vec<_> = bindings
+        .filter(|(name, roles)| {
+            let is_person = name.starts_with(GROUP_PREFIX) || name.starts_with(USER_PREFIX);
+            is_person && roles.iter().any(|role| role.name == "clusterAdmin")
+        })
+        .collect();
+    if administrators.iter().any(|(name, _)| !is_locked_out(state, name)) {
         return Vec::new();
     }
 
-    let text = "No user or group is an administrator, so people share the root token.";
+    let text = if administrators.is_empty() {
+        "No user or group is an administrator, so people share the root token."
+    } else {
+        "All known administrators are locked, so only the root token remains."
+    };
     if config.environment.cluster_roles.is_some() {
         return vec![advice(
             text,

@@ -49,6 +49,7 @@ const CHECKS: &[Check] = &[
     Check { name: "auth", added_in: None, goal: "Auth is active", find: access::auth },
     Check { name: "tls", added_in: None, goal: "Connections are encrypted", find: access::tls },
     Check { name: "login", added_in: None, goal: "A login for users is set up", find: access::login },
+    Check { name: "restrictions", added_in: Some(Release::V0_7), goal: "No connector has a restriction without effect", find: access::restrictions },
     Check { name: "administrators", added_in: None, goal: "Somebody besides root is an administrator", find: access::administrators },
     Check { name: "agents", added_in: None, goal: "Every enrolled cluster has an agent", find: access::agents },
     Check { name: "enrollments", added_in: Some(Release::V0_6), goal: "No agent is known to lack a token for enrolling again", find: access::enrollments },

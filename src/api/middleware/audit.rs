@@ -13,7 +13,8 @@ use muster_pachyderm::auth_v2::ResourceType;
 use muster_replica::CallOrigin;
 use muster_replica::status::rejection;
 use muster_state::audit::rejection_name;
-use muster_state::rpcs::{AuditPolicy, Rpc};
+use muster_state::auth::principal::ROOT;
+use muster_state::rpcs::{AuditPolicy, Rpc, WHO_AM_I};
 use muster_state::{limits, secret};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
@@ -22,6 +23,8 @@ use tonic::{Code, Status};
 
 use super::rate_limit::ClientAddress;
 use crate::caller::REQUEST_ID;
+
+const ROTATE_ROOT_TOKEN: &str = "/auth_v2.API/RotateRootToken";
 
 /// A request that has no response yet.
 pub(crate) struct AuditedRequest {
@@ -56,6 +59,7 @@ impl AuditedRequest {
     /// The audit record of the request, if it needs one and no log entry has it.
     pub(crate) fn finish(&mut self, response: &Response<Body>) -> Option<ServedCall> {
         self.is_finished = true;
+        let is_root_sign_in = is_served(response) && self.note_root_token();
         if self.origin.is_logged() {
             return None;
         }
@@ -68,7 +72,37 @@ impl AuditedRequest {
                 String::new(),
             ));
         }
+        if noteworthy.is_none() && is_root_sign_in {
+            // A read does not wait for this record.
+            let resource = "sign-in with the root token".to_owned();
+            self.server.auditor.enqueue(&call_record(
+                &self.origin,
+                self.token.as_ref(),
+                String::new(),
+                resource,
+            ));
+        }
         noteworthy
+    }
+
+    /// Reports a use of the root token if the operator wants that. Returns whether it counts as a sign-in.
+    fn note_root_token(&self) -> bool {
+        let Some(token) = &self.token else { return false };
+        let notifies = self.server.config.notify_root_token;
+        let is_sign_in = self.rpc.path == WHO_AM_I;
+        if !notifies && !is_sign_in {
+            return false;
+        }
+
+        let digest = secret::token_digest(token.as_bytes());
+        let is_root = self.server.reader.with_local(|state| {
+            state.auth().tokens().get(&digest).is_some_and(|it| &*it.subject == ROOT)
+        });
+        if !is_root && self.rpc.path != ROTATE_ROOT_TOKEN {
+            return false;
+        }
+        let is_first_use = notifies && self.server.replica.report_root_token(self.server.delays());
+        is_sign_in || is_first_use
     }
 
     /// Whether this is the first use of the root token. It must be recorded even for a read: after

@@ -50,7 +50,8 @@ pub(crate) fn check(
     if class == RateClass::LoginStart {
         limits.take(Limit::LoginStart, address)?;
         let network = display_network(ip);
-        let unfinished = reader.with_local(|state| state.auth().logins().unfinished(&network));
+        let unfinished =
+            reader.with_local(|state| state.auth().logins().unfinished(&network, state.time()));
         limits.check_unfinished(unfinished, LOGINS_PER_ADDRESS_MAX)?;
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use muster_actors::context::ServerContext;
 use muster_base::net::failover::{DISCOVER, Discovery};
 use muster_config::CompatVersion;
+use muster_identity::oidc_client::with_accessible_host;
 use muster_pachyderm::admin_v2::api_server::Api;
 use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
 use muster_pachyderm::versionpb_v2::Version;
@@ -34,8 +35,17 @@ impl AdminService {
             has_quorum: read.is_ok(),
             is_ready: replica.unready_reason().is_none(),
             replicas: replica.api_addresses(),
+            issuer: self.server.reader.with_local(issuer_for_users),
         }
     }
+}
+
+fn issuer_for_users(state: &State) -> Option<String> {
+    let issuer = &state.identity().config()?.issuer;
+    let login = state.auth().configuration().filter(|login| login.issuer == *issuer);
+    let host = login.map_or("", |login| &login.user_accessible_issuer_host);
+    let url = with_accessible_host(issuer.parse().ok()?, host).ok()?;
+    Some(url.as_str().trim_end_matches('/').to_owned())
 }
 
 impl Api for AdminService {

@@ -136,6 +136,12 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<Problem>> {
             )]);
         }
 
+        if fields.get("until").and_then(Value::as_str).is_some_and(|it| it.trim().is_empty()) {
+            crate::output::write_stderr_line(
+                "warning: a policy has an empty until, so its roles never end: give it a time, or remove the line",
+            );
+        }
+
         // `null` leaves a field out, but only one that exists.
         let is_unknown = |field: &String| {
             K::deserialize(json!({ field: null }))

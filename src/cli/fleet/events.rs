@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use tonic::{Status, Streaming};
 
 use super::event::{self, event_json};
+use super::fleet_failure;
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
-use super::{csv, fleet_failure};
 use crate::arguments::past_time::PastTime;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
@@ -126,7 +126,8 @@ impl EventFormatter {
             Self::Yaml => yaml_documents(events.map(event_json))?,
             Self::Name => output::lines(events.map(|event| &event.id)),
             Self::Csv { needs_header } => {
-                let header = std::mem::take(needs_header).then(|| csv::line(event::CSV_COLUMNS));
+                let header = std::mem::take(needs_header)
+                    .then(|| muster_text::csv::line(event::CSV_COLUMNS));
                 header.into_iter().chain(events.map(event::csv_line)).collect()
             }
         })

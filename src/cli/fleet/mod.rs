@@ -4,7 +4,6 @@ pub(crate) mod access;
 mod ca;
 mod change;
 pub(crate) mod cluster;
-mod csv;
 mod delete;
 mod describe;
 pub(crate) mod effects;

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, WatchRequest, WatchResponse};
+use muster_text::csv;
 use muster_views::fleet::{CSV_COLUMNS, csv_rows, csv_table};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -13,7 +14,6 @@ use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use super::cluster::cluster_json;
-use super::csv;
 use super::follow::{Subscription, follow};
 use super::format::{COLUMNS, FleetFormat, WIDE_COLUMNS, row, wide_row, yaml_documents};
 use super::list::{List, Order, fetch_page};

@@ -29,6 +29,7 @@ pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value
     let key = DataKey::from_text(&hex::encode(entropy::bytes::<32>()));
     let checked = validation::check_connector(connector.clone(), &options, key.as_ref());
     let checked = checked.map_err(|error| invalid(error.to_string()))?;
+    checked.require_effective_restrictions().map_err(|error| invalid(error.to_string()))?;
     for warning in checked.warnings(&format!("{}/dex", site.url.origin), false) {
         output::write_stderr_line(&format!("warning: {name}: {warning}"));
     }

@@ -42,6 +42,7 @@ pub(super) fn account_json(account: &UserAccount) -> Value {
         "lock": account.lock,
         "last_removal": account.last_removal.as_ref().map(removal_json),
         "pending_removal": account.pending_removal.as_ref().map(removal_json),
+        "refusal": account.refusal,
         "reported": account.is_reported,
         "directory_checked_at": time_json(account.directory_checked_at.as_ref()),
     })
@@ -59,6 +60,7 @@ pub(super) fn description_json(user: &DescribeUserResponse) -> Value {
         "access": user.access.iter().map(access_json).collect::<Vec<_>>(),
         "lock": user.lock.as_ref().map(lock_json),
         "roles_at_muster": user.roles,
+        "job_rule": user.job_rule,
         "sessions": user.sessions,
         "refresh_tokens": user.refresh_tokens,
         "tokens": user.tokens,

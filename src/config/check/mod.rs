@@ -178,6 +178,7 @@ impl Check<'_> {
             shared_tls,
             allow_mock_connectors: self.switch("allow-mock-connectors"),
             defer_finalization: self.switch("defer-finalization"),
+            notify_root_token: self.switch("notify-root-token"),
             drill: self.switch("drill"),
             pod_uid: self.text("pod-uid"),
             node: self.text("node"),

@@ -19,7 +19,21 @@ pub(super) struct ConfigObject<'a> {
     /// The keys that have no value.
     nulls: Vec<&'a str>,
     /// Shared with all nested objects.
-    warnings: Rc<RefCell<Vec<String>>>,
+    remarks: Rc<RefCell<Remarks>>,
+}
+
+#[derive(Default)]
+struct Remarks {
+    warnings: Vec<String>,
+    unknown_keys: Vec<UnknownKey>,
+}
+
+#[derive(Clone)]
+pub(super) struct UnknownKey {
+    /// Of the object that has it: empty, or with a dot at the end.
+    pub(super) path: String,
+    pub(super) name: String,
+    pub(super) value: Value,
 }
 
 /// Warnings about one configuration, more are dropped.
@@ -53,12 +67,12 @@ impl<'a> ConfigObject<'a> {
     fn from_map(
         path: String,
         object: Option<&'a Map<String, Value>>,
-        warnings: Rc<RefCell<Vec<String>>>,
+        remarks: Rc<RefCell<Remarks>>,
     ) -> ConfigObject<'a> {
         let members = object.into_iter().flatten().map(|(key, value)| (key.as_str(), value));
         let (nulls, remaining): (Vec<_>, _) = members.partition(|(_, value)| value.is_null());
         let nulls = nulls.into_iter().map(|(key, _)| key).collect();
-        ConfigObject { path, remaining, nulls, warnings }
+        ConfigObject { path, remaining, nulls, remarks }
     }
 
     /// Whether the key is present without a value, as after a template has lacked its variable.
@@ -67,14 +81,18 @@ impl<'a> ConfigObject<'a> {
     }
 
     pub(super) fn warn(&self, warning: impl Into<String>) {
-        let mut warnings = self.warnings.borrow_mut();
+        let warnings = &mut self.remarks.borrow_mut().warnings;
         if warnings.len() < WARNINGS_MAX {
             warnings.push(warning.into());
         }
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.warnings.borrow().clone()
+        self.remarks.borrow().warnings.clone()
+    }
+
+    pub(super) fn unknown_keys(&self) -> Vec<UnknownKey> {
+        self.remarks.borrow().unknown_keys.clone()
     }
 
     /// Removes the value of `key`. An exact match takes precedence over one in another case.
@@ -154,7 +172,7 @@ impl<'a> ConfigObject<'a> {
             Some(Value::Object(object)) => Some(object),
             Some(_) => return Err(self.type_error(key, "an object")),
         };
-        Ok(ConfigObject::from_map(path, object, Rc::clone(&self.warnings)))
+        Ok(ConfigObject::from_map(path, object, Rc::clone(&self.remarks)))
     }
 
     /// All members, including those without a value.
@@ -190,9 +208,9 @@ impl<'a> ConfigObject<'a> {
         key: &str,
     ) -> Result<Vec<ConfigObject<'a>>, ConnectorConfigError> {
         let path = format!("{}{key}.", self.path);
-        let warnings = Rc::clone(&self.warnings);
+        let remarks = Rc::clone(&self.remarks);
         let nested = |it: &'a Value| {
-            Some(ConfigObject::from_map(path.clone(), Some(it.as_object()?), Rc::clone(&warnings)))
+            Some(ConfigObject::from_map(path.clone(), Some(it.as_object()?), Rc::clone(&remarks)))
         };
         let objects = match self.take(key) {
             None => return Ok(Vec::new()),
@@ -237,7 +255,11 @@ impl<'a> ConfigObject<'a> {
     pub(super) fn warn_unknown_keys(&mut self) {
         let mut left = std::mem::take(&mut self.remaining);
         left.sort_by_key(|(key, _)| *key);
-        for (key, _) in left {
+        for (key, value) in left {
+            let unknown =
+                UnknownKey { path: self.path.clone(), name: key.to_owned(), value: value.clone() };
+            self.remarks.borrow_mut().unknown_keys.push(unknown);
+
             let key: String = format!("{}{key}", self.path).chars().take(KEY_CHARS_MAX).collect();
             self.warn(format!("{key:?} {UNKNOWN_KEY}"));
         }

@@ -18,7 +18,8 @@ use super::job::JobConnector;
 use super::restrictions::{GroupAffixes, Restrictions};
 use super::{
     BrowserRequest, CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest,
-    ConnectorOptions, LoginRequirements, VerifiedAssertion, constructor, limits, with_timeout,
+    ConnectorOptions, LoginRequirements, VerifiedAssertion, constructor, ignored_restrictions,
+    limits, with_timeout,
 };
 
 /// For the rest of a login after the authentication, and for the difference between the clocks.
@@ -34,6 +35,7 @@ struct Inner {
     restrictions: Restrictions,
     directory: DirectorySettings,
     warnings: Vec<String>,
+    ignored_restrictions: Vec<String>,
 }
 
 impl fmt::Debug for Connector {
@@ -69,8 +71,15 @@ impl Connector {
         }
         config.warn_unknown_keys();
         let warnings = config.warnings();
+        let ignored_restrictions = ignored_restrictions::find(kind, &config.unknown_keys());
 
-        let connector = Connector(Arc::new(Inner { method, restrictions, directory, warnings }));
+        let connector = Connector(Arc::new(Inner {
+            method,
+            restrictions,
+            directory,
+            warnings,
+            ignored_restrictions,
+        }));
         if connector.0.restrictions.needs_groups() && !connector.source().has_groups() {
             let reason = "allowedGroups would deny every user, because the connector reads no \
                           groups: enable them as the guide for its type describes, or remove it";
@@ -81,6 +90,12 @@ impl Connector {
 
     pub fn warnings(&self) -> &[String] {
         &self.0.warnings
+    }
+
+    /// The keys that were meant to restrict access but do not, each with its correction. A new
+    /// configuration must have none. A stored one still works, so that an upgrade locks nobody out.
+    pub fn ignored_restrictions(&self) -> &[String] {
+        &self.0.ignored_restrictions
     }
 
     /// Missing settings that restrict e-mail addresses and groups. Without them, the operator of

@@ -24,6 +24,9 @@ pub enum ConnectorError {
     /// The user is known, but not allowed to log in.
     #[error("sign-in denied: {0}")]
     Denied(&'static str),
+    /// The provider has authenticated this user, but not in the required way.
+    #[error("sign-in of user:{email} denied: {reason}")]
+    SecondFactorMissing { user_id: String, email: String, reason: &'static str },
     #[error("the identity provider is unavailable: {0}")]
     Unavailable(&'static str),
     /// The configuration does not match the identity provider or this server.
@@ -50,6 +53,14 @@ pub enum ConnectorError {
 }
 
 impl ConnectorError {
+    pub fn is_missing_second_factor(&self) -> bool {
+        matches!(
+            self,
+            Self::SecondFactorMissing { .. }
+                | Self::Mismatch { what: "authentication context", .. }
+        )
+    }
+
     /// Whether it is the status with which a SAML provider refuses a user, and not the request.
     pub fn is_saml_refusal(&self) -> bool {
         matches!(self, Self::Mismatch { what: "status", received, .. }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use muster_base::runtime::clock::Clock;
 use muster_text::case;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::config_object::{ConfigObject, check_required};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
@@ -36,6 +36,26 @@ const NARROWING_CLAIMS: [&str; 13] = [
     "/kubernetes.io/namespace",
     "/kubernetes.io/serviceaccount/uid",
 ];
+
+/// The claims that tell an auditor which run or pod has signed in, each with its name in the audit log.
+const RUN_CLAIMS: [(&str, &str); 11] = [
+    ("sub", "/sub"),
+    ("repository", "/repository"),
+    ("run_id", "/run_id"),
+    ("run_attempt", "/run_attempt"),
+    ("actor", "/actor"),
+    ("event_name", "/event_name"),
+    ("project_path", "/project_path"),
+    ("pipeline_id", "/pipeline_id"),
+    ("job_id", "/job_id"),
+    ("user_login", "/user_login"),
+    ("pod", "/kubernetes.io/pod/name"),
+];
+/// A long subject must not push the run out of the audit record.
+const RUN_CLAIM_CHARS_MAX: usize = 160;
+
+const ADMITS_FORKS: &str = "the rule also admits runs for pull_request_target, which a fork's pull request \
+                            can start with the ref of the main branch: restrict event_name or workflow_ref in claims";
 
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
@@ -72,6 +92,13 @@ struct RequiredClaim {
     values: Vec<String>,
 }
 
+#[derive(Debug)]
+pub struct IdentifiedJob {
+    pub identity: ConnectorIdentity,
+    /// Such as `sub=… repository=… run_id=…`.
+    pub run: String,
+}
+
 pub struct JobConnector {
     issuer: String,
     keys: IssuerKeys,
@@ -106,13 +133,17 @@ pub(super) fn create(
 
     let groups = config.strings("groups")?;
     let clock = Arc::clone(&options.clock);
-    Ok(LoginMethod::Token(Box::new(JobConnector { issuer, keys, required, groups, clock })))
+    let connector = JobConnector { issuer, keys, required, groups, clock };
+    if let Some(warning) = connector.fork_warning() {
+        config.warn(warning);
+    }
+    Ok(LoginMethod::Token(Box::new(connector)))
 }
 
 fn required_claims(claims: ConfigObject<'_>) -> Result<Vec<RequiredClaim>, ConnectorConfigError> {
     let mut required = Vec::new();
     for (name, value) in claims.into_members() {
-        let values = texts(value);
+        let mut values = texts(value);
         // A template that lacks its variable must not widen the rule.
         if values.is_empty() || values.iter().any(String::is_empty) {
             return Err(invalid_setting(format!(
@@ -123,6 +154,13 @@ fn required_claims(claims: ConfigObject<'_>) -> Result<Vec<RequiredClaim>, Conne
             return Err(invalid_setting(format!(
                 "claims.{name} has a *, but values must match exactly"
             )));
+        }
+        // YAML's other spellings of a boolean arrive as text.
+        let lower_case: Vec<String> = values.iter().map(|value| value.to_lowercase()).collect();
+        for boolean in lower_case.into_iter().filter(|it| it == "true" || it == "false") {
+            if !values.contains(&boolean) {
+                values.push(boolean);
+            }
         }
         required.push(RequiredClaim { name: name.to_owned(), values });
     }
@@ -160,22 +198,56 @@ fn texts(value: &Value) -> Vec<String> {
     }
 }
 
+fn describe_run(claims: &Value) -> String {
+    let described = RUN_CLAIMS.iter().filter_map(|(name, pointer)| {
+        let value: String =
+            texts(claims.pointer(pointer)?).concat().chars().take(RUN_CLAIM_CHARS_MAX).collect();
+        Some(format!("{name}={value}"))
+    });
+    described.collect::<Vec<_>>().join(" ")
+}
+
 impl JobConnector {
+    /// The required claims, each as `NAME=VALUE|VALUE`. They contain no secret.
+    pub fn rule(&self) -> Vec<String> {
+        self.required.iter().map(|it| format!("{}={}", it.name, it.values.join("|"))).collect()
+    }
+
+    /// Present for a rule of GitHub Actions that a stranger's pull request can satisfy.
+    pub fn fork_warning(&self) -> Option<&'static str> {
+        let values =
+            |name: &str| self.required.iter().find(|it| it.name == name).map(|it| &it.values);
+        let subjects = values("sub").map_or(&[][..], Vec::as_slice);
+        let is_github = self.issuer.contains("token.actions.")
+            || self.required.iter().any(|it| it.name.starts_with("repository"))
+            || subjects.iter().any(|it| it.starts_with("repo:"));
+
+        let excludes_forks = if let Some(events) = values("event_name") {
+            events.iter().all(|event| event != "pull_request_target")
+        } else {
+            // The subject of such a run ends in `:pull_request`, or names an environment.
+            values("workflow_ref").is_some()
+                || (!subjects.is_empty() && subjects.iter().all(|it| it.contains(":ref:")))
+        };
+        if is_github && !excludes_forks { Some(ADMITS_FORKS) } else { None }
+    }
+
     /// The identity of the job that has this token. `id` is that of the connector.
-    pub async fn identify(&self, id: &str, token: &str) -> Result<ConnectorIdentity, JobRefusal> {
+    pub async fn identify(&self, id: &str, token: &str) -> Result<IdentifiedJob, JobRefusal> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(JobRefusal::InvalidToken("it is longer than 16 KiB"));
         }
         let claims = match self.keys.verify(token, self.clock.now()).await {
-            Ok(claims) => claims,
+            Ok(claims) => Value::Object(claims),
             Err(OidcError::InvalidToken(reason)) => return Err(JobRefusal::InvalidToken(reason)),
             Err(error) => return Err(connector_error(error).into()),
         };
         let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default().to_owned();
-        self.check_claims(claims)?;
+        self.check_claims(&claims)?;
 
-        tracing::info!(connector = id, subject, "a job has presented its token");
-        Ok(limits::fit(ConnectorIdentity {
+        let run = describe_run(&claims);
+        tracing::info!(connector = id, subject, run, "a job has presented its token");
+        let identity = limits::fit(ConnectorIdentity {
             user_id: id.to_owned(),
             username: id.to_owned(),
             preferred_username: String::new(),
@@ -188,11 +260,11 @@ impl JobConnector {
             authenticated_at: None,
             password_changed_us: 0,
             has_groups_overage: false,
-        })?)
+        })?;
+        Ok(IdentifiedJob { identity, run })
     }
 
-    fn check_claims(&self, claims: Map<String, Value>) -> Result<(), JobRefusal> {
-        let claims = Value::Object(claims);
+    fn check_claims(&self, claims: &Value) -> Result<(), JobRefusal> {
         for RequiredClaim { name, values } in &self.required {
             let claim = if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) };
             if !claim.map(texts).unwrap_or_default().iter().any(|value| values.contains(value)) {

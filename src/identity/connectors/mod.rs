@@ -12,6 +12,7 @@ mod connector;
 mod crowd;
 pub mod directory;
 mod error;
+mod ignored_restrictions;
 mod interface;
 pub mod job;
 mod keystone;

@@ -18,6 +18,7 @@ mod overrides;
 mod relying_party;
 mod types;
 
+pub use self::relying_party::with_accessible_host;
 pub use account::Account;
 pub use authorization_error::AuthorizationError;
 pub use claims::OidcUser;

@@ -298,7 +298,7 @@ fn with_sorted_query(mut url: Url) -> Url {
 }
 
 /// Takes the scheme, host and port from `user_accessible_issuer_host`, if it is set.
-fn with_accessible_host(mut url: Url, host: &str) -> Result<Url, OidcError> {
+pub fn with_accessible_host(mut url: Url, host: &str) -> Result<Url, OidcError> {
     const INVALID_HOST: OidcError = OidcError::InvalidUrl("user_accessible_issuer_host");
     if host.is_empty() {
         return Ok(url);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use muster_base::secrets::entropy;
 use muster_identity::connectors::ConnectorError;
-use muster_identity::connectors::job::JobRefusal;
+use muster_identity::connectors::job::{IdentifiedJob, JobRefusal};
 use muster_identity::token_exchange::{ID_TOKEN_TYPE, JWT_TYPE};
 use muster_log::{Grant, IssueCode, RedeemCode, RejectionKind};
 use muster_replica::CallError;
@@ -60,22 +60,30 @@ impl Provider {
         let view = view.ok_or(TokenError::Unavailable)?;
         check_request(&view, &request)?;
 
-        let grant = self.grant_of_job(&view, &request).await?;
+        // Ignoring it would return a token for Muster itself.
+        if !request.form.get("resource").is_empty() && request.form.get("audience").is_empty() {
+            return Err(ExchangeError::InvalidTarget(
+                "resource is not supported: name the cluster in audience",
+            ));
+        }
+
+        let (grant, run) = self.grant_of_job(&view, &request).await?;
         let expires_in = id_lifetime_for(&view, &grant).as_secs();
         let request = TokenRequest { deadline: Instant::now() + COMMANDS_TIMEOUT, ..request };
         Ok(ExchangedToken {
-            access_token: self.id_token_of(&view, grant, &request).await?,
+            access_token: self.id_token_of(&view, grant, run, &request).await?,
             issued_token_type: ID_TOKEN_TYPE,
             token_type: "N_A",
             expires_in,
         })
     }
 
+    /// Also returns the description of the run.
     async fn grant_of_job(
         &self,
         view: &ProviderView,
         request: &TokenRequest<'_>,
-    ) -> Result<Grant, ExchangeError> {
+    ) -> Result<(Grant, String), ExchangeError> {
         const UNKNOWN: TokenError =
             TokenError::InvalidRequest("no connector of the type job has this ID");
         let id = request.form.get("connector_id");
@@ -85,27 +93,29 @@ impl Provider {
 
         let identified =
             connector.for_jobs().ok_or(UNKNOWN)?.identify(id, request.form.get("subject_token"));
-        let identity = match identified.await {
-            Ok(identity) => identity,
+        let IdentifiedJob { identity, run } = match identified.await {
+            Ok(job) => job,
             Err(JobRefusal::Failed(error)) => return Err(ExchangeError::NoKeys(error)),
             Err(refusal) => return Err(ExchangeError::Refused(refusal)),
         };
 
         let person =
             person_record(view, identity, view.now, key).map_err(|_| TokenError::Unavailable)?;
-        Ok(Grant {
+        let grant = Grant {
             client_id: client_for(view, request.form.get("audience"))?,
             connector_id: id.to_owned(),
             scopes: Scopes::parse(SCOPE).into_texts(),
             person: Some(person),
             ..Grant::default()
-        })
+        };
+        Ok((grant, run))
     }
 
     async fn id_token_of(
         &self,
         view: &ProviderView,
         grant: Grant,
+        run: String,
         request: &TokenRequest<'_>,
     ) -> Result<String, TokenError> {
         self.wait_after_revocation(view, &grant).await;
@@ -121,6 +131,7 @@ impl Provider {
             code_digest: code_digest.into(),
             grant: Some(grant),
             redirect_uri: NO_REDIRECT.to_owned(),
+            job_run: if view.state.has(Feature::LoginDetails) { run } else { String::new() },
             ..IssueCode::default()
         };
 

@@ -325,6 +325,10 @@ impl Provider {
         if let Err(ConnectorError::Denied(_)) = &result {
             self.record_refusal_of_browser(view, &login.connector, visitor).await;
         }
+        if let Err(ConnectorError::SecondFactorMissing { user_id, email, reason }) = &result {
+            let account = AccountRef { connector: &login.connector, user_id };
+            self.record_refusal_because(view, account, email, reason, &visitor.origin).await;
+        }
         let identity = result?;
         let result = connector.restrict(identity.clone());
         if let Err(ConnectorError::Denied(_)) = &result {
@@ -415,6 +419,7 @@ impl Provider {
             challenge: request.challenge.clone(),
             session: session.map(Box::new),
             user_code,
+            job_run: String::new(),
         };
         self.execute(command, &visitor.origin, visitor.deadline).await?;
         Ok(request.success_url(&view.issuer, &code))

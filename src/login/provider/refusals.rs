@@ -33,10 +33,24 @@ impl Provider {
         email: &str,
         origin: &CallOrigin,
     ) {
+        self.record_refusal_because(view, account, email, "", origin).await;
+    }
+
+    /// As `record_refusal`. The audit log and `user describe` show the reason.
+    pub(super) async fn record_refusal_because(
+        &self,
+        view: &ProviderView,
+        account: AccountRef<'_>,
+        email: &str,
+        reason: &str,
+        origin: &CallOrigin,
+    ) {
         if !view.state.has(Feature::Accounts) {
             return;
         }
-        let command = RecordRefusal { account: Some(account.to_id()), email: email.to_owned() };
+        let reason = if view.state.has(Feature::LoginDetails) { reason } else { "" }.to_owned();
+        let command =
+            RecordRefusal { account: Some(account.to_id()), email: email.to_owned(), reason };
         if let Err(error) = self.execute(command, origin, Instant::now() + ATTEMPT_TIMEOUT).await {
             tracing::warn!(%error, email, "cannot end the browser sessions of a refused user");
         }

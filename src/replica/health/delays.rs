@@ -78,6 +78,11 @@ impl Delays {
         (self.grace * 15).max(Duration::from_secs(15))
     }
 
+    /// 15 min within which the uses of the root token belong to one incident.
+    pub(super) fn root_session(self) -> Duration {
+        (self.grace * 15).max(Duration::from_secs(15))
+    }
+
     /// 5 min between two comparisons of the states.
     pub fn comparison(self) -> Duration {
         (self.grace * 5).max(Duration::from_secs(5))

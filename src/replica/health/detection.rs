@@ -31,6 +31,14 @@ impl Replica {
             problems.push(Problem::new(Kind::Starting, "starting"));
         }
 
+        let root_reported_until = *self.flags.health.root_reported_until.lock();
+        if root_reported_until.is_some_and(|until| tokio::time::Instant::now() < until) {
+            problems.push(Problem::new(
+                Kind::RootTokenUsed,
+                "recent requests have used or replaced the root token",
+            ));
+        }
+
         let watchdog = self.flags.api_watchdog.get();
         let blocked =
             watchdog.map_or(Duration::ZERO, |api| api.tick_age(std::time::Instant::now()));

@@ -178,12 +178,13 @@ fn incident_for(
         Alarm::LateWarning => (own, Severity::Warning, 2 * delays.incident()),
         Alarm::Critical => (own, Severity::Critical, Duration::ZERO),
         Alarm::GroupCritical => (None, Severity::Critical, delays.leadership()),
+        Alarm::GroupEvent => (None, Severity::Warning, Duration::ZERO),
         Alarm::GroupWarning => (None, Severity::Warning, delays.leadership()),
     };
 
     let is_about_group = matches!(
         problem.kind.rule().alarm,
-        Alarm::GroupCritical | Alarm::GroupWarning | Alarm::GroupOutage
+        Alarm::GroupCritical | Alarm::GroupWarning | Alarm::GroupOutage | Alarm::GroupEvent
     );
     let place = if replica.is_none() && !is_about_group { "all replicas: " } else { "" };
     let mut incident = LastingProblem {

@@ -411,6 +411,13 @@ kinds! {
         remedy: CHECK_DESTINATION,
         concern: Backups, command: "muster backup list", runbook: "MusterBackupMissing",
     }
+    /// Only with `notify-root-token`.
+    RootTokenUsed = "root_token_used" {
+        scope: Replica, alarm: GroupEvent, readiness: Ready, impairment: NONE,
+        title: "The root token was used or replaced",
+        remedy: "Check in the audit log who did that, and from where. If nobody can explain it, replace the token.",
+        concern: Replica, command: "muster audit list --principal pach:root", runbook: "Emergency access",
+    }
     Drill = "drill" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
         title: "This group is a drill",

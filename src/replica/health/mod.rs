@@ -96,6 +96,8 @@ pub(crate) struct Findings {
     alerted_receivers: Mutex<Vec<u64>>,
     expected_auth: OnceLock<ExpectedAuth>,
     has_seen_auth: AtomicBool,
+    /// Until when the last use of the root token is reported.
+    root_reported_until: Mutex<Option<Instant>>,
     /// The last reported port of each peer by its name, which outlasts a partition.
     api_ports: Mutex<BTreeMap<String, u16>>,
     /// The content of this replica's last bulletin.
@@ -111,6 +113,14 @@ impl Replica {
     pub fn report(&self, check: Check, problems: impl IntoIterator<Item = Problem>) {
         let problems = problems.into_iter().take(PROBLEMS_PER_CHECK_MAX).collect();
         self.flags.health.problems.lock().insert(check, problems);
+    }
+
+    /// Reports a use of the root token. Returns whether it is the first one after a pause.
+    pub fn report_root_token(&self, delays: Delays) -> bool {
+        let now = Instant::now();
+        let earlier =
+            self.flags.health.root_reported_until.lock().replace(now + delays.root_session());
+        earlier.is_none_or(|until| until <= now)
     }
 
     /// Discards a result that is out of date.
@@ -223,7 +233,7 @@ impl Replica {
             let mut voters = peers.iter().filter(|peer| peer.is_voter && peer.has_reported);
             return voters.all(|voter| voter.has(problem));
         }
-        matches!(alarm, Alarm::Notice | Alarm::Forecast)
+        matches!(alarm, Alarm::Notice | Alarm::Forecast | Alarm::GroupEvent)
     }
 
     /// All other members of the group.

@@ -35,6 +35,8 @@ pub(super) enum Alarm {
     /// One critical incident for the group, whichever replicas report it.
     GroupCritical,
     GroupWarning,
+    /// A warning at once about something that has happened. The group counts as healthy.
+    GroupEvent,
     /// As `GroupCritical`, but only after the usual time, because a restart elsewhere can cause it.
     GroupOutage,
 }

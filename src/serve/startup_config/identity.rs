@@ -117,12 +117,18 @@ impl IdentityPlan {
 }
 
 /// A further unknown key in a stored connector is probably a typing error, which would drop a setting.
+/// A new connector must have no restriction that is ignored.
 pub(super) fn mistyped_key(
     wanted: &IdpConnector,
     state: &IdentityState,
     context: &SetupContext<'_>,
 ) -> Option<Mistake> {
-    let stored = state.connectors().get(&wanted.id)?;
+    let after = validation::check_connector(wanted.clone(), context.options, context.key).ok()?;
+    let Some(stored) = state.connectors().get(&wanted.id) else {
+        let error = after.require_effective_restrictions().err()?;
+        return Some(Mistake::invalid_entry("connector", &wanted.id, &error));
+    };
+
     let stored = IdpConnector {
         r#type: stored.r#type.clone(),
         json_config: decrypt_connector_config(stored, context.key?).ok()?,
@@ -130,7 +136,10 @@ pub(super) fn mistyped_key(
         ..wanted.clone()
     };
     let before = validation::check_connector(stored, context.options, context.key).ok()?;
-    let after = validation::check_connector(wanted.clone(), context.options, context.key).ok()?;
+    let mut ignored = after.connector.ignored_restrictions().iter();
+    if let Some(new) = ignored.find(|it| !before.connector.ignored_restrictions().contains(it)) {
+        return Some(Mistake::invalid_entry("connector", &wanted.id, new));
+    }
 
     let mut unknown =
         after.connector.warnings().iter().filter(|warning| warning.ends_with(UNKNOWN_KEY));

@@ -14,6 +14,8 @@ pub(crate) enum RecordPolicy {
     Limited,
     /// As `Limited`, but per resource, so that only repetitions of the same call are aggregated.
     LimitedPerResource,
+    /// As `Limited`, with the higher limit for the logins of a job.
+    LimitedForJobs,
     /// None: they are aggregated, as rejections are.
     Aggregated,
 }

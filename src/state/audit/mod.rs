@@ -132,9 +132,16 @@ impl AuditLog {
     ) {
         let is_counted = match policy {
             RecordPolicy::Always => false,
-            RecordPolicy::Limited => self.has_many_similar(at.time, &event, |_| true),
+            RecordPolicy::Limited => {
+                self.has_many_similar(at.time, &event, limits::AUDIT_UNPRIVILEGED_MAX, |_| true)
+            }
+            RecordPolicy::LimitedForJobs => {
+                self.has_many_similar(at.time, &event, limits::AUDIT_JOB_RUNS_MAX, |_| true)
+            }
             RecordPolicy::LimitedPerResource => {
-                self.has_many_similar(at.time, &event, |it| it.resource == event.resource)
+                self.has_many_similar(at.time, &event, limits::AUDIT_UNPRIVILEGED_MAX, |it| {
+                    it.resource == event.resource
+                })
             }
             RecordPolicy::Aggregated => true,
         };
@@ -150,6 +157,7 @@ impl AuditLog {
         &self,
         now: LogTime,
         event: &AuditRecord,
+        maximum: usize,
         is_similar: impl Fn(&AuditRecord) -> bool,
     ) -> bool {
         let newest = self.records.iter().rev().take(limits::AUDIT_SEARCHED_MAX);
@@ -162,7 +170,7 @@ impl AuditLog {
                 && record.refusal.is_empty()
                 && is_similar(record)
         });
-        alike.take(limits::AUDIT_UNPRIVILEGED_MAX).count() == limits::AUDIT_UNPRIVILEGED_MAX
+        alike.take(maximum).count() == maximum
     }
 
     pub(super) fn flush_ended_window(&mut self, at: AppliedEntry) {
@@ -309,6 +317,7 @@ impl ReplicatedCommand for RecordCalls {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let counts = state.has(Feature::AggregatedRepetitions);
+        let limits_sign_ins = state.has(Feature::LoginDetails);
         let counts_known = state.has(Feature::AttributedAudit);
         let at = state.entry();
         let State { audit, auth, .. } = state;
@@ -336,7 +345,9 @@ impl ReplicatedCommand for RecordCalls {
             if is_served {
                 let policy = if counts && event.principal == ANONYMOUS {
                     RecordPolicy::Limited
-                } else if counts_known && is_read(&event.rpc) {
+                } else if (counts_known && is_read(&event.rpc))
+                    || (limits_sign_ins && event.rpc == crate::rpcs::WHO_AM_I)
+                {
                     RecordPolicy::LimitedPerResource
                 } else {
                     RecordPolicy::Always

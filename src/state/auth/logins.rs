@@ -82,9 +82,9 @@ impl OidcLogins {
         self.by_expiry.get_min().is_some_and(|(expires, _)| *expires < now)
     }
 
-    /// The number of unfinished logins from this network address.
-    pub fn unfinished(&self, address: &str) -> usize {
-        self.unfinished.count(address)
+    /// The number of unfinished logins from this network address that have not expired.
+    pub fn unfinished(&self, address: &str, now: LogTime) -> usize {
+        self.unfinished.count(address, now)
     }
 
     fn insert(&mut self, digest: Digest, login: OidcLogin) {

@@ -36,8 +36,9 @@ impl UnfinishedLogins {
         self.change(address, |logins| logins.remove(&(expires, digest)));
     }
 
-    pub(super) fn count(&self, address: &str) -> usize {
-        self.by_address.get(address).map_or(0, OrdSet::len)
+    pub(super) fn count(&self, address: &str, now: LogTime) -> usize {
+        let logins = self.by_address.get(address);
+        logins.map_or(0, |logins| logins.range((now, Digest::default())..).count())
     }
 
     /// The login to replace when the limit is reached.

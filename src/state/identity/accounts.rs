@@ -201,6 +201,7 @@ impl State {
         if is_from_provider {
             person.claimed_us = self.time.0;
             account.is_refused = false;
+            account.refusal_reason.clear();
         }
         if is_from_provider && has_groups {
             if self.has(Feature::DirectoryCoverage) {
@@ -357,9 +358,20 @@ impl ReplicatedCommand for RecordRefusal {
     /// A user without any role can cause a refusal.
     const NEEDS_ROLE: bool = false;
 
-    /// The refused login has its own audit record.
+    /// The audit log merges the refusals of all users, so a reason also gets a record of its user.
     fn audited_resource(&self, _: &State) -> Option<String> {
-        None
+        if self.reason.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "refused login by connector:{}: {}",
+            self.account.as_ref()?.connector_id,
+            self.reason
+        ))
+    }
+
+    fn audited_user(&self, _: &State) -> Option<String> {
+        Some(UserName::of_address(&self.email).principal().to_owned())
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -379,6 +391,7 @@ impl ReplicatedCommand for RecordRefusal {
         // A user who has never logged in gets no account, which could displace another account.
         let has_logged_in = !account.addresses.is_empty();
         if has_logged_in {
+            account.refusal_reason = sanitized(&self.reason, limits::NOTE_BYTES_MAX);
             state.identity.sign_ins.accounts.set(Account { is_refused: true, ..account });
         }
         Ok(DONE)

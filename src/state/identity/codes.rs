@@ -147,7 +147,16 @@ impl ReplicatedCommand for IssueCode {
     fn audited_resource(&self, _: &State) -> Option<String> {
         let client = self.grant.as_ref().map_or("", |grant| &grant.client_id);
         let connector = self.grant.as_ref().map_or("", |grant| &grant.connector_id);
-        Some(format!("login to client:{client} by connector:{connector}"))
+        let login = format!("login to client:{client} by connector:{connector}");
+        if self.is_login_of_job() {
+            Some(format!("{login}: {}", self.job_run))
+        } else {
+            Some(login)
+        }
+    }
+
+    fn is_login_of_job(&self) -> bool {
+        !self.job_run.is_empty()
     }
 
     fn audited_user(&self, _: &State) -> Option<String> {

@@ -130,7 +130,7 @@ fn new_login_replaces_the_oldest_of_the_busiest_address() {
         replica.now = 2 + u64::from(number >= 100);
         start_login(&mut replica, &format!("l{number}"), &format!("10.0.0.{}", number % 20));
     }
-    assert_eq!(replica.state.auth().logins().unfinished("192.0.2.1"), 1);
+    assert_eq!(replica.state.auth().logins().unfinished("192.0.2.1", LogTime::NEVER), 1);
     // A finished login is not replaced.
     replica.run_line("login-finish l20 user:a as=internal");
     assert_eq!(start_login(&mut replica, "more", "192.0.2.2"), "done");
@@ -142,7 +142,7 @@ fn new_login_replaces_the_oldest_of_the_busiest_address() {
     assert_eq!(oldest.filter(|shown| shown == "rejected: LOGIN_UNKNOWN").count(), 1);
     let loaded = State::from_records(replica.state.records()).unwrap();
     assert_eq!(loaded.digest(), replica.state.digest());
-    assert_eq!(loaded.auth().logins().unfinished("10.0.0.2"), 500);
+    assert_eq!(loaded.auth().logins().unfinished("10.0.0.2", LogTime::NEVER), 500);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn old_level_rejects_logins_beyond_the_limit() {
         start_login(&mut replica, "more", "192.0.2.1"),
         "rejected: TOO_MANY logins limit=10000"
     );
-    assert_eq!(replica.state.auth().logins().unfinished("10.0.0.1"), 0);
+    assert_eq!(replica.state.auth().logins().unfinished("10.0.0.1", LogTime::NEVER), 0);
 }
 
 #[test]

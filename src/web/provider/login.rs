@@ -214,7 +214,15 @@ impl ProviderRequest {
     }
 
     fn report_connector_error(&self, connector: &str, error: &LoginError) {
-        if let LoginError::Connector(error) = error {
+        if let LoginError::Connector(error) = error
+            && error.is_missing_second_factor()
+        {
+            let reference = self.reference();
+            self.audit_refusal(
+                format!("login at {connector}, error {reference}: {error}"),
+                "SECOND_FACTOR_MISSING",
+            );
+        } else if let LoginError::Connector(error) = error {
             self.note_failed_login(connector);
             let reference = self.reference();
             self.audit_failed_login(format!("login at {connector}, error {reference}: {error}"));

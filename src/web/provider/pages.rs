@@ -250,6 +250,14 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
 }
 
 fn connector_message(error: &ConnectorError) -> Message<'static> {
+    if error.is_missing_second_factor() {
+        return Message::new(
+            StatusCode::FORBIDDEN,
+            "A second factor is required",
+            "Your identity provider has not confirmed that you signed in with a second factor.",
+            "Sign out there, and sign in again with your second factor. If you have used it, tell your administrator.",
+        );
+    }
     match error {
         ConnectorError::Unavailable(_) => Message::new(
             StatusCode::BAD_GATEWAY,
@@ -264,7 +272,7 @@ fn connector_message(error: &ConnectorError) -> Message<'static> {
             START_AGAIN,
         ),
         ConnectorError::Replayed => LOGIN_INVALID,
-        ConnectorError::Denied(_) => Message::new(
+        ConnectorError::Denied(_) | ConnectorError::SecondFactorMissing { .. } => Message::new(
             StatusCode::FORBIDDEN,
             "You may not sign in",
             "The identity provider has denied the sign-in.",

@@ -232,6 +232,11 @@ impl ProviderRequest {
         self.server.context.limits.check_secret(peer, &forwarded, Some(client))
     }
 
+    pub(super) fn check_job_limit(&self) -> Result<SecretAttempt, u64> {
+        let (peer, forwarded) = client_addresses(&self.http);
+        self.server.context.limits.check_job_token(peer, &forwarded, self.form.get("connector_id"))
+    }
+
     /// Checks the rate limit for new logins or callbacks.
     pub(super) fn check_page_limit(&self, limit: Limit) -> Result<(), u64> {
         let (peer, forwarded) = client_addresses(&self.http);

@@ -36,7 +36,7 @@ pub(super) async fn issue(request: ProviderRequest) -> HttpResponse {
 /// and audited.
 async fn exchange(request: &ProviderRequest) -> HttpResponse {
     let job = format!("job of connector:{}", request.form.get("connector_id"));
-    let attempt = match request.check_secret_limit(&job) {
+    let attempt = match request.check_job_limit() {
         Ok(attempt) => attempt,
         Err(seconds) => return too_many(seconds),
     };
@@ -107,8 +107,10 @@ pub(super) async fn start_device_login(request: ProviderRequest) -> HttpResponse
 }
 
 fn too_many(seconds: u64) -> HttpResponse {
-    let mut response = error_response(TokenError::Unavailable, None);
-    *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
+    let description =
+        format!("rate limit: too many attempts from this address, retry in {seconds} s");
+    let body = json!({"error": "temporarily_unavailable", "error_description": description});
+    let mut response = uncached_response(StatusCode::TOO_MANY_REQUESTS).json(body);
     response.headers_mut().insert(RETRY_AFTER, seconds.into());
     response
 }

@@ -42,7 +42,7 @@ fn claims(platform: &MockOidcProvider) -> Value {
 /// The address, or the refusal.
 async fn present(connector: &Connector, token: &str) -> String {
     let identified = connector.for_jobs().unwrap().identify("etl", token).await;
-    identified.map_or_else(|refusal| refusal.to_string(), |identity| identity.email)
+    identified.map_or_else(|refusal| refusal.to_string(), |job| job.identity.email)
 }
 
 #[test]
@@ -127,9 +127,40 @@ async fn no_connector_for_people_asserts_the_address_of_a_job() {
     let platform = MockOidcProvider::start();
     let job = open("job", &rule(&platform)).unwrap();
     let token = platform.sign(&claims(&platform));
-    let mut identity = job.for_jobs().unwrap().identify("etl", &token).await.unwrap();
+    let mut identity = job.for_jobs().unwrap().identify("etl", &token).await.unwrap().identity;
     identity.email = identity.email.to_uppercase();
 
     let refusal = open("mockCallback", &json!({})).unwrap().restrict(identity).unwrap_err();
     assert!(refusal.to_string().contains("reserved for jobs"));
+}
+
+#[test]
+fn a_github_rule_that_a_fork_can_satisfy_gets_a_warning() {
+    for (claims, is_unsafe) in [
+        (json!({"repository_id": 1, "ref": "refs/heads/main"}), true),
+        (json!({"sub": "repo:a/b:environment:production"}), true),
+        (json!({"repository_id": 1, "event_name": ["push", "pull_request_target"]}), true),
+        (json!({"repository_id": 1, "event_name": "schedule"}), false),
+        (json!({"project_path": "a/b"}), false),
+    ] {
+        let rule = json!({"issuer": "https://ci.example", "audience": "a", "claims": claims});
+        let warnings = open("job", &rule).unwrap().warnings().concat();
+        assert_eq!(warnings.contains("pull_request_target"), is_unsafe, "{claims}");
+    }
+}
+
+#[tokio::test]
+async fn rules_share_the_keys_of_their_issuer_and_describe_the_run() {
+    let platform = MockOidcProvider::start();
+    let first = open("job", &rule(&platform)).unwrap();
+    let second =
+        open("job", &with(rule(&platform), &json!({"claims": {"ref_protected": "True"}}))).unwrap();
+    let run = json!({"sub": "s", "job_id": 7, "kubernetes.io": {"pod": {"name": "etl-0"}}});
+    let token = platform.sign(&with(claims(&platform), &run));
+
+    for connector in [&first, &second] {
+        let job = connector.for_jobs().unwrap().identify("etl", &token).await.unwrap();
+        assert_eq!(job.run, "sub=s project_path=data/etl job_id=7 pod=etl-0");
+    }
+    assert_eq!(platform.update(|state| state.discoveries), 1);
 }

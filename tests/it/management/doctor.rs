@@ -212,3 +212,17 @@ async fn an_expired_license_fails_its_check_and_is_one_problem() {
     admin.wait_passed("license");
     admin.wait_passed("problems");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emergency_access_is_visible() {
+    let admin = Administrator::with_flags(&["--notify-root-token"]).await;
+    admin.ok("auth whoami --enterprise");
+    admin.wait_json("incident list", "/incidents/0/title", "The root token was used or replaced");
+    wait::until("the audit record", || admin.ok("audit list").find("sign-in with the root token"));
+    assert_eq!(admin.json("incident list")["incidents"].as_array().unwrap().len(), 1);
+    admin.ok("replica list");
+
+    admin.ok("auth set enterprise clusterAdmin user:ann@x.example");
+    admin.run("auth lock ann@x.example");
+    assert!(admin.run("doctor").out.contains("All known administrators are locked"));
+}

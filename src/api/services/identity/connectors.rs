@@ -37,6 +37,7 @@ impl IdentityService {
         let given = given.ok_or_else(|| required("CreateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Create")?;
         let checked = self.validate(given)?;
+        require_effective_restrictions(&checked)?;
         require_support(&state, &checked)?;
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, CreateConnector { connector }).await?;
@@ -56,6 +57,7 @@ impl IdentityService {
 
         let id = given.id.clone();
         let version = given.config_version;
+        let has_config = validation::config_text(&given).is_some();
         let stored = state.identity().connectors();
         let current = stored.require(&id).map_err(CallError::Rejected)?;
         let checked = match self.merge(given, current).and_then(|it| self.validate(it)) {
@@ -68,6 +70,9 @@ impl IdentityService {
         };
 
         require_support(&state, &checked)?;
+        if has_config {
+            require_effective_restrictions(&checked)?;
+        }
 
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, UpdateConnector { connector }).await?;
@@ -183,6 +188,10 @@ impl IdentityService {
             config: if knows_objects { Some(config) } else { None },
         })
     }
+}
+
+pub(super) fn require_effective_restrictions(checked: &CheckedConnector) -> Result<(), Status> {
+    checked.require_effective_restrictions().map_err(|error| setup_error(&error))
 }
 
 /// An older replica would offer a connector for jobs on its sign-in page, and would let other connectors

@@ -59,6 +59,7 @@ pub(crate) struct ManagementService {
 
 /// What a handler reads.
 struct View<'a> {
+    server: &'a ServerContext,
     search: &'a Search,
     state: &'a State,
     now: LogTime,
@@ -166,7 +167,8 @@ impl ManagementService {
         work: impl FnOnce(&View<'_>) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         let now = state.time().max(self.server.now());
-        let work = move |search: &Search| work(&View { search, state: &state, now });
+        let server = self.server;
+        let work = move |search: &Search| work(&View { server, search, state: &state, now });
         Box::pin(self.admission.search(call, work)).await?
     }
 }

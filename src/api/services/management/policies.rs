@@ -155,9 +155,10 @@ async fn plan(
     name: String,
     command: impl Command + Send + 'static,
 ) -> Result<PolicyPlan, Status> {
+    let server = service.server;
     let compare = move |run: &mut DryRun<'_>| {
         run.execute(command)?;
-        let view = View { search: run.search, state: run.before, now: run.now };
+        let view = View { server, search: run.search, state: run.before, now: run.now };
         let old = view.state.management().policies().get(&name);
         let new = run.after.management().policies().get(&name);
         let grants_differ = old.map(Policy::for_agents) != new.map(Policy::for_agents);

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use muster_identity::connectors::job::JOB_DOMAIN;
 use muster_log::{Account, ForgetAccounts};
 use muster_proto::v1::{
     DescribeUserRequest, DescribeUserResponse, ForgetUsersRequest, ForgetUsersResponse,
@@ -51,6 +52,7 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
         last_removal: directories::last_removal(account),
         pending_removal: directories::pending_removal(state, account),
         is_reported: account.is_reported,
+        refusal: account.refusal_reason.clone(),
         directory_checked_at: LogTime(checked_us).to_proto(),
         connector: key.connector.to_owned(),
         user_id: key.user_id.to_owned(),
@@ -106,10 +108,13 @@ pub(super) fn describe(
     let is_login_name = !person.accounts.is_empty() && !name.contains('@');
     let address = if is_login_name { person.names.first() } else { None };
     let lock = view.state.applying_lock(address.unwrap_or(&name));
+    let job_rule = job_rule(view, &name).unwrap_or_default();
     if !person.is_known {
         if let Some(lock) = lock {
             person.accounts.clone_from(&lock.accounts);
-        } else if !UserName::of_principal(&name).is_some_and(|it| review::is_named(view, &it)) {
+        } else if job_rule.is_empty()
+            && !UserName::of_principal(&name).is_some_and(|it| review::is_named(view, &it))
+        {
             return Err(Status::not_found(
                 "Muster knows no login of this user, and no role names it",
             ));
@@ -126,8 +131,17 @@ pub(super) fn describe(
         access: access.collect(),
         lock: lock.map(lock_message),
         time: view.now.to_proto(),
+        job_rule,
         ..at_muster(view, &person)
     })
+}
+
+/// A job is named by its address, or by the ID of its connector.
+fn job_rule(view: &View<'_>, name: &str) -> Option<Vec<String>> {
+    let user = UserName::of_principal(name)?;
+    let id = user.address().trim_end_matches(&format!("@{JOB_DOMAIN}"));
+    let connector = view.server.open_connector(view.state.identity().connectors().get(id)?)?;
+    Some(connector.for_jobs()?.rule())
 }
 
 /// One spelling of each address, the one with the last login first.

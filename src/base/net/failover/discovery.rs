@@ -34,6 +34,8 @@ pub struct Discovery {
     pub has_no_vote: bool,
     /// `HOST:PORT` of the API of each member, by its ID.
     pub replicas: BTreeMap<String, String>,
+    /// The issuer of the built-in identity provider, as users reach it. Absent before release 0.7.0.
+    pub issuer: Option<String>,
 }
 
 impl Discovery {

@@ -213,7 +213,7 @@ impl RateLimits {
     /// Checks the limits for the password of a user, given by connector and user name; `forwarded`
     /// as in `check_page`. Failures count for the address and for the user, so that
     /// many addresses together get no more attempts. Users that logged in from the same address
-    /// before are exempt from the limit per user.
+    /// before have a bucket of their own instead, so that neither they nor their colleagues block the other.
     ///
     /// # Errors
     /// The retry delay in seconds.
@@ -225,16 +225,18 @@ impl RateLimits {
         name: &str,
         group: GroupCount,
     ) -> Result<SecretAttempt, u64> {
-        let attempt = self.check_secret(peer, forwarded, None)?;
-        let Some(address) = self.forwarded_address_key(peer, forwarded) else { return Ok(attempt) };
+        let Some(address) = self.forwarded_address_key(peer, forwarded) else {
+            return Ok(self.unlimited_attempt());
+        };
 
         // With its domain: the same name in another domain may be another user.
         let caller_and_address =
             self.key((address, Limit::Password.name(), connector, name.trim().to_lowercase()));
         let name = canonical_login_name(name);
         let user = (Limit::Password.name(), connector, name.as_str());
-        if self.trusted().contains(caller_and_address) {
-            return Ok(SecretAttempt { caller_and_address: Some(caller_and_address), ..attempt });
+        let attempt = self.start_attempt(Some(caller_and_address), self.key(address))?;
+        if attempt.bucket == Some(caller_and_address) {
+            return Ok(attempt);
         }
 
         // This replica's bucket also counts the attempts that are in progress.
@@ -245,11 +247,7 @@ impl RateLimits {
             attempt.not_checked();
             return Err(seconds);
         }
-        Ok(SecretAttempt {
-            caller_and_address: Some(caller_and_address),
-            user: Some(user),
-            ..attempt
-        })
+        Ok(SecretAttempt { user: Some(user), ..attempt })
     }
 
     fn check_group(&self, group: GroupCount) -> Result<(), u64> {
@@ -279,19 +277,43 @@ impl RateLimits {
         client: Option<&str>,
     ) -> Result<SecretAttempt, u64> {
         let Some(address) = self.forwarded_address_key(peer, forwarded) else {
-            return Ok(SecretAttempt {
-                limits: self.clone(),
-                bucket: None,
-                caller_and_address: None,
-                user: None,
-            });
+            return Ok(self.unlimited_attempt());
         };
 
         let caller_and_address =
             client.map(|client| self.key((Limit::FailedLogin.name(), address, client)));
+        self.start_attempt(caller_and_address, self.key(address))
+    }
+
+    /// As `check_secret`, for the token of a job. Jobs share no bucket with the people at their address.
+    ///
+    /// # Errors
+    /// The retry delay in seconds.
+    pub fn check_job_token(
+        &self,
+        peer: Option<IpAddr>,
+        forwarded: &[&str],
+        connector: &str,
+    ) -> Result<SecretAttempt, u64> {
+        let Some(address) = self.forwarded_address_key(peer, forwarded) else {
+            return Ok(self.unlimited_attempt());
+        };
+        self.start_attempt(Some(self.key(("job", address, connector))), self.key(("jobs", address)))
+    }
+
+    fn unlimited_attempt(&self) -> SecretAttempt {
+        SecretAttempt { limits: self.clone(), bucket: None, caller_and_address: None, user: None }
+    }
+
+    /// Charges the caller's own bucket if the caller is trusted, and otherwise the `shared` one.
+    fn start_attempt(
+        &self,
+        caller_and_address: Option<u64>,
+        shared: u64,
+    ) -> Result<SecretAttempt, u64> {
         let trusted_caller = caller_and_address
             .filter(|caller_and_address| self.trusted().contains(*caller_and_address));
-        let bucket = trusted_caller.unwrap_or_else(|| self.key(address));
+        let bucket = trusted_caller.unwrap_or(shared);
 
         // Charged before the check: otherwise, concurrent attempts would all pass.
         self.take_or_delay(Limit::FailedLogin, bucket)?;
@@ -494,6 +516,22 @@ mod tests {
             heartbeat(&limits, OTHER, "a", AttemptOutcome::Accepted),
             "the cluster itself, from its own address"
         );
+    }
+
+    #[test]
+    fn wrong_passwords_and_refused_jobs_block_no_colleague() {
+        let (limits, office) = (limits(), ONE.parse().ok());
+        let password =
+            |name| limits.check_password(office, &[], "ldap", name, GroupCount::default());
+        password("known").unwrap().succeeded();
+
+        assert_eq!(count_accepted(500, |_| password("known").is_ok()), 100);
+        assert_eq!(count_accepted(500, |_| password("new").is_ok()), 30);
+        assert_eq!(
+            count_accepted(2000, |_| limits.check_job_token(office, &[], "etl").is_ok()),
+            100
+        );
+        assert!(password("colleague").is_ok());
     }
 
     #[test]

@@ -160,6 +160,11 @@ async fn wait_for_login(server: &Server, request: AuthenticateRequest) -> Result
 pub(crate) async fn start_login(server: &Server) -> Result<GetOidcLoginResponse, Failure> {
     let login = server.call(server.auth().get_oidc_login(GetOidcLoginRequest {})).await;
     login.map_err(|status| {
+        if [Code::ResourceExhausted, Code::Unavailable, Code::DeadlineExceeded]
+            .contains(&status.code())
+        {
+            return failure_without_code(&status).context("cannot start the login");
+        }
         Failure::pachctl(NO_PROVIDER)
             .hint(format!("response of the server: {}", failure_without_code(&status).text()))
     })

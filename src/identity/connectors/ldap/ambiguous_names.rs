@@ -94,7 +94,7 @@ async fn read(
     let filter = search.filter(&conditions.concat());
     let attributes = requested_attributes([attribute].into_iter());
     run_with_timeout(with_timeout(async move {
-        let mut connection = servers::connect(&settings).await?;
+        let (_, mut connection) = servers::connect(&settings).await?;
         let found = connection.sample(&search, &filter, &attributes, ENTRIES_MAX).await;
         connection.close().await;
         found

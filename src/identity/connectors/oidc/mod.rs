@@ -220,12 +220,13 @@ impl RedirectConnector for OidcConnector {
             .map_err(connector_error)?;
 
         self.check_hosted_domain(&account)?;
-        self.second_factor.check(&account.claims)?;
-        let data = connector_data(&account, None, response.requirements);
-        Ok(ConnectorIdentity {
-            connector_data: data,
-            ..self.claim_mapping.identity(&account.claims, None)?
-        })
+        let identity = self.claim_mapping.identity(&account.claims, None)?;
+        if let Err(reason) = self.second_factor.check(&account.claims) {
+            let ConnectorIdentity { user_id, email, .. } = identity;
+            return Err(ConnectorError::SecondFactorMissing { user_id, email, reason });
+        }
+        let connector_data = connector_data(&account, None, response.requirements);
+        Ok(ConnectorIdentity { connector_data, ..identity })
     }
 
     fn effective_redirect_uri<'a>(&'a self, callback: &'a str) -> &'a str {

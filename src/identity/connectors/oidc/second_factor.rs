@@ -4,7 +4,7 @@
 use serde_json::{Map, Value};
 
 use super::super::config_object::ConfigObject;
-use super::super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::super::error::{ConnectorConfigError, invalid_setting};
 
 pub(super) struct SecondFactor {
     /// The claim `acr` must be one of these, unless there are none.
@@ -25,7 +25,8 @@ impl SecondFactor {
         Ok(SecondFactor { classes: values("requireACR")?, methods: values("requireAMR")? })
     }
 
-    pub(super) fn check(&self, claims: &Map<String, Value>) -> Result<(), ConnectorError> {
+    /// The error is the reason.
+    pub(super) fn check(&self, claims: &Map<String, Value>) -> Result<(), &'static str> {
         let requirements = [
             ("acr", &self.classes, "a second factor is needed: the claim acr is not in requireACR"),
             (
@@ -40,7 +41,7 @@ impl SecondFactor {
             let is_allowed = |value: &Value| allowed.iter().any(|it| value.as_str() == Some(it));
             if !allowed.is_empty() && !values.iter().any(is_allowed) {
                 tracing::warn!(%claim, "sign-in rejected: {reason}");
-                return Err(ConnectorError::Denied(reason));
+                return Err(reason);
             }
         }
         Ok(())

@@ -39,6 +39,7 @@ impl ScriptLine<'_> {
                 for_clusters: self.words.contains(&"clusters"),
             }),
             "code-issue" => Kind::IssueCode(IssueCode {
+                job_run: String::new(),
                 code_digest: token_digest(&word),
                 grant: Some(self.grant()),
                 redirect_uri: self.text("to"),
@@ -70,6 +71,7 @@ impl ScriptLine<'_> {
                 release: self.words.contains(&"release"),
             }),
             "refusal" => Kind::RecordRefusal(RecordRefusal {
+                reason: String::new(),
                 account: Some(AccountId { connector_id: "ldap".to_owned(), user_id: word.clone() }),
                 email: word,
             }),

@@ -135,6 +135,7 @@ impl Site {
             self.apply(Kind::RecordRefusal(RecordRefusal {
                 account: Some(account),
                 email: login.email.to_owned(),
+                reason: String::new(),
             }));
             return false;
         }
