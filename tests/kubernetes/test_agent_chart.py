@@ -22,6 +22,7 @@ enrollment:
   consoleRedirect: https://a.example/c
 server: {{address: "grpcs://muster.example:443", caCertKey: ca.crt}}
 pachd: {{address: "grpcs://pachd.data:30650", caCertKey: cluster-ca.crt}}
+probes: {{disable: [storage, url]}}
 persistence: {{storageClass: fast, size: 2Gi}}
 networkPolicy: false
 fixedUser: false
@@ -83,7 +84,7 @@ def test_one_restricted_pod_keeps_its_record():
 def test_every_value_changes_the_result():
     complete = agent(ALL_VALUES)
     for path, _ in leaves(load((CHART / "values.yaml").read_text())):
-        if path != ("image", "tag"):
+        if path not in [("image", "tag"), ("url",)]:
             values = copy.deepcopy(ALL_VALUES)
             del functools.reduce(dict.get, path[:-1], values)[path[-1]]
             if path in REQUIRED_FOR_ENROLLMENT:
@@ -100,7 +101,31 @@ def test_variables_are_those_of_the_agent():
     assert set(variables(agent(ALL_VALUES))) - known == set()
 
 
-@pytest.mark.parametrize(("values", "message"), [("replicas: 2", "replicas"), ("pachd: {address: ''}", "address")])
+def test_probes_add_variables_only_if_set():
+    plain = variables(agent({"url": None, "probes": None}))
+    assert plain == variables(agent({}))
+    changed = variables(agent({"url": "https://payroll.example", "probes": {"disable": ["login", "storage"]}}))
+    assert {name: changed[name] for name in changed.keys() - plain.keys()} == {
+        "MUSTER_AGENT_URL": "https://payroll.example",
+        "MUSTER_AGENT_DISABLE_PROBE": "login,storage",
+    }
+
+
+def test_an_enrollment_has_one_url():
+    assert agent(ALL_VALUES | {"url": ALL_VALUES["enrollment"]["url"]}) == agent(ALL_VALUES)
+    with pytest.raises(RenderError, match="url differs from enrollment.url"):
+        agent(ALL_VALUES | {"url": "https://other.example"})
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("replicas: 2", "replicas"),
+        ("pachd: {address: ''}", "address"),
+        ("probes: {disable: [logins]}", "disable"),
+        ("url: payroll.example", "url"),
+    ],
+)
 def test_wrong_values_are_rejected(values, message):
     with pytest.raises(RenderError, match=message):
         agent(load(values))

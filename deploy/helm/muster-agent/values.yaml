@@ -47,6 +47,13 @@ pachd:
   # The key in that Secret with the CA certificates of pachd, such as cluster-ca.crt.
   caCertKey: ""
 
+# Where users reach a cluster that you have enrolled by hand, for the probe `url`. Default: enrollment.url.
+url: ""
+
+probes:
+  # The probes of the cluster to turn off: login, storage, url.
+  disable: []
+
 # The volume with the agent's credentials, and its record of policies and locks.
 persistence:
   # Default: the default class of the cluster.

@@ -21,13 +21,16 @@ labels:
 {{- end -}}
 {{- end -}}
 
-{{/* The variables with which the agent gets its credentials. With --reuse-values, `enrollment` can be absent. */}}
+{{/* The variables for the agent's credentials and the cluster's URL. With --reuse-values, `enrollment` can be absent. */}}
 {{- define "muster-agent.credentials" -}}
 {{- $enrollment := .Values.enrollment | default dict -}}
 {{- if or $enrollment.id $enrollment.url .Values.server.address }}
 - {name: ENTERPRISE_SERVER_ADDRESS, value: {{ required "an enrollment needs server.address" .Values.server.address | quote }}}
 - {name: MUSTER_AGENT_ID, value: {{ required "an enrollment needs enrollment.id" $enrollment.id | quote }}}
 - {name: MUSTER_AGENT_URL, value: {{ required "an enrollment needs enrollment.url" $enrollment.url | quote }}}
+{{- if and .Values.url (ne .Values.url $enrollment.url) }}
+  {{- fail "url differs from enrollment.url, which the agent probes: remove url" }}
+{{- end }}
 - {name: MUSTER_AGENT_ENROLLMENT_TOKEN_FILE, value: /etc/muster-agent/enrollment-token}
 - {name: MUSTER_AGENT_ROOT_TOKEN_FILE, value: /etc/muster-agent/root-token}
 {{- with $enrollment.redirect }}
@@ -44,5 +47,8 @@ labels:
 {{- end }}
 {{- else }}
 - {name: MUSTER_AGENT_CREDENTIALS, value: /etc/muster-agent/credentials.json}
+{{- with .Values.url }}
+- {name: MUSTER_AGENT_URL, value: {{ quote . }}}
+{{- end }}
 {{- end }}
 {{- end -}}

@@ -67,6 +67,9 @@ spec:
             {{- with .Values.pachd.caCertKey }}
             - {name: MUSTER_AGENT_CLUSTER_CA_CERT, value: "/etc/muster-agent/{{ . }}"}
             {{- end }}
+            {{- with (.Values.probes).disable }}
+            - {name: MUSTER_AGENT_DISABLE_PROBE, value: {{ join "," . | quote }}}
+            {{- end }}
             - {name: MUSTER_LOG_LEVEL, value: {{ quote .Values.logLevel }}}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
