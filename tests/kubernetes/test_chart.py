@@ -191,6 +191,31 @@ def test_a_proxy_that_is_off_has_no_host_and_no_service():
     assert "http://es.example/dex" in json.dumps(render(values | {"proxy": {"host": "es.example"}}))
 
 
+def test_without_a_cluster_own_nodes_are_required_only_on_request():
+    def required(name):
+        rules = server_pod(rendered(name))["spec"]["topologySpreadConstraints"]
+        return [it["topologyKey"] for it in rules if it["whenUnsatisfiable"] == "DoNotSchedule"]
+
+    assert required("default") == []
+    assert "kubernetes.io/hostname" in required("production")
+
+
+def test_the_node_is_that_of_the_pod_unless_it_is_set():
+    def nodes(objects):
+        return [it for it in server_pod(objects)["spec"]["containers"][0]["env"] if it["name"] == "MUSTER_NODE"]
+
+    own = [{"name": "MUSTER_NODE", "value": "rack-1"}]
+    assert nodes(rendered("default"))[0]["valueFrom"] == {"fieldRef": {"fieldPath": "spec.nodeName"}}
+    assert nodes(render({"settings": {"node": "rack-1"}})) == own
+    assert nodes(render({"extraEnv": own})) == own
+
+
+def test_addresses_name_the_namespace_only_if_a_copy_must_find_its_original():
+    assert ".enterprise.svc" not in json.dumps(rendered("default"))
+    assert ".enterprise.svc" in variables(rendered("single"))["MUSTER_PEER_ADDRESS"]
+    assert ".enterprise.svc" in content(rendered("backup-clouds")["ConfigMap/muster-members"])["MUSTER_INITIAL_CLUSTER"]
+
+
 def test_only_a_named_image_is_pulled():
     def image(values):
         container = server_pod(render({"image": values | {"tag": "1"}}))["spec"]["containers"][0]
@@ -237,6 +262,7 @@ def test_values_keep_their_text():
         ("replicas: 4", "must be 1, 3, 5 or 7"),
         ("image: {repository: 'a.example:5000/muster:1'}", "set image.tag"),
         ("identity: {host: 'https://a.example'}", "without a scheme"),
+        ("{nodeSpread: required, topologySpreadConstraints: [{topologyKey: kubernetes.io/hostname}]}", "remove one"),
         ("role: observer", "needs group.joinAddress"),
         ("backup: {schedule: '@daily'}", "needs backup.to"),
         ("backup: {to: /backups}", "backup.existingClaim"),

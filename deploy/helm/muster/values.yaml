@@ -371,6 +371,10 @@ serviceAccount:
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+# required: a pod waits for a node without another replica. preferred: it shares a node if no other one is available,
+# as during a drain, and stays there. auto: required if Helm finds a node for each replica. helm template and Argo CD
+# cannot look, so set required there if you have the nodes.
+nodeSpread: auto
 # Default: prefer different nodes.
 affinity: {}
 # With three or more zones, use DoNotSchedule.

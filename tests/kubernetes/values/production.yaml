@@ -33,6 +33,7 @@ identity:
   connectors: {existingSecret: connectors}
   clients: {existingSecret: clients}
 persistence: {size: 50Gi, storageClass: fast}
+nodeSpread: required
 zoneSpread: DoNotSchedule
 upgrade: {deferFinalization: true, partition: 4, minReadySeconds: 30, timeout: 3m}
 resources:

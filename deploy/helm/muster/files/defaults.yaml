@@ -205,6 +205,7 @@ serviceAccount:
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+nodeSpread: auto
 affinity: {}
 zoneSpread: ScheduleAnyway
 topologySpreadConstraints: []

@@ -19,6 +19,39 @@
 {{ .Values.group.peerDomain | default $headless }}
 {{- end -}}
 
+{{/*
+`pod` or `release`. Pods use the namespace in which they run, so that a copy in another one does not join the original.
+But a single replica has not recorded its address, which a copy of its volume needs to notice the original.
+An installation keeps its choice, so that scaling restarts no pod.
+*/}}
+{{- define "muster.namespaceSource" -}}
+{{- if not .Values.resolved.namespaceSource -}}
+  {{- $isSingle := and (eq (int .Values.replicas) 1) (empty .Values.group.joinAddress) -}}
+  {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "muster.name" .) -}}
+  {{- $source := dig "metadata" "annotations" "muster/namespace-source" (ternary "release" "pod" $isSingle) $running -}}
+  {{- $_ := set .Values.resolved "namespaceSource" $source -}}
+{{- end -}}
+{{ .Values.resolved.namespaceSource }}
+{{- end -}}
+
+{{- define "muster.namespaceInPod" -}}
+{{ eq (include "muster.namespaceSource" .) "pod" | ternary "$(OWN_POD_NAMESPACE)" .Release.Namespace }}
+{{- end -}}
+
+{{- define "muster.namespaceVariable" -}}
+- name: OWN_POD_NAMESPACE
+  valueFrom:
+    fieldRef: {fieldPath: metadata.namespace}
+{{- end -}}
+
+{{- define "muster.addressInPod" -}}
+{{ include "muster.address" (dict "Values" .Values "Release" (dict "Namespace" (include "muster.namespaceInPod" .))) }}
+{{- end -}}
+
+{{- define "muster.peerDomainInPod" -}}
+{{ include "muster.peerDomain" (dict "Values" .Values "Release" (dict "Namespace" (include "muster.namespaceInPod" .))) }}
+{{- end -}}
+
 {{/* The prefix of the objects that Pachyderm's chart creates, too. */}}
 {{- define "muster.pachydermPrefix" -}}
 {{ .Values.sideBySide | ternary (include "muster.name" .) "pachyderm" }}
@@ -201,7 +234,8 @@ containers:
     {{- include "muster.containerFields" . | nindent 4 }}
     args: {{ toJson $arguments }}
     env:
-      - {name: MUSTER_ADDRESS, value: {{ include "muster.address" . | quote }}}
+      {{- include "muster.namespaceVariable" . | nindent 6 }}
+      - {name: MUSTER_ADDRESS, value: {{ include "muster.addressInPod" . | quote }}}
       - {name: MUSTER_TOKEN_FILE, value: /etc/muster/token/root-token}
       {{- if .Values.tls.enabled }}
       - {name: MUSTER_SERVER_CERT, value: /etc/muster/tls/tls.crt}

@@ -7,8 +7,8 @@ ops-listen: "{{ $anywhere }}:1656"
 login-listen: "{{ $anywhere }}:1657"
 identity-listen: "{{ $anywhere }}:1658"
 peer-listen: "{{ $anywhere }}:31659"
-peer-address: $(MUSTER_NAME).{{ include "muster.peerDomain" . }}:31659
-own-address: {{ include "muster.address" . }}
+peer-address: $(MUSTER_NAME).{{ include "muster.peerDomainInPod" . }}:31659
+own-address: {{ include "muster.addressInPod" . }}
 trusted-proxy: {{ toJson .Values.trustedProxies }}
 log-format: json
 region: {{ .Values.region | quote }}
@@ -20,7 +20,7 @@ no-console: {{ not .Values.webConsole.enabled }}
 console-url: {{ .Values.webConsole.url | quote }}
 no-json-api: {{ not .Values.jsonAPI.enabled }}
 
-auto-join: {{ .Values.group.joinAddress | default (include "muster.address" .) | quote }}
+auto-join: {{ .Values.group.joinAddress | default (include "muster.addressInPod" .) | quote }}
 auto-join-token-file: /etc/muster/keys/join-token
 bootstrap-token-file: /etc/muster/keys/bootstrap-token
 # A StatefulSet runs at most one pod of each name, so the previous one does not return.
@@ -126,6 +126,7 @@ SSL_CERT_DIR: /etc/muster/tls
 - name: MUSTER_POD_UID
   valueFrom:
     fieldRef: {fieldPath: metadata.uid}
+{{ include "muster.namespaceVariable" . }}
 {{- $variables := dict }}
 {{- range $name, $value := include "muster.standardVariables" . | fromYaml }}
   {{- if $value }}{{ $_ := set $variables $name $value }}{{ end }}
@@ -139,6 +140,11 @@ SSL_CERT_DIR: /etc/muster/tls
 {{- /* Server-side apply, which Helm 4 uses, rejects a name that appears twice. */}}
 {{- $replaced := list }}
 {{- range .Values.extraEnv }}{{ $replaced = append $replaced .name }}{{ $_ := unset $variables .name }}{{ end }}
+{{- if not (or (hasKey $variables "MUSTER_NODE") (has "MUSTER_NODE" $replaced)) }}
+- name: MUSTER_NODE
+  valueFrom:
+    fieldRef: {fieldPath: spec.nodeName}
+{{- end }}
 {{- range $name, $value := $variables }}
 - name: {{ $name }}
   {{- if kindIs "slice" $value }}

@@ -104,6 +104,9 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- if and (eq .role "observer") (not .group.joinAddress) -}}
   {{- fail "role observer needs group.joinAddress: a group cannot consist of observers" -}}
 {{- end -}}
+{{- if and (eq .nodeSpread "required") (contains "kubernetes.io/hostname" (toJson .topologySpreadConstraints)) -}}
+  {{- fail "nodeSpread: required excludes kubernetes.io/hostname in topologySpreadConstraints: remove one of them" -}}
+{{- end -}}
 {{- if and (regexMatch "(:[^/]*|@.*)$" .image.repository) (not .image.digest) -}}
   {{- fail "image.repository must have neither a tag nor a digest: set image.tag or image.digest" -}}
 {{- end -}}

@@ -1,8 +1,15 @@
 {{- include "muster.resolveValues" . -}}
 {{- $name := include "muster.name" . -}}
+{{- /* Variables in a ConfigMap are not expanded, so the DNS search path of the pod adds the namespace. */ -}}
+{{- $domain := .Values.group.peerDomain | default (printf "%s-peers" $name) -}}
+{{- /* A copy that would restore a backup must find the original, or it becomes a second server with the same data. */ -}}
+{{- $restores := not (has (lower .Values.restore.backup) (list "" "none")) -}}
+{{- if or $restores (eq (include "muster.namespaceSource" .) "release") -}}
+  {{- $domain = include "muster.peerDomain" . -}}
+{{- end -}}
 {{- $members := list -}}
 {{- range until (int .Values.replicas) -}}
-  {{- $members = append $members (printf "%s-%d=%s-%d.%s:31659" $name . $name . (include "muster.peerDomain" $)) -}}
+  {{- $members = append $members (printf "%s-%d=%s-%d.%s:31659" $name . $name . $domain) -}}
 {{- end -}}
 # Only a replica with an empty volume uses the list. It is not part of the pods, so that scaling restarts none.
 apiVersion: v1

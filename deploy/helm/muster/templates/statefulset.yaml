@@ -4,10 +4,13 @@
 {{- /* A pod with two volumes of one claim does not start. */ -}}
 {{- $restoreVolume := eq .Values.restore.existingClaim .Values.backup.existingClaim | ternary "backups" "restore" -}}
 {{- $variableFiles := include "muster.variableFiles" . | fromYamlArray -}}
+{{- $requiresOwnNodes := include "muster.requiresOwnNodes" . -}}
+{{- $choices := dict "muster/namespace-source" (include "muster.namespaceSource" .) -}}
+{{- if $requiresOwnNodes }}{{ $_ := set $choices "muster/required-nodes" (toString .Values.replicas) }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "muster.metadata" (list . $name) | nindent 2 }}
+  {{- include "muster.metadata" (list . $name dict $choices) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
@@ -62,6 +65,17 @@ spec:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: {{ .Values.zoneSpread }}
+          labelSelector:
+            matchLabels:
+              {{- include "muster.selectorLabels" . | nindent 14 }}
+        {{- end }}
+        {{- if $requiresOwnNodes }}
+        # With fewer nodes than minDomains, maxSkew is the limit for each node. A required anti-affinity would also
+        # keep out the pods of a later revision without that rule.
+        - maxSkew: 1
+          minDomains: 100
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels:
               {{- include "muster.selectorLabels" . | nindent 14 }}
