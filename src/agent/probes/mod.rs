@@ -76,9 +76,22 @@ impl Finding {
         ProbeResult {
             name: probe.name().to_owned(),
             outcome: outcome.into(),
-            detail: limit_text(detail, PROBLEM_BYTES_MAX),
+            detail: limit_text(&without_middle(detail), PROBLEM_BYTES_MAX),
         }
     }
+}
+
+/// Shortens a long error. Its start names the operation, and its end names the cause.
+fn without_middle(error: &str) -> String {
+    const GAP: &str = " ... ";
+    if error.len() <= PROBLEM_BYTES_MAX {
+        return error.to_owned();
+    }
+
+    let start = limit_text(error, PROBLEM_BYTES_MAX / 3);
+    let room = PROBLEM_BYTES_MAX - start.len() - GAP.len();
+    let end = (error.len() - room..error.len()).find_map(|offset| error.get(offset..));
+    format!("{start}{GAP}{}", end.unwrap_or_default())
 }
 
 const TURNED_OFF: &str = "it is turned off";
@@ -125,5 +138,21 @@ impl Probes {
             Finding::not_checked(reason).result_of(probe)
         };
         Probe::ALL.map(result).to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_error_keeps_its_cause() {
+        let error = format!("users cannot write files: {}: access denied", "é".repeat(300));
+        let detail = Finding::Failed(error).result_of(Probe::Storage).detail;
+        assert!(
+            detail.starts_with("users cannot") && detail.ends_with("access denied"),
+            "{detail}"
+        );
+        assert!(detail.len() <= PROBLEM_BYTES_MAX);
     }
 }

@@ -94,6 +94,8 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
     current.retain(|it| it.effect() != HealthEffect::Notice && it.kind != findings::LICENSE_EXPIRY);
     let is_about = |incident: &Incident, finding: &HealthFinding| {
         finding_kind(incident) == Some(finding.kind.as_str())
+            && (finding.kind != findings::REPLICA_ABSENT
+                || findings::mentions_any(finding, &finding_names(state, incident)))
     };
 
     let default_severity = if health.level() == HealthLevel::Down { "critical" } else { "warning" };
@@ -154,12 +156,21 @@ pub(crate) fn finding_kind(incident: &Incident) -> Option<&'static str> {
     }
 }
 
-/// The name that such a finding mentions; empty if all findings of the kind belong to the incident.
-pub(crate) fn finding_name(incident: &Incident) -> &str {
+/// The names of which such a finding mentions one, separated by spaces. Empty if all findings of the
+/// kind belong to the incident.
+pub(crate) fn finding_names(state: &State, incident: &Incident) -> String {
+    let kind = incident.problem().kind();
     match RecordedProblem::of(incident) {
-        Some(problem) if problem.object.is_empty() => problem.replica.unwrap_or_default(),
-        Some(problem) => problem.object,
-        None if incident.problem().kind() == FleetEventKind::MemberUnreachable => &incident.subject,
-        None => "",
+        Some(problem) if problem.object.is_empty() => {
+            problem.replica.unwrap_or_default().to_owned()
+        }
+        Some(problem) => problem.object.to_owned(),
+        None if kind == FleetEventKind::MemberUnreachable => incident.subject.clone(),
+        None if kind == FleetEventKind::RegionDisconnected => {
+            let members = state.fleet().monitoring().members().iter();
+            let in_region = members.filter(|member| member.region == incident.subject);
+            in_region.map(|member| member.name.as_str()).collect::<Vec<_>>().join(" ")
+        }
+        None => String::new(),
     }
 }

@@ -100,11 +100,9 @@ pub(crate) async fn examine(
 }
 
 /// Command lines before 0.7.0 fail for any finding, so they get only the advice of their own release.
-fn omit_later_advice(checks: &mut Vec<DoctorCheck>, call: &Call) {
+fn omit_later_advice(checks: &mut [DoctorCheck], call: &Call) {
     let is_later = |added_in: Option<Release>| added_in.is_some_and(|it| call.is_client_before(it));
-    for later in CHECKS.iter().filter(|check| is_later(check.added_in)) {
-        checks.retain(|check| check.name != later.name);
-    }
+    // The checks themselves stay, because those command lines reject an unknown name in `--ignore`.
     for check in checks {
         check.findings.retain(|finding| !is_later(Release::parse(&finding.added_in)));
     }

@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 use url::form_urlencoded;
 
 use super::fleet::event_message;
-use crate::doctor::alerts::{finding_kind, finding_name};
+use crate::doctor::alerts::{finding_kind, finding_names};
 use crate::middleware::admission::RequestAdmission;
 
 /// Incidents in one response: more than a person reads, and below the size limit of a message.
@@ -71,7 +71,7 @@ impl incident_server::Incident for IncidentService {
         let incident = find(&state, request.get_ref().id)?;
         let now = state.time().max(self.server.now());
         let response = DescribeIncidentResponse {
-            incident: Some(incident_message(incident, now)),
+            incident: Some(incident_message(&state, incident, now)),
             timeline: incident.updates.iter().map(|it| timeline_entry(incident, it)).collect(),
             deliveries: state.receivers().iter().filter_map(|it| delivery(incident, it)).collect(),
             time: now.to_proto(),
@@ -156,7 +156,7 @@ fn most_severe(
             request.limit_per_alert == 0 || count <= u64::from(request.limit_per_alert);
         if room > 0 && is_within_alert_limit {
             room -= 1;
-            response.incidents.push(incident_message(incident, now));
+            response.incidents.push(incident_message(state, incident, now));
         } else {
             response.omitted += 1;
         }
@@ -189,7 +189,7 @@ fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
     1
 }
 
-fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
+fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIncident {
     let event = incident.problem();
     let problem = Problem::of_incident(incident);
     let Summary { title, about } = Summary::of(incident);
@@ -206,7 +206,7 @@ fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
         message: Problem::sentence(incident, event, now),
         merged: incident.merged,
         finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
-        finding_name: finding_name(incident).to_owned(),
+        finding_name: finding_names(state, incident),
         next_step: problem.advice.to_owned(),
         region: incident.region.clone(),
         tier: event.tier.clone(),

@@ -3,6 +3,7 @@
 use muster_proto::v1::{FleetIncident, HealthFinding, IncidentCount, ListIncidentsResponse};
 use muster_text::escape::escape_line;
 use muster_text::format_duration;
+use muster_views::group_health::findings::mentions_any;
 
 use crate::format::relative_time::milliseconds_between;
 use crate::status::Problem;
@@ -19,8 +20,7 @@ pub(crate) fn incident_problems(
 }
 
 fn describes(finding: &HealthFinding, incident: &FleetIncident) -> bool {
-    let name = &incident.finding_name;
-    let is_named = name.is_empty() || finding.text.split([' ', ',', ':']).any(|word| word == name);
+    let is_named = mentions_any(finding, &incident.finding_name);
     !finding.kind.is_empty() && finding.kind == incident.finding_kind && is_named
 }
 

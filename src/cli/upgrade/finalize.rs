@@ -9,6 +9,8 @@ use crate::client::connect::Invocation;
 use crate::client::remote::{Connection, request_failure};
 use crate::output::{self, Failure};
 
+const NOT_UPGRADED: &str = "all voters must run the new release first";
+
 /// Turn on the features of the new release. You cannot roll the upgrade back afterwards.
 ///
 /// This is only needed if the replicas run with --defer-finalization.
@@ -30,12 +32,18 @@ impl Finalize {
         let group =
             server.call(server.replica().group(GroupStatusRequest {})).await.map_err(failed)?;
         let Some(upgrade) = PendingUpgrade::of(&group) else {
+            // A server of the previous release does not pass on which levels its peers support.
+            let mut statuses = group.replicas.iter().filter_map(|replica| replica.status.as_ref());
+            if statuses.all(|status| status.supported_feature_level == 0) {
+                return Err(Failure::new(NOT_UPGRADED)
+                    .cause("the responding replica runs an earlier release"));
+            }
             return output::data(
                 "nothing to finalize: the group has the feature level of its release\n",
             );
         };
         if !upgrade.obstacles.is_empty() {
-            let failure = Failure::new("all voters must run the new release first");
+            let failure = Failure::new(NOT_UPGRADED);
             return Err(upgrade.obstacles.into_iter().fold(failure, Failure::cause));
         }
 

@@ -6,7 +6,7 @@ use muster_state::identity::connector_type::ConnectorType::{
     self, Bitbucket, Crowd, Gitea, Github, Gitlab, Google, Job, Ldap, Microsoft, Oidc, Openshift,
     Saml,
 };
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::config_object::UnknownKey;
 
@@ -34,24 +34,24 @@ const BY_PROVIDER: Option<&str> = Some(
 
 #[rustfmt::skip]
 const RESTRICTIONS: &[Restriction] = &[
-    Restriction { names: &["allowedGroups", "requiredGroups"], types: &[], form: "allowedGroups: [GROUP]", otherwise: BY_CLAIMS },
+    Restriction { names: &["allowedGroups", "requiredGroups", "allowedUsers", "allowedEmails"], types: &[], form: "allowedGroups: [GROUP]", otherwise: BY_CLAIMS },
     Restriction { names: &["allowedEmailDomains", "allowedDomains", "emailDomains"], types: &[], form: "allowedEmailDomains: [DOMAIN]", otherwise: BY_CLAIMS },
     Restriction { names: &["groupsFilter"], types: &[], form: "groupsFilter: PATTERN", otherwise: BY_CLAIMS },
     Restriction { names: &["groupPrefix"], types: &[], form: "groupPrefix: PREFIX", otherwise: None },
     Restriction { names: &["scimToken"], types: &[], form: "scimToken: TOKEN", otherwise: None },
     Restriction { names: &["followDirectory"], types: &[Ldap], form: "followDirectory: true", otherwise: Some("write scimToken: TOKEN") },
-    Restriction { names: &["filter", "userFilter"], types: &[Ldap], form: "userSearch: {filter: FILTER}", otherwise: None },
-    Restriction { names: &["requireAMR", "amr", "requireMFA", "mfa"], types: &[Oidc], form: "requireAMR: [METHOD]", otherwise: BY_PROVIDER },
+    Restriction { names: &["filter", "userFilter", "searchFilter"], types: &[Ldap], form: "userSearch: {filter: FILTER}", otherwise: None },
+    Restriction { names: &["requireAMR", "amr", "amrValues", "requireMFA", "mfa"], types: &[Oidc], form: "requireAMR: [METHOD]", otherwise: BY_PROVIDER },
     Restriction { names: &["requireACR", "acr"], types: &[Oidc], form: "requireACR: [CLASS]", otherwise: BY_PROVIDER },
     Restriction { names: &["requireAuthnContext", "authnContext"], types: &[Saml], form: "requireAuthnContext: [CLASS]", otherwise: BY_PROVIDER },
     Restriction { names: &["filterGroups"], types: &[Saml], form: "filterGroups: true", otherwise: None },
     Restriction { names: &["ssoIssuer"], types: &[Saml], form: "ssoIssuer: ISSUER", otherwise: None },
-    Restriction { names: &["hostedDomains"], types: &[Oidc, Google], form: "hostedDomains: [DOMAIN]", otherwise: Some("write allowedEmailDomains: [DOMAIN]") },
+    Restriction { names: &["hostedDomains", "hd"], types: &[Oidc, Google], form: "hostedDomains: [DOMAIN]", otherwise: Some("write allowedEmailDomains: [DOMAIN]") },
     Restriction { names: &["tenant", "tenantID"], types: &[Microsoft], form: "tenant: ID", otherwise: None },
     Restriction { names: &["onlySecurityGroups"], types: &[Microsoft], form: "onlySecurityGroups: true", otherwise: None },
     Restriction { names: &["useGroupsAsWhitelist"], types: &[Microsoft], form: "useGroupsAsWhitelist: true", otherwise: None },
     Restriction { names: &["groups"], types: &[Microsoft, Google, Gitlab, Openshift, Crowd, Job], form: "groups: [GROUP]", otherwise: BY_GROUPS },
-    Restriction { names: &["orgs", "org", "organizations"], types: &[Github, Gitea], form: "orgs: [{name: ORG}]", otherwise: BY_GROUPS },
+    Restriction { names: &["orgs", "org", "organizations", "allowedOrgs"], types: &[Github, Gitea], form: "orgs: [{name: ORG}]", otherwise: BY_GROUPS },
     Restriction { names: &["teams"], types: &[Github, Gitea], form: "orgs: [{name: ORG, teams: [TEAM]}]", otherwise: BY_GROUPS },
     Restriction { names: &["teams"], types: &[Bitbucket], form: "teams: [TEAM]", otherwise: BY_GROUPS },
     Restriction { names: &["claims", "boundClaims", "requiredClaims"], types: &[Job], form: "claims: {NAME: VALUE}", otherwise: BY_GROUPS },
@@ -94,6 +94,17 @@ pub(super) fn find(kind: ConnectorType, keys: &[UnknownKey]) -> Vec<String> {
     let mut findings = Vec::new();
     for key in keys {
         examine(kind, &key.path, &key.name, &key.value, &mut findings);
+    }
+    findings
+}
+
+/// The same for the keys beside `config` in a connector's file, which never reach the server.
+pub fn restrictions_beside_config(type_name: &str, keys: &Map<String, Value>) -> Vec<String> {
+    let mut findings = Vec::new();
+    if let Some(kind) = ConnectorType::parse(type_name) {
+        for (name, value) in keys {
+            examine(kind, "", name, value, &mut findings);
+        }
     }
     findings
 }

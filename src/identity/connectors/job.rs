@@ -54,7 +54,7 @@ const RUN_CLAIMS: [(&str, &str); 11] = [
 /// A long subject must not push the run out of the audit record.
 const RUN_CLAIM_CHARS_MAX: usize = 160;
 
-const ADMITS_FORKS: &str = "the rule also admits runs for pull_request_target, which a fork's pull request \
+const ADMITS_FORKS: &str = "the rule also admits runs for pull_request_target or workflow_run, which a fork's pull request \
                             can start with the ref of the main branch: restrict event_name or workflow_ref in claims";
 
 const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -223,7 +223,7 @@ impl JobConnector {
             || subjects.iter().any(|it| it.starts_with("repo:"));
 
         let excludes_forks = if let Some(events) = values("event_name") {
-            events.iter().all(|event| event != "pull_request_target")
+            events.iter().all(|event| event != "pull_request_target" && event != "workflow_run")
         } else {
             // The subject of such a run ends in `:pull_request`, or names an environment.
             values("workflow_ref").is_some()

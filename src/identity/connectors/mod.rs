@@ -37,6 +37,7 @@ use self::config_object::ConfigObject;
 pub use self::config_object::{UNKNOWN_KEY, parse_config};
 pub use self::connector::Connector;
 pub use self::error::{ConnectorConfigError, ConnectorError};
+pub use self::ignored_restrictions::restrictions_beside_config;
 use self::interface::LoginMethod;
 pub use self::interface::{
     BrowserRequest, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, LoginRequirements,

@@ -23,6 +23,12 @@ impl Monitoring {
         self.silence_since(cluster, cluster.last_heartbeat).status(now) >= Status::Late
     }
 
+    /// Whether the incident about flapping stands for the times in which the cluster is MISSING. It does
+    /// not hide a problem that the agent reports, because that has its own cause and remedy.
+    pub(super) fn flapping_covers(&self, cluster: &Cluster) -> bool {
+        !self.has(Feature::Probes) || cluster.problem().is_empty()
+    }
+
     pub(super) fn cause(&self, cluster: &Cluster, now: LogTime) -> Cause {
         if !self.has(Feature::Probes) {
             return Cause::default();

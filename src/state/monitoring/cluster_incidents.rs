@@ -175,7 +175,9 @@ impl Monitoring {
             Some((if is_new { Event::ClusterSilent } else { Event::ClusterUnobserved }, loss))
         } else {
             // The incident about flapping covers MISSING, unless the silence has an open incident.
-            let is_covered = health.flapping && self.incidents.find_open(kind, id).is_none();
+            let is_covered = health.flapping
+                && self.flapping_covers(cluster)
+                && self.incidents.find_open(kind, id).is_none();
             warning(health.status == Status::Missing && !is_covered, Event::ClusterMissing)
         }
     }

@@ -122,7 +122,8 @@ impl Monitoring {
         }
 
         // The incident of a flapping cluster covers its short absences.
-        let is_missing = status == Status::Missing && (!flapping || health.alerted);
+        let is_covered = flapping && self.flapping_covers(cluster) && !health.alerted;
+        let is_missing = status == Status::Missing && !is_covered;
         let is_unheard = new.overdue || status == Status::Lost || is_missing;
         let has_problem = is_unheard || new.has_other_problem();
         let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);

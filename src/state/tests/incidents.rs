@@ -430,3 +430,11 @@ fn the_last_problem_of_a_silent_agent_is_not_reported_as_current() {
     assert!(sentences[0].ends_with("the agent runs, but reports: etcd"), "{sentences:?}");
     assert!(sentences[1].ends_with("its agent is silent"), "{sentences:?}");
 }
+
+#[test]
+fn flapping_does_not_hide_a_reported_outage() {
+    let outage = ["", "problem=etcd", "problem=etcd", "problem=etcd", ""];
+    let timelines = timelines(&with_agent(&outage.repeat(4), 20));
+    let count = |event: &str| timelines.iter().filter(|it| it.contains(event)).count();
+    assert_eq!((count("ClusterFlappingStarted"), count("ClusterMissing")), (1, 4), "{timelines:?}");
+}

@@ -240,7 +240,7 @@ fn route(call: Call) -> Reply {
             let project = Some(Project { name: PROJECT.to_owned() });
             Ok(RepoInfo { repo: Some(Repo { name: REPO.to_owned(), project }) })
         }),
-        "ActivateAuth" | "SetGroupsForUser" => {
+        "ActivateAuth" | "GetGroupsForPrincipal" | "SetGroupsForUser" => {
             call.to(|state, token, ()| state.as_admin(token).map(drop))
         }
         "RevokeAuthTokensForUser" => {

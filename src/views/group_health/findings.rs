@@ -42,6 +42,12 @@ pub fn is_cut_off(health: &GroupHealth) -> bool {
         && health.findings.iter().any(|it| it.kind == ProblemKind::CutOff.label())
 }
 
+/// Whether the text has one of the `names`, which are separated by spaces. True if there is no name.
+pub fn mentions_any(finding: &HealthFinding, names: &str) -> bool {
+    let is_mentioned = |name| finding.text.split([' ', ',', ':']).any(|word| word == name);
+    names.is_empty() || names.split(' ').any(is_mentioned)
+}
+
 pub fn is_single_point_of_failure(finding: &HealthFinding) -> bool {
     finding.kind == SHARED_NODE || finding.kind == SHARED_ZONE
 }

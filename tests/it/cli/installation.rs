@@ -142,7 +142,13 @@ fn a_mistake_in_the_arguments_leaves_nothing() {
 #[test]
 fn packing_brings_an_older_installation_up_to_date() {
     let cli = Cli::new();
-    cli.ok(&["init", "--url=https://localhost:8443", "--proxy=127.0.0.1", "--replica=a=127.0.0.2"]);
+    cli.ok(&[
+        "init",
+        "--url=https://localhost:8443",
+        "--proxy=127.0.0.1",
+        "--replica=a=127.0.0.2",
+        "--backup-to=/var/backups/muster",
+    ]);
     let folder = cli.home().join("installation");
     let git = |line: &str| {
         let ran = Command::new("git").args(line.split(' ')).current_dir(&folder).output().unwrap();

@@ -183,7 +183,7 @@ async fn a_reverted_majority_keeps_its_data_and_status_names_the_newest() {
 
 #[tokio::test]
 async fn a_learner_that_never_starts_is_removed() {
-    let mut replicas = Replicas::prepare(2, Setup::with_flags(&["--replace-after=1s"]));
+    let mut replicas = Replicas::prepare(2, Setup::with_flags(&["--replace-after=3s"]));
     launch_alone(&mut replicas, 0, 1, TOKEN);
     replicas.wait_replica_ready(0);
 

@@ -1,5 +1,6 @@
 //! Connectors to upstream identity providers.
 
+use muster_identity::connectors::restrictions_beside_config;
 use muster_identity::protobuf_struct;
 use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, DeleteIdpConnectorRequest, GetIdpConnectorRequest, IdpConnector,
@@ -147,7 +148,8 @@ pub(crate) fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
         .map_err(|error| Failure::pachctl(parse_error::json(&error)))
 }
 
-/// Reads a connector as pachctl does: five keys, case-insensitive, all others are ignored.
+/// Reads a connector as pachctl does: five keys, case-insensitive. Others are ignored, unless they
+/// were meant to restrict access.
 pub(crate) fn read(given: Value) -> Result<IdpConnector, String> {
     let Value::Object(mut given) = given else {
         return Err("a connector must be an object with id, name, type and config".to_owned());
@@ -169,11 +171,17 @@ pub(crate) fn read(given: Value) -> Result<IdpConnector, String> {
         Some(_) => return Err("config is not an object".to_owned()),
     };
 
+    let kind = kind?;
+    let misplaced = restrictions_beside_config(&kind, &given);
+    if !misplaced.is_empty() {
+        return Err(misplaced.join("; "));
+    }
+
     input::warn_of_ignored(&given.into_iter().map(|(key, _)| key).collect::<Vec<_>>());
     Ok(IdpConnector {
         id: id?,
         name: name?,
-        r#type: kind?,
+        r#type: kind,
         config_version,
         json_config: String::new(),
         config: Some(protobuf_struct::from_json(config)),
@@ -194,6 +202,12 @@ fn take_ignoring_case(given: &mut Map<String, Value>, key: &str) -> Option<Value
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restriction_beside_config_is_an_error() {
+        let error = read(json!({"type": "oidc", "config": {}, "requireAMR": ["mfa"]})).unwrap_err();
+        assert!(error.ends_with("write requireAMR: [METHOD] directly below config"), "{error}");
+    }
 
     #[test]
     fn known_keys_are_case_insensitive_and_others_ignored() {

@@ -314,7 +314,9 @@ impl<'a> ClusterAccess<'a> {
         if bound.role == ADMIN && needs_policy && row.policy.is_empty() {
             Finding::AdminOutsidePolicy.add_to(row);
         }
-        if bound.holder == ALL_CLUSTER_USERS {
+        // Muster has this binding from the start, like pachd, but has no projects.
+        let has_no_effect = self.place == Place::Muster && bound.role == "projectCreator";
+        if bound.holder == ALL_CLUSTER_USERS && !has_no_effect {
             Finding::AllUsers.add_to(row);
         }
     }
