@@ -213,7 +213,12 @@ def test_the_node_is_that_of_the_pod_unless_it_is_set():
 def test_addresses_name_the_namespace_only_if_a_copy_must_find_its_original():
     assert ".enterprise.svc" not in json.dumps(rendered("default"))
     assert ".enterprise.svc" in variables(rendered("single"))["MUSTER_PEER_ADDRESS"]
-    assert ".enterprise.svc" in content(rendered("backup-clouds")["ConfigMap/muster-members"])["MUSTER_INITIAL_CLUSTER"]
+
+
+def test_a_restore_keeps_the_list_of_members():
+    """The pod that restores must have the same list as the pods that wait with the previous values."""
+    restoring = render({"restore": {"backup": "latest", "from": "s3://backups"}})
+    assert restoring["ConfigMap/muster-members"] == rendered("default")["ConfigMap/muster-members"]
 
 
 def test_only_a_named_image_is_pulled():

@@ -145,7 +145,9 @@ def test_service_account():
 def test_only_extra_objects_in_strings_are_templates():
     objects = rendered("company")
     assert content(objects["ConfigMap/unchanged"]) == {"text": "{{ .token }}"}
-    assert content(objects["ConfigMap/template"]) == {"text": variables(objects)["MUSTER_OWN_ADDRESS"]}
+    assert content(objects["ConfigMap/template"]) == {
+        "text": "grpcs://pach-enterprise.enterprise.svc.cluster.local:31650"
+    }
 
 
 def test_addresses():

@@ -2,9 +2,7 @@
 {{- $name := include "muster.name" . -}}
 {{- /* Variables in a ConfigMap are not expanded, so the DNS search path of the pod adds the namespace. */ -}}
 {{- $domain := .Values.group.peerDomain | default (printf "%s-peers" $name) -}}
-{{- /* A copy that would restore a backup must find the original, or it becomes a second server with the same data. */ -}}
-{{- $restores := not (has (lower .Values.restore.backup) (list "" "none")) -}}
-{{- if or $restores (eq (include "muster.namespaceSource" .) "release") -}}
+{{- if eq (include "muster.namespaceSource" .) "release" -}}
   {{- $domain = include "muster.peerDomain" . -}}
 {{- end -}}
 {{- $members := list -}}
