@@ -10,9 +10,10 @@ from protobuf import encode
 class Members:
     """Two clusters send heartbeats during a `with` block. None may fail, and none is repeated."""
 
-    def __init__(self, release, host="pach-enterprise"):
+    def __init__(self, release, host="pach-enterprise", timeout=60):
         self.release = release
         self.host = host
+        self.timeout = timeout
         self.address = f"{release.service_address()}:31650"
         self.sent = 0
         self.failures = []
@@ -69,7 +70,7 @@ class Members:
     def send(self, name, channel):
         request = encode({1: name, 2: f"secret-{name}", 3: "2.11.6"})
         try:
-            channel.unary_unary("/license_v2.API/Heartbeat")(request, timeout=60)
+            channel.unary_unary("/license_v2.API/Heartbeat")(request, timeout=self.timeout)
         except grpc.RpcError as error:
             self.failures.append(f"{name}: {error.code()}: {error.details()}")
         self.sent += 1

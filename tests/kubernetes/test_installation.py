@@ -18,6 +18,10 @@ def test_five_commands_lead_to_the_console(release):
     guide.run(release, "kubectl exec muster-0 -- muster status --wait 4m")
 
 
+def test_the_restore_procedure_finds_the_root_token(release):
+    guide.read_root_token(release)
+
+
 def test_an_upgrade_loses_no_heartbeat(release):
     before = release.wait_voters(3)
 

@@ -109,7 +109,15 @@ def test_restored_volumes_beside_production_and_in_place(cluster, release, backu
         until("the incident", lambda: any(f"{address}:" in incidents(release) for address in addresses))
         assert not any(drill.is_ready(pod) for pod in PODS)
         drill.kubectl("delete", "statefulset/muster", "--cascade=foreground")
-    release.wait_voters(3)
+
+    # Without the content of the volumes, the copy is a group of its own.
+    with contextlib.closing(Release(cluster, f"{release.namespace}-empty")) as drill:
+        restore_beside(release, drill, {})
+        status = drill.command_in("muster-0", "replica", "list", "--output=json")
+        copy = json.loads(
+            until("the group of the copy", lambda: drill.is_ready("muster-0") and drill.attempt(*status).stdout)
+        )
+        assert copy["group"] != release.wait_voters(3)["group"]
     assert not any(release.restarts(pod) for pod in PODS)
 
     restore_in_place(release, folders)
