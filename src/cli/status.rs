@@ -321,7 +321,7 @@ fn suppressed_problem(fleet: &SummaryResponse) -> Option<Problem> {
         text: format!(
             "{count} missing or lost {verb} not notified, such as during muting, maintenance or flapping"
         ),
-        command: "muster fleet list --state missing,lost".to_owned(),
+        command: "muster cluster list --state missing,lost".to_owned(),
     })
 }
 
@@ -335,7 +335,7 @@ fn fleet_problems(fleet: &SummaryResponse) -> Vec<Problem> {
         };
         problems.push(Problem {
             text: format!("most clusters of {clusters} have problems: check its network"),
-            command: format!("muster fleet list --state late,missing,lost{filter}"),
+            command: format!("muster cluster list --state late,missing,lost{filter}"),
         });
     }
     for state in [ClusterState::Lost, ClusterState::Missing] {
@@ -363,7 +363,7 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Prob
     let verb = if count == 1 { "cluster is" } else { "clusters are" };
     Some(Problem {
         text: format!("{count} {verb} {name}: {}", shown.join(", ")),
-        command: format!("muster fleet list --state {}", name.to_lowercase()),
+        command: format!("muster cluster list --state {}", name.to_lowercase()),
     })
 }
 
@@ -468,10 +468,10 @@ mod tests {
               try: muster replica status
 
             most clusters of region us have problems: check its network
-              try: muster fleet list --state late,missing,lost --region us
+              try: muster cluster list --state late,missing,lost --region us
 
             4 clusters are LOST: lab (2h49m), web (2h49m), x (2h49m), …
-              try: muster fleet list --state lost
+              try: muster cluster list --state lost
         "#]]
         .assert_eq(&format_status(
             &group,
@@ -524,7 +524,7 @@ mod tests {
               try: muster incident list
 
             1 missing or lost cluster is not notified, such as during muting, maintenance or flapping
-              try: muster fleet list --state missing,lost
+              try: muster cluster list --state missing,lost
         "#]]
         .assert_eq(&format_status(
             &group,

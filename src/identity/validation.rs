@@ -359,7 +359,7 @@ mod tests {
         for issuer in ["pachd:1658", "/dex", "ftp://h", "http://h/?a=b", "http://h/#a"] {
             assert_eq!(with(issuer, ""), Err(ValidationError::InvalidIssuer), "{issuer}");
         }
-        for span in ["1w", "soon", "0", "-1h", "5ms"] {
+        for span in ["1y", "soon", "0", "-1h", "5ms"] {
             assert_eq!(
                 with("", span),
                 Err(ValidationError::InvalidDuration("id_token_expiry")),

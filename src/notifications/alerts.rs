@@ -65,7 +65,7 @@ pub(crate) fn of(
     starts.map(|it| alert(it.event())).collect()
 }
 
-/// The alert that `muster notification test` sends.
+/// The alert that `muster receiver test` sends.
 pub(crate) fn sample(state: &State, links: &Links, now: LogTime) -> Value {
     let alert = json!({
         "labels": labels("MusterTest", Severity::Info, state),

@@ -17,7 +17,7 @@ use super::problem::Problem;
 use super::summary::Summary;
 
 const REMINDER_TYPE: &str = "muster.IncidentReminder";
-/// The type of the sample that `muster notification test` sends.
+/// The type of the sample that `muster receiver test` sends.
 const TEST_TYPE: &str = "muster.Test";
 
 /// The key in `data` of the link to the console.

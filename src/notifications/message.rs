@@ -92,7 +92,7 @@ pub enum Message {
     Alerts(Vec<Arc<Incident>>),
     /// For a watchdog, which raises an alarm when these messages stop.
     SignOfLife,
-    /// The sample of `muster notification test`, with a unique ID.
+    /// The sample of `muster receiver test`, with a unique ID.
     Test(String),
 }
 

@@ -160,6 +160,7 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Agent/Sync", Open, Denials, SMALL, Heartbeat),
     rpc("/muster.v1.Audit/Export", PermissionIfAuthOn(P::ClusterGetPachdLogs), Denials, USUAL, General),
     rpc("/muster.v1.Audit/List", PermissionIfAuthOn(P::ClusterGetPachdLogs), Denials, USUAL, General),
+    rpc("/muster.v1.Backup/Create", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Backup/List", OPERATOR_READ, Denials, USUAL, General),
     rpc("/muster.v1.Console/CreateLink", TokenIfAuthOn, Always, SMALL, General),
     rpc("/muster.v1.Fleet/DeclareOutage", DeclareOutage::ACCESS, Always, USUAL, General),

@@ -1,4 +1,5 @@
-//! The syntax of all durations in flags, settings and documents: Go's format, and `d` for 24 hours.
+//! The syntax of all durations in flags, settings and documents: Go's format, `d` for 24 hours,
+//! and `w` for 7 days.
 //! For example `1h30m`, `1.5s`, `300ms` and `7d`.
 
 use std::time::Duration;
@@ -32,6 +33,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
             "d" => 86_400_000_000_000,
+            "w" => 604_800_000_000_000,
             "" if !number.is_empty() => {
                 return Err(format!("time: missing unit in duration {text:?}"));
             }
@@ -49,9 +51,9 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(u64::try_from(nanos).map_or(LONGEST, Duration::from_nanos))
 }
 
-/// The same duration without days, for texts that Pachyderm and older replicas read.
+/// The same duration without days and weeks, for texts that Pachyderm and older replicas read.
 pub fn without_days(text: String) -> String {
-    if !text.contains('d') {
+    if !text.contains(['d', 'w']) {
         return text;
     }
     let Ok(span) = parse(&text) else { return text };

@@ -43,7 +43,7 @@ fn sign_in(user: &DescribeUserResponse) -> String {
             .to_owned();
     };
 
-    let mut command = format!("muster idp check-connector {}", quote(&account.connector));
+    let mut command = format!("muster connector check {}", quote(&account.connector));
     let mut subject = "the identity provider";
     if ["ldap", "atlassian-crowd"].contains(&account.connector_type.as_str()) {
         let name = account.other_names.first().unwrap_or(&account.address);

@@ -8,6 +8,7 @@
 //! The *destination*, or *store*, is the folder or bucket with the backups. A backup's name contains
 //! its time. Times of the type `i64` are seconds since the Unix epoch, by the group's clock.
 
+pub mod manual;
 mod presence;
 mod rollback;
 mod share;

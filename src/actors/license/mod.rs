@@ -121,7 +121,7 @@ impl Handler<Request<ActivateCode, Option<Timestamp>>> for LicenseActor {
         let server = self.server;
         let ActivateCode { code, ends } = request.message;
         let now = clock::to_message(server.replica.time());
-        let license = self.license_of(code, ends, move |roots, code| roots.verify(code, &now));
+        let license = self.license_of(&code, ends, move |roots, code| roots.verify(code, &now));
         Box::pin(async move {
             let command = ActivateLicense { license: Some(license.await?) };
             Ok(server.proposer().execute(request.call, command).await?.expires)
@@ -185,7 +185,7 @@ impl Handler<Request<Bootstrap>> for LicenseActor {
     fn handle(&mut self, request: Request<Bootstrap>, _: &mut Self::Context) -> Self::Result {
         let server = self.server;
         let Bootstrap { code, cluster } = request.message;
-        let license = self.license_of(code, None, TrustRoots::verify_even_if_expired);
+        let license = self.license_of(&code, None, TrustRoots::verify_even_if_expired);
         Box::pin(async move {
             let license = license.await?;
             let license_server = cluster.address.clone();
@@ -225,10 +225,11 @@ impl LicenseActor {
     /// Verifies a code on a blocking thread, and returns its license in the form that is stored.
     fn license_of(
         &self,
-        code: String,
+        code: &str,
         ends: Option<Timestamp>,
         verify: impl FnOnce(&TrustRoots, &str) -> Result<Activation, CodeError> + Send + 'static,
     ) -> Reply<log::License> {
+        let code = muster_base::license::with_padding(code);
         let server = self.server;
         let roots = Arc::clone(&self.trust_roots);
         Box::pin(async move {

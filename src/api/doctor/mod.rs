@@ -92,7 +92,7 @@ pub(crate) async fn examine(
         members_by_bundle: server.replica.members_by_bundle(),
     };
     let run_all = move |_: &_| CHECKS.iter().map(|check| check.run(&facts)).collect();
-    let mut checks = admission.search(call, run_all).await?;
+    let mut checks: Vec<DoctorCheck> = admission.search(call, run_all).await?;
     if call.is_client_before(Release::V0_7) {
         omit_later_advice(&mut checks, call);
     }

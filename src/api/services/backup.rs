@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use muster_actors::backup::manual;
 use muster_actors::context::ServerContext;
 use muster_backup::{
     BackupError, BackupKind, BackupOptions, BackupStore, StoredBackup, whole_seconds,
 };
 use muster_base::runtime::supervisor;
-use muster_proto::v1::{BackupFile, ListBackupsRequest, ListBackupsResponse, backup_server};
+use muster_proto::v1::{
+    BackupFile, CreateBackupRequest, CreateBackupResponse, ListBackupsRequest, ListBackupsResponse,
+    backup_server,
+};
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
@@ -16,6 +20,7 @@ use crate::middleware::admission::RequestAdmission;
 const LISTED_MAX: usize = 100;
 /// After this time, the response reports that the destination does not respond.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Clone)]
 pub(crate) struct BackupService {
@@ -24,6 +29,33 @@ pub(crate) struct BackupService {
 }
 
 impl backup_server::Backup for BackupService {
+    async fn create(
+        &self,
+        request: Request<CreateBackupRequest>,
+    ) -> Result<Response<CreateBackupResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.admission.current_state(&call).await?;
+        let Some(options) = &self.server.config.backups else {
+            return Err(Status::failed_precondition(
+                "this replica has no backup destination: set backup-to and backup-schedule, or write a local file with muster snapshot save",
+            ));
+        };
+
+        call.origin.set_action("backup".to_owned());
+        let written =
+            tokio::time::timeout(WRITE_TIMEOUT, Box::pin(manual::write(self.server, options)))
+                .await;
+        let written =
+            written.map_err(|_| Status::failed_precondition("the destination does not respond"))?;
+        let stored = written.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        call.origin.set_action(format!("backup:{}", stored.name));
+        Ok(Response::new(CreateBackupResponse {
+            backup: Some(file_message(&stored)),
+            destination: options.destination.to_string(),
+            key_id: self.server.config.backup_keys.id().unwrap_or_default(),
+        }))
+    }
+
     async fn list(
         &self,
         request: Request<ListBackupsRequest>,
@@ -44,14 +76,7 @@ impl backup_server::Backup for BackupService {
             None => options.schedule.up_to(whole_seconds(self.server.replica.time())),
         };
 
-        let time = |seconds| Timestamp { seconds, nanos: 0 };
-        let files = backups.iter().rev().take(LISTED_MAX).map(|it| BackupFile {
-            name: it.name.to_string(),
-            time: Some(time(it.name.seconds)),
-            bytes: it.bytes,
-            written: Some(time(whole_seconds(it.written))),
-            manual: it.name.kind != BackupKind::Scheduled,
-        });
+        let files = backups.iter().rev().take(LISTED_MAX).map(file_message);
         let max_age = options.retention.max_age;
         Ok(Response::new(ListBackupsResponse {
             schedule: options.schedule.to_string(),
@@ -66,6 +91,20 @@ impl backup_server::Backup for BackupService {
             total: u64::try_from(backups.len()).unwrap_or(u64::MAX),
             error,
         }))
+    }
+}
+
+fn time(seconds: i64) -> Timestamp {
+    Timestamp { seconds, nanos: 0 }
+}
+
+fn file_message(backup: &StoredBackup) -> BackupFile {
+    BackupFile {
+        name: backup.name.to_string(),
+        time: Some(time(backup.name.seconds)),
+        bytes: backup.bytes,
+        written: Some(time(whole_seconds(backup.written))),
+        manual: backup.name.kind != BackupKind::Scheduled,
     }
 }
 

@@ -57,7 +57,7 @@ impl incident_server::Incident for IncidentService {
                 let is_its_own = it.is_about_cluster() && it.subject == request.cluster;
                 it.severity() >= min_severity && (request.cluster.is_empty() || is_its_own)
             });
-            most_severe(matching, &request, now)
+            most_severe(&state, matching, &request, now)
         });
         Ok(response_with_age(response.await?, age))
     }
@@ -140,6 +140,7 @@ fn position(incident: &Incident) -> String {
 
 /// Counts the incidents after the previous page, and lists those that the limits allow.
 fn most_severe(
+    state: &State,
     incidents: impl Iterator<Item = Arc<Incident>>,
     request: &ListIncidentsRequest,
     now: LogTime,
@@ -309,13 +310,17 @@ mod tests {
     fn many_warnings_do_not_displace_a_critical_incident() {
         let warnings = (1..=2000).map(|id| lost(id, Severity::Warning));
         let incidents: Vec<_> = warnings.chain([lost(2001, Severity::Critical)]).collect();
-        let listed =
-            most_severe(incidents.iter().cloned(), &ListIncidentsRequest::default(), LogTime(0));
+        let listed = most_severe(
+            &State::default(),
+            incidents.iter().cloned(),
+            &ListIncidentsRequest::default(),
+            LogTime(0),
+        );
         assert_eq!((listed.incidents[0].id, listed.incidents.len()), (2001, 1000));
         assert_eq!(listed.omitted, 1001);
 
         let request = ListIncidentsRequest { limit_per_alert: 2, ..Default::default() };
-        let listed = most_severe(incidents.into_iter(), &request, LogTime(0));
+        let listed = most_severe(&State::default(), incidents.into_iter(), &request, LogTime(0));
         assert_eq!(listed.incidents.iter().map(|it| it.id).collect::<Vec<_>>(), [2001, 1, 2]);
         assert_eq!(listed.counts.iter().map(|it| it.incidents).collect::<Vec<_>>(), [1, 2000]);
     }
@@ -326,7 +331,8 @@ mod tests {
         Arc::make_mut(&mut incidents[4]).set_kind(IncidentKind::RegionDisrupted);
         let mut request = ListIncidentsRequest { limit: 2, ..Default::default() };
         for expected in [&[5, 1][..], &[2, 3], &[4]] {
-            let page = most_severe(incidents.iter().cloned(), &request, LogTime(0));
+            let page =
+                most_severe(&State::default(), incidents.iter().cloned(), &request, LogTime(0));
             assert_eq!(page.incidents.iter().map(|it| it.id).collect::<Vec<_>>(), expected);
             assert_eq!(page.next_page_token.is_empty(), expected == [4]);
             request.page_token = page.next_page_token;

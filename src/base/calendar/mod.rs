@@ -1,7 +1,9 @@
-//! Cron expressions and time zones, for the schedules of backups and of maintenance.
+//! Cron expressions, time zones, and times as people type them.
 
 mod cron;
+mod time_input;
 mod zone;
 
 pub use self::cron::CronExpression;
+pub use self::time_input::{Direction, TimeContext, TimeInput};
 pub use self::zone::Zone;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use chrono::{DateTime, SecondsFormat, TimeZone as _};
+use chrono::{DateTime, Datelike as _, SecondsFormat, TimeZone as _};
 use chrono_tz::{GapInfo, TZ_VARIANTS, Tz};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,14 @@ impl Zone {
         let local = DateTime::from_timestamp(i64::try_from(micros / 1_000_000).ok()?, 0)?;
         let local = local.with_timezone(&self.0);
         Some(local.to_rfc3339_opts(SecondsFormat::Secs, true))
+    }
+
+    /// For people, such as `Thu 2030-01-31 18:00 (Europe/Berlin)`.
+    pub fn describe(self, seconds: i64) -> String {
+        let local = DateTime::from_timestamp(seconds, 0).unwrap_or_default().with_timezone(&self.0);
+        let time = local.naive_local().to_string();
+        let minutes = time.rsplit_once(':').map_or(time.as_str(), |(minutes, _)| minutes);
+        format!("{} {minutes} ({})", local.weekday(), self.name())
     }
 
     /// The moment at which the clocks of this zone show `local`, a date and time counted as in UTC.

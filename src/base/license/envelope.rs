@@ -31,7 +31,7 @@ impl Envelope {
         if code.len() > CODE_BYTES_MAX {
             return Err(CodeError::TooLong);
         }
-        let json = decode_base64(code).ok_or(CodeError::NotBase64)?;
+        let json = decode_base64(&with_padding(code)).ok_or(CodeError::NotBase64)?;
         serde_json::from_slice(&json).map_err(|_| CodeError::NotJson)
     }
 
@@ -63,6 +63,15 @@ pub fn redact(code: &str) -> Option<String> {
     }
     envelope.signature.clear();
     Some(envelope.encode())
+}
+
+/// Restores the final `=` of a code, which e-mail programs and double clicks drop. Clusters need it.
+pub fn with_padding(code: &str) -> String {
+    let is_complete = |text: &String| {
+        decode_base64(text).is_some_and(|json| json.trim_ascii_end().ends_with(b"}"))
+    };
+    let padded = ["=", "=="].map(|padding| format!("{}{padding}", code.trim_end()));
+    padded.into_iter().find(is_complete).unwrap_or_else(|| code.to_owned())
 }
 
 pub(super) fn encode_base64(bytes: &[u8]) -> String {
@@ -147,6 +156,7 @@ mod tests {
         assert_eq!(decode_base64("aG\r\nk="), Some(b"hi".to_vec()));
         assert_eq!(decode_base64("aG k="), None);
         assert_eq!(decode_base64("aGk"), None);
+        assert_eq!(["e30", "e30=", "aGk"].map(with_padding), ["e30=", "e30=", "aGk"]);
         assert_eq!(decode_base64("aGk=="), None);
         assert_eq!(decode_base64("aGl="), Some(b"hi".to_vec()));
         assert_eq!(decode_base64(""), Some(Vec::new()));

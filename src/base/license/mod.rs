@@ -12,6 +12,7 @@ pub mod replacement;
 mod trust_roots;
 
 pub use self::claims::{Claims, earlier_expiry};
+pub use self::envelope::with_padding;
 pub use self::envelope::{CODE_BYTES_MAX, redact};
 pub use self::issue::{ISSUED_BITS, KeyPairPem, issue, keygen};
 pub use self::key::KeyError;

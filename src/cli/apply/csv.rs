@@ -29,7 +29,7 @@ enum Column {
     /// Such as `team=data,env=test`.
     Labels,
     Label(String),
-    /// Without a title, or printed by `muster fleet list`.
+    /// Without a title, or printed by `muster cluster list`.
     Unused,
     Unknown(String),
 }

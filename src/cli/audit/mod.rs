@@ -4,13 +4,14 @@ mod export_stream;
 mod verify;
 
 use clap::{Args, Subcommand, ValueEnum};
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
 use muster_replica::audit::AuditLine;
 use serde_json::{Value, json};
 
 use self::export_stream::ExportStream;
 use super::output::{self, Failure};
-use crate::arguments::past_time::PastTime;
+use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Remote, request_failure};
 use crate::format::go_format;
@@ -48,12 +49,12 @@ pub(crate) struct List {
     /// Only requests with this outcome.
     #[arg(long, value_name = "OUTCOME")]
     outcome: Option<OutcomeFilter>,
-    /// Only records since this time: RFC 3339, or an age such as `24h`.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    since: Option<PastTime>,
+    /// Only records since this time: RFC 3339, or an age such as `24h`, or a day such as `yesterday`.
+    #[arg(long, value_name = "TIME")]
+    since: Option<TimeInput>,
     /// Only records until this time, in the same formats.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    until: Option<PastTime>,
+    #[arg(long, value_name = "TIME")]
+    until: Option<TimeInput>,
     /// Only records with a lower sequence number. `next` in the JSON output is the value for the
     /// next page.
     #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
@@ -93,7 +94,7 @@ impl List {
         let server = self.remote.connect(invocation).await?;
         let limit = if self.limit == 0 { usize::MAX } else { self.limit };
 
-        let mut request = self.request();
+        let mut request = self.request(invocation);
         let mut records = Vec::new();
         let mut last;
         loop {
@@ -114,7 +115,8 @@ impl List {
             .print(|| format_records(&records, last.total), || records_json(&records, &last))
     }
 
-    fn request(&self) -> ListAuditRequest {
+    fn request(&self, invocation: &Invocation) -> ListAuditRequest {
+        let (since, until) = past_period(self.since, self.until, &invocation.environment);
         let outcome = match self.outcome {
             None => AuditOutcome::Unspecified,
             Some(OutcomeFilter::Ok) => AuditOutcome::Ok,
@@ -127,8 +129,8 @@ impl List {
             resource: self.resource.clone(),
             request_id: self.request_id.clone(),
             outcome: outcome.into(),
-            since: self.since.map(PastTime::to_timestamp),
-            until: self.until.map(PastTime::to_timestamp),
+            since,
+            until,
             page_token: self.before.unwrap_or(0),
             ..ListAuditRequest::default()
         }

@@ -71,11 +71,11 @@ fn role_to_ask_for(denial: &str) -> Option<&'static str> {
 fn hint(status: &Status) -> Option<&'static str> {
     let text = status.message();
     let by_text = [
-        ("cluster ID is not unique", "choose another ID, or first run muster fleet delete ID"),
+        ("cluster ID is not unique", "choose another ID, or first run muster cluster delete ID"),
         ("enterprise license is not valid", "muster license activate"),
         (
             "cluster does not have enterprise features enabled",
-            "at Muster, run muster license activate; for a cluster, muster fleet enrollment-token create",
+            "at Muster, run muster license activate; for a cluster, muster cluster enrollment-token create",
         ),
         (
             "disabled when the license key is configured via environment",

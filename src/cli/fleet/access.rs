@@ -1,4 +1,4 @@
-//! `muster fleet access`.
+//! `muster access describe`.
 
 use std::time::Duration;
 
@@ -28,8 +28,7 @@ use crate::user::description::Description;
 
 #[derive(Debug, Args)]
 pub(crate) struct Access {
-    /// E-mail address of a user, or `group:NAME` or `robot:NAME`.
-    #[arg(required_unless_present = "all")]
+    /// E-mail address of a user, or `group:NAME` or `robot:NAME`. Default: everybody.
     principal: Option<String>,
     /// Print the roles of everybody, at Muster and at the clusters.
     #[arg(long, conflicts_with = "principal")]
@@ -92,7 +91,7 @@ impl Access {
     async fn cluster_filter(&self, server: &Server) -> Result<ClusterFilter, Failure> {
         let filter = ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() };
         let is_selected = self.selection.needs_details() || !self.selection.prefix.is_empty();
-        let has_ids_to_check = self.all && !self.cluster.is_empty();
+        let has_ids_to_check = self.principal.is_none() && !self.cluster.is_empty();
         if !is_selected && !has_ids_to_check {
             return Ok(filter);
         }
@@ -112,11 +111,11 @@ impl Access {
         // A report that silently left out a mistyped cluster would look complete.
         if let Some(missing) = self.cluster.iter().find(|id| !ids.contains(id)) {
             return Err(
-                Failure::new(format!("no cluster {missing} matches")).hint("muster fleet list")
+                Failure::new(format!("no cluster {missing} matches")).hint("muster cluster list")
             );
         }
         if ids.is_empty() {
-            return Err(Failure::new("no cluster matches").hint("muster fleet list"));
+            return Err(Failure::new("no cluster matches").hint("muster cluster list"));
         }
         Ok(ClusterFilter { ids, ..ClusterFilter::default() })
     }

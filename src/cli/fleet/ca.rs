@@ -1,4 +1,4 @@
-//! `muster fleet ca …`: moves the agents to another CA of Muster's certificates.
+//! `muster cluster ca …`: moves the agents to another CA of Muster's certificates.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -123,7 +123,7 @@ impl Progress {
         if found.unready > 0 {
             return Err(Failure::new(format!("{} cluster(s) are not ready", found.unready))
                 .hint("if pachd cannot use its issuer, give it the CA and restart it")
-                .hint("muster fleet ca status")
+                .hint("muster cluster ca status")
                 .exit(Exit::Degraded));
         }
         Ok(())

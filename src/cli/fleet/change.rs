@@ -250,7 +250,7 @@ pub(super) fn check_found(filter: Option<&ClusterFilter>, plan: &Plan) -> Result
     let wanted: BTreeSet<&String> = filter.iter().flat_map(|filter| &filter.ids).collect();
     if wanted.is_empty() {
         return match plan.clusters {
-            0 => Err(Failure::new("no cluster matches the filter").hint("muster fleet list")),
+            0 => Err(Failure::new("no cluster matches the filter").hint("muster cluster list")),
             _ => Ok(()),
         };
     }
@@ -273,7 +273,7 @@ pub(super) fn check_found(filter: Option<&ClusterFilter>, plan: &Plan) -> Result
     } else {
         format!("no cluster is registered as {}", unknown.join(", "))
     };
-    Err(Failure::new(what).cause("nothing was changed").hint("muster fleet list"))
+    Err(Failure::new(what).cause("nothing was changed").hint("muster cluster list"))
 }
 
 #[cfg(test)]

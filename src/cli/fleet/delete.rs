@@ -1,4 +1,4 @@
-//! `muster fleet delete`.
+//! `muster cluster delete`.
 
 use clap::Args;
 use muster_base::license::SELF_ID;
@@ -69,7 +69,7 @@ impl Delete {
         let described = server.call(server.fleet().describe(request)).await.map_err(|status| {
             if status.code() == Code::NotFound {
                 return Failure::new(format!("there is no cluster {:?}", self.id))
-                    .hint("muster fleet list");
+                    .hint("muster cluster list");
             }
             fleet_failure(server, "cannot find the cluster at", &status)
         })?;

@@ -1,4 +1,4 @@
-//! `muster fleet describe`.
+//! `muster cluster describe`.
 
 use clap::Args;
 use muster_proto::v1::{
@@ -30,7 +30,7 @@ pub(crate) struct Describe {
     id: String,
     #[command(flatten)]
     connection: Connection,
-    /// Output format. `name` and `csv` have only the fields of `muster fleet list`.
+    /// Output format. `name` and `csv` have only the fields of `muster cluster list`.
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
     output: FleetFormat,
 }
@@ -65,8 +65,8 @@ impl Describe {
         let response = fetch_page(server, request).await?;
         let failure = Failure::new(format!("no cluster is registered as {:?}", self.id));
         Ok(match response.clusters.first() {
-            Some(similar) => failure.hint(format!("muster fleet describe {}", similar.id)),
-            None => failure.hint("muster fleet list"),
+            Some(similar) => failure.hint(format!("muster cluster describe {}", similar.id)),
+            None => failure.hint("muster cluster list"),
         })
     }
 }
@@ -253,6 +253,8 @@ mod tests {
             client id:         -
             registered:        2021-05-20T18:40:00Z (1d ago)
             managed:           no
+
+            probes: not checked: this needs an agent of release 0.7.0 or later, and a finalized upgrade of Muster
 
             EXPECTED OR RECEIVED  AGE         HEARTBEAT
             2021-05-21T19:19:00Z  21m00s ago  missed

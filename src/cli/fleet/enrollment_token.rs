@@ -1,4 +1,4 @@
-//! `muster fleet enrollment-token …`.
+//! `muster cluster enrollment-token …`.
 
 use std::time::Duration;
 

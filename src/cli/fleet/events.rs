@@ -1,8 +1,9 @@
-//! `muster fleet events`.
+//! `muster cluster events`.
 
 use std::ops::ControlFlow;
 
 use clap::Args;
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
 use muster_state::monitoring::events::{all_kinds, kind_name};
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use super::event::{self, event_json};
 use super::fleet_failure;
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
-use crate::arguments::past_time::PastTime;
+use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::table::GrowingTable;
@@ -28,9 +29,9 @@ pub(crate) struct Events {
     /// Continue with new events until interrupted. With `-o json`, each event is one line.
     #[arg(short, long, visible_alias = "watch", visible_short_alias = 'w')]
     follow: bool,
-    /// Only events since this time: RFC 3339, or an age such as `24h`.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    since: Option<PastTime>,
+    /// Only events since this time: RFC 3339, or an age such as `24h`, or a day such as `yesterday`.
+    #[arg(long, value_name = "TIME")]
+    since: Option<TimeInput>,
     /// Only events of these types, such as `ClusterLost`.
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = parse_type)]
     types: Vec<String>,
@@ -57,13 +58,13 @@ impl Events {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         if self.follow {
             let formatter = EventFormatter::new(self.output);
-            let mut followed = FollowedEvents { request: self.request(), formatter };
+            let mut followed = FollowedEvents { request: self.request(invocation), formatter };
             return follow(&self.connection, invocation, FAILED, &mut followed).await;
         }
         let server = self.connection.connect(invocation).await?;
         let failed = |status: Status| fleet_failure(&server, FAILED, &status);
         let mut stream =
-            server.call(server.fleet().events(self.request())).await.map_err(failed)?;
+            server.call(server.fleet().events(self.request(invocation))).await.map_err(failed)?;
         let mut events = Vec::new();
         while let Some(response) = stream.message().await.map_err(failed)? {
             events.extend(response.events);
@@ -71,11 +72,12 @@ impl Events {
         output::data(&format_events(&events, self.output)?)
     }
 
-    fn request(&self) -> EventsRequest {
+    fn request(&self, invocation: &Invocation) -> EventsRequest {
+        let (since, _) = past_period(self.since, None, &invocation.environment);
         EventsRequest {
             before_id: String::new(),
             after_id: String::new(),
-            since: self.since.map(PastTime::to_timestamp),
+            since,
             types: self.types.clone(),
             cluster: self.cluster.clone(),
             follow: self.follow,

@@ -15,6 +15,9 @@ pub(super) struct HealthFilter {
     /// Only clusters in these states, such as `late,missing,lost`.
     #[arg(long, value_name = "STATE", value_delimiter = ',', ignore_case = true)]
     state: Vec<StateName>,
+    /// Only clusters in any state but healthy.
+    #[arg(long, conflicts_with = "state")]
+    unhealthy: bool,
     /// Only clusters with these labels, in Kubernetes syntax: `team=data,env in (prod, test),!old`.
     /// The keys `region` and `tier` are the attributes.
     #[arg(short = 'l', long, default_value = "", hide_default_value = true)]
@@ -121,8 +124,13 @@ impl StateName {
 
 impl HealthFilter {
     pub(super) fn to_message(&self) -> ClusterFilter {
+        let mut states = self.state.clone();
+        if self.unhealthy {
+            states
+                .extend(StateName::value_variants().iter().filter(|it| **it != StateName::Healthy));
+        }
         ClusterFilter {
-            states: self.state.iter().map(|state| state.to_message().into()).collect(),
+            states: states.iter().map(|state| state.to_message().into()).collect(),
             selector: self.selector.clone(),
             version: self.cluster_version.clone(),
             text: self.text.clone(),

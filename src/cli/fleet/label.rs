@@ -1,4 +1,4 @@
-//! `muster fleet label`.
+//! `muster cluster label`.
 
 use clap::Args;
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SetAttributesRequest};
@@ -74,7 +74,7 @@ fn split_words(words: &[String]) -> Result<(Vec<String>, SetAttributesRequest), 
 
 fn invalid(problem: &str) -> Failure {
     Failure::new(problem)
-        .hint("IDs come first, then the labels: muster fleet label pach-1 team=data old-")
+        .hint("IDs come first, then the labels: muster cluster label pach-1 team=data old-")
         .exit(Exit::Usage)
 }
 

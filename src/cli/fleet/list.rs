@@ -1,4 +1,4 @@
-//! `muster fleet list`.
+//! `muster cluster list`.
 
 use clap::{Args, ValueEnum};
 use muster_proto::v1::{

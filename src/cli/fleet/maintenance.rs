@@ -1,4 +1,4 @@
-//! `muster fleet maintenance …`.
+//! `muster silence …`.
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
@@ -14,6 +14,7 @@ use super::change::{ChangeOptions, Plan, check_found};
 use super::list::fetch_page;
 use super::maintenance_format::{format_windows, windows_json};
 use super::maintenance_times::Times;
+use super::no_match;
 use super::set::{older_release, server_time};
 use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure};
@@ -93,7 +94,11 @@ impl Start {
     async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         self.times.use_local_zone(&invocation.environment);
         let server = self.options.remote.connect_for_plan(invocation).await?;
+        let (_, now) = matching(&server, ClusterFilter::default()).await?;
+        self.times.explain(now, &invocation.environment)?;
         if self.selector.is_some() || !self.region.is_empty() {
+            no_match::warn_of_selector(&server, &selector(self.selector.as_deref(), &self.region))
+                .await;
             return self.start_window(&server).await;
         }
 
@@ -180,7 +185,11 @@ impl Start {
             duration: duration.and_then(|it| it.try_into().ok()),
             ..MaintenanceWindow::default()
         };
-        Ok(StartMaintenanceRequest { window: Some(window), dry_run: true, start_at: times.start() })
+        Ok(StartMaintenanceRequest {
+            window: Some(window),
+            dry_run: true,
+            start_at: times.start(now),
+        })
     }
 
     async fn start_window(&self, server: &Server) -> Result<(), Failure> {
@@ -318,7 +327,7 @@ async fn send_end(server: &Server, request: EndMaintenanceRequest) -> Result<boo
     let response = server.call(server.fleet().end_maintenance(request)).await;
     let response = response.map_err(|status| {
         let is_waiting = status.code() == tonic::Code::InvalidArgument;
-        let hint = if is_waiting { DELETE_HINT } else { "muster fleet maintenance list" };
+        let hint = if is_waiting { DELETE_HINT } else { "muster silence list" };
         fleet_failure(server, "cannot end a maintenance at", &status).hint(hint)
     })?;
     Ok(response.recurs)
@@ -341,7 +350,7 @@ async fn warn_of_windows(
         if let Some(id) = covered.iter().find(|id| ids.contains(id)) {
             output::write_stderr_line(&format!(
                 "warning: {id} stays in the {kind} {name:?}; to end that, \
-                 run: muster fleet maintenance end {name:?}"
+                 run: muster silence end {name:?}"
             ));
         }
     }
@@ -367,8 +376,7 @@ fn would_recur(
     let name = request.name.as_str();
     let mut all = summary.maintenance.iter().chain(&summary.cluster_maintenance);
     let window = all.find(|window| window.name == name).ok_or_else(|| {
-        Failure::new(format!("there is no maintenance {name:?}"))
-            .hint("muster fleet maintenance list")
+        Failure::new(format!("there is no maintenance {name:?}")).hint("muster silence list")
     })?;
 
     let recurs = !window.schedule.is_empty() && !request.delete_schedule;

@@ -1,4 +1,4 @@
-//! The output of `muster fleet maintenance list`.
+//! The output of `muster silence list`.
 
 use std::time::Duration;
 

@@ -20,6 +20,7 @@ mod maintenance;
 mod maintenance_format;
 pub(crate) mod maintenance_times;
 mod management;
+pub(crate) mod no_match;
 mod outage;
 pub(crate) mod overview;
 pub(crate) mod policy;

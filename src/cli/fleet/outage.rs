@@ -1,12 +1,13 @@
-//! `muster fleet outage`.
+//! `muster cluster outage`.
 
 use clap::Args;
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::{DeclareOutageRequest, Outage as OutageMessage};
 use serde_json::json;
 
 use super::cluster::time_json;
 use super::fleet_failure;
-use crate::arguments::past_time::PastTime;
+use crate::arguments::times::past_period;
 use crate::client::connect::Invocation;
 use crate::client::remote::Remote;
 use crate::format::relative_time::whole_seconds;
@@ -15,11 +16,11 @@ use crate::output::Failure;
 #[derive(Debug, Args)]
 pub(crate) struct Outage {
     /// Start of the outage: RFC 3339, or an age such as `70m`.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    from: PastTime,
+    #[arg(long, value_name = "TIME")]
+    from: TimeInput,
     /// End of the outage, in the same formats. It must not be in the future.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    until: PastTime,
+    #[arg(long, value_name = "TIME")]
+    until: TimeInput,
     /// Only for the clusters of this region.
     #[arg(long, default_value = "", hide_default_value = true)]
     region: String,
@@ -29,8 +30,8 @@ pub(crate) struct Outage {
 
 impl Outage {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let start = self.from.to_timestamp();
-        let end = self.until.to_timestamp();
+        let (start, end) = past_period(Some(self.from), Some(self.until), &invocation.environment);
+        let (start, end) = start.zip(end).unwrap_or_default();
         let outage =
             OutageMessage { start: Some(start), end: Some(end), region: self.region.clone() };
 

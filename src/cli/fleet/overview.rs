@@ -69,12 +69,12 @@ impl ManagementOverview {
             (
                 self.license.pending.as_ref(),
                 "the current license has not reached",
-                "muster fleet list --license-pending",
+                "muster cluster list --license-pending",
             ),
             (
                 self.policies.newer_state.as_ref(),
                 "policies or locks that a restore has lost are in force in",
-                "muster fleet policy list",
+                "muster policy list",
             ),
         ];
         for (clusters, text, command) in cluster_checks {
@@ -88,11 +88,11 @@ impl ManagementOverview {
             (
                 self.locks.lost.iter().map(String::as_str).collect(),
                 "locks that Muster has lost remain",
-                "muster auth list-locks",
+                "muster user list-locks",
             ),
-            (self.unconfirmed_locks(), "locks are not confirmed", "muster auth list-locks"),
-            (self.pending_policies(), "policies are not applied", "muster fleet policy list"),
-            (self.drifted_policies(), "policies have drift", "muster fleet policy list"),
+            (self.unconfirmed_locks(), "locks are not confirmed", "muster user list-locks"),
+            (self.pending_policies(), "policies are not applied", "muster policy list"),
+            (self.drifted_policies(), "policies have drift", "muster policy list"),
         ];
         for (names, text, command) in name_checks {
             if !names.is_empty() {

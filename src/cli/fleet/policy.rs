@@ -1,10 +1,10 @@
-//! `muster fleet policy …`.
+//! `muster policy …`.
 
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
-use muster_base::calendar::Zone;
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
@@ -17,13 +17,14 @@ use serde_json::json;
 use tonic::Code;
 
 use super::change::Mode;
-use super::maintenance_times::End;
+use super::no_match;
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, set_text, status_json,
 };
 use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure, sample};
 use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::times;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::output::{self, Exit, Failure};
@@ -81,9 +82,9 @@ pub(crate) struct Set {
     #[arg(long = "for", value_name = "DURATION", conflicts_with = "until", value_parser = go_duration::parse)]
     duration: Option<Duration>,
     /// End the policy at this time: RFC 3339, a date or a time such as `2030-01-31T18:00` in UTC, or a
-    /// time of day such as `18:00` in this machine's time zone.
-    #[arg(long, value_name = "TIME", value_parser = End::parse)]
-    until: Option<End>,
+    /// time or day such as `18:00`, `friday` or `friday 18:00` in this machine's time zone.
+    #[arg(long, value_name = "TIME")]
+    until: Option<TimeInput>,
     /// A note for other administrators.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
@@ -129,6 +130,7 @@ impl Set {
             description: self.description,
             take_over: self.take_over,
         };
+        no_match::warn_of_selector(&server, &policy.selector).await;
         change(&server, &policy.name, Some(&policy), &self.options).await
     }
 
@@ -146,21 +148,25 @@ impl Set {
         let listed = listed.map_err(|it| fleet_failure(server, "cannot get policies from", &it))?;
         let now = listed.time.unwrap_or_default();
 
+        let context = times::future(now, &invocation.environment);
         let seconds = match self.until {
-            Some(until @ End::TimeOfDay(_)) => {
-                until.after(now, invocation.environment.time_zone().unwrap_or_default()).seconds
-            }
-            Some(until) => until.after(now, Zone::default()).seconds,
+            Some(until) => until.end(context).seconds,
             None => {
                 now.seconds.saturating_add_unsigned(self.duration.unwrap_or_default().as_secs())
             }
         };
         if seconds <= now.seconds {
             return Err(Failure::new("the end of the policy is in the past")
-                .hint("give a later time, or end the policy with muster fleet policy remove")
+                .hint("give a later time, or end the policy with muster policy delete")
                 .exit(Exit::Usage));
         }
-        Ok(Some(Timestamp { seconds, nanos: 0 }))
+
+        let end = Timestamp { seconds, nanos: 0 };
+        output::write_stderr_line(&format!(
+            "the policy {}",
+            times::end_text(end, self.until, context.local_zone)
+        ));
+        Ok(Some(end))
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn set_text(name: &str, status: Option<&PolicyStatus>) -> String {
     }
     format!(
         "{is_set}, but has no effect in {} of its {}, until an agent manages them\n  \
-         try: muster fleet list --managed=false\n",
+         try: muster cluster list --managed=false\n",
         clusters.unmanaged,
         clusters_text(clusters.total, &[], 0),
     )
@@ -131,7 +131,7 @@ pub(super) fn list_table(response: &ListPoliciesResponse) -> String {
     }
     format!(
         "{text}\npolicies or locks that a restore has lost are in force in {}\n  \
-         try: set them again, or muster fleet policy confirm\n",
+         try: set them again, or muster policy confirm\n",
         sample::text(newer)
     )
 }

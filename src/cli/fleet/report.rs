@@ -1,9 +1,10 @@
-//! `muster fleet report`.
+//! `muster cluster report`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use clap::{Args, ValueEnum};
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::{ClusterFilter, ListRequest, ReportRequest, ReportResponse};
 use muster_views::availability::{csv_header, csv_rows, parse_month};
 use prost_types::Timestamp;
@@ -12,7 +13,7 @@ use tonic::Code;
 use super::filter::{Filter, Selection};
 use super::report_format::{downtimes_table, report_json, report_table};
 use super::{fleet_failure, list};
-use crate::arguments::past_time::PastTime;
+use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::output::{self, Failure};
@@ -26,11 +27,11 @@ pub(crate) struct Report {
     #[arg(long, value_parser = parse_month, conflicts_with_all = ["since", "until"])]
     month: Option<Range<Timestamp>>,
     /// Start of the period: RFC 3339, or an age such as `7d`. Default: 30 days before its end.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    since: Option<PastTime>,
-    /// End of the period: RFC 3339, or an age such as `24h`. Default: now.
-    #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
-    until: Option<PastTime>,
+    #[arg(long, value_name = "TIME")]
+    since: Option<TimeInput>,
+    /// End of the period: RFC 3339, or an age such as `24h`, or a day such as `yesterday`. Default: now.
+    #[arg(long, value_name = "TIME")]
+    until: Option<TimeInput>,
     /// Only clusters with a known version of Pachyderm before this one, such as `2.11`.
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     older_than: String,
@@ -60,11 +61,12 @@ impl Report {
         let server = self.connection.connect(invocation).await?;
         self.require_known_ids(&server).await?;
 
+        let (since, until) = past_period(self.since, self.until, &invocation.environment);
         let mut request = ReportRequest {
             filter: Some(ClusterFilter { ids: self.ids.clone(), ..self.filter.to_message() }),
             id_prefix: self.selection.prefix.clone(),
-            since: self.since.map(PastTime::to_timestamp),
-            until: self.until.map(PastTime::to_timestamp),
+            since,
+            until,
             older_than: self.older_than.clone(),
             with_downtimes: !self.ids.is_empty() || self.output == ReportFormat::Json,
             ..ReportRequest::default()
@@ -103,7 +105,7 @@ impl Report {
         let known = list_ids(server, Some(filter), &Selection::default()).await?;
         match self.ids.iter().find(|id| !known.contains(*id)) {
             Some(id) => Err(Failure::new(format!("no cluster is registered as {id:?}"))
-                .hint("muster fleet list")),
+                .hint("muster cluster list")),
             None => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! `muster fleet access --all`, and the part of that report which other commands show of one person.
+//! `muster access list`, and the part of that report which other commands show of one person.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub(super) async fn print(
     // An empty export for a mistyped filter would look like good news.
     let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
     if page.clusters == 0 && is_filtered {
-        return Err(Failure::new("no cluster matches the filter").hint("muster fleet list"));
+        return Err(Failure::new("no cluster matches the filter").hint("muster cluster list"));
     }
 
     let first = ListAccessResponse { rows: Vec::new(), ..page.clone() };
@@ -272,7 +272,7 @@ impl ReportedRoles {
             text.extend([&age, "\n"]);
         }
         if let Some(incomplete) = incomplete_text(all) {
-            text.extend([&incomplete, ": muster fleet access --all names them\n"]);
+            text.extend([&incomplete, ": muster access list names them\n"]);
         }
         text
     }
@@ -309,7 +309,7 @@ impl ReportedRoles {
         let age = ago(all.oldest_read_at.as_ref(), all.time.as_ref());
         let extent = if is_complete { "" } else { " is not complete, and" };
         output::write_stderr_line(&format!(
-            "  this list{extent} was read up to {age}: see muster fleet access --refresh USER"
+            "  this list{extent} was read up to {age}: see muster access describe --refresh USER"
         ));
     }
 }

@@ -1,4 +1,4 @@
-//! `muster fleet rotate-secrets`.
+//! `muster cluster rotate-secrets`.
 
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ fn check_targets(filter: &ClusterFilter, plan: &Plan, skipped: &Plan) -> Result<
         let id = skipped.ids.first().map_or("ID".to_owned(), |id| muster_views::shell::quote(id));
         return Err(Failure::new(format!("no agent manages {}", skipped.text()))
             .cause("only an agent can give a cluster its new secrets, so enroll the cluster first")
-            .hint(format!("muster fleet enrollment-token create --cluster {id}")));
+            .hint(format!("muster cluster enrollment-token create --cluster {id}")));
     }
     Ok(())
 }
@@ -129,7 +129,7 @@ fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
         Plan { clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX), ids, ..Plan::default() };
     Err(Failure::new(format!("the rotation is not finished in {}", left.text()))
         .cause("their agents continue it, and the previous secrets stay valid meanwhile")
-        .hint(format!("muster fleet describe {first}"))
+        .hint(format!("muster cluster describe {first}"))
         .exit(Exit::Degraded))
 }
 

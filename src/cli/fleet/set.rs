@@ -1,4 +1,4 @@
-//! `muster fleet set`.
+//! `muster cluster update`.
 
 use std::time::Duration;
 

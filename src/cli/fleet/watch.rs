@@ -1,4 +1,4 @@
-//! `muster fleet list --watch`.
+//! `muster cluster list --watch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -81,7 +81,7 @@ pub(super) fn format_description(response: &DescribeIncidentResponse) -> String 
     let timeline: Vec<_> = response.timeline.iter().map(timeline_row).collect();
     let deliveries: Vec<_> = response.deliveries.iter().map(delivery_row).collect();
     let deliveries = if deliveries.is_empty() {
-        "no receiver gets this incident: see muster notification list\n".to_owned()
+        "no receiver gets this incident: see muster receiver list\n".to_owned()
     } else {
         table(["RECEIVER", "DELIVERED", "WAITING", "ERROR"], &deliveries)
     };

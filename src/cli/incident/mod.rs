@@ -158,7 +158,7 @@ fn failure(server: &Server, what: &str, status: &Status) -> Failure {
         Code::FailedPrecondition => Failure::new(status.message()),
         Code::InvalidArgument => failure.exit(Exit::Usage),
         Code::Unimplemented if !is_auth_inactive(status) => {
-            failure.hint("this server has no incidents: upgrade it, or use muster fleet list")
+            failure.hint("this server has no incidents: upgrade it, or use muster cluster list")
         }
         _ => failure,
     }

@@ -14,7 +14,7 @@ use super::site::Site;
 use crate::output;
 
 const PROCEDURE: &str = "Clusters and agents that do not trust its CA are cut off when you \
-    install it. First run `muster fleet ca announce`, as the runbook \"Move the clusters to a new CA\" \
+    install it. First run `muster cluster ca announce`, as the runbook \"Move the clusters to a new CA\" \
     describes";
 
 /// The successor of a CA often has the same name, but never the same key.

@@ -62,7 +62,7 @@ pub(crate) struct Init {
     /// PEM file of the authority's public key, unless the license is from Pachyderm.
     #[arg(long, value_name = "FILE", requires = "license")]
     license_public_key: Option<PathBuf>,
-    /// File with the connector of your identity provider, as for `muster idp create-connector`.
+    /// File with the connector of your identity provider, as for `muster connector create`.
     #[arg(long, value_name = "FILE")]
     connector: Option<PathBuf>,
     /// Group of your identity provider whose members administer Muster; can be repeated.
@@ -284,7 +284,7 @@ impl Init {
         ));
         lines.push("  muster status --wait 2m".to_owned());
         if self.connector.is_none() {
-            lines.push("  muster idp create-connector --config connector.yaml".to_owned());
+            lines.push("  muster connector create --config connector.yaml".to_owned());
         }
         if self.admin_groups.is_empty() {
             lines.push("  muster auth set enterprise clusterAdmin group:ADMINISTRATORS".to_owned());

@@ -45,7 +45,7 @@ pub(super) fn verify(tls: &Path, host: &str) -> Result<(), Failure> {
         output::write_stderr_line(&format!(
             "warning: a client on this machine would refuse public.crt ({doubt}): add the intermediate \
              certificates to it, or put the CA that your clients trust into tls/{CA_FILE}. \
-             If it is from a new CA, run `muster fleet ca announce` before you install it, or the \
+             If it is from a new CA, run `muster cluster ca announce` before you install it, or the \
              clusters are cut off"
         ));
     }

@@ -16,7 +16,7 @@ use crate::format::table::{or_dash, table};
 
 pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
     if response.receivers.is_empty() {
-        return "no receivers: add one with muster notification add\n".to_owned();
+        return "no receivers: add one with muster receiver create\n".to_owned();
     }
 
     let now = response.time.as_ref();

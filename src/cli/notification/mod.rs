@@ -26,6 +26,7 @@ use super::output::{self, Failure};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
+use crate::fleet::no_match;
 
 pub(crate) const REMOVAL_NOTE: &str = "it gets nothing more, not even the ends of open incidents";
 const REPLACEMENT_NOTE: &str =
@@ -223,7 +224,7 @@ impl Add {
                 urls: self.urls,
                 min_severity: self.min_severity.name().to_owned(),
                 regions: self.region.clone(),
-                selector: self.selector,
+                selector: self.selector.clone(),
                 repeat,
                 email_from: self.from.unwrap_or_default(),
                 email_to: self.to,
@@ -235,6 +236,7 @@ impl Add {
             reset_credentials: self.reset_credentials,
         };
 
+        no_match::warn_of_selector(&server, &self.selector).await;
         let review = Review {
             verb: "set",
             name: &self.name,
@@ -267,7 +269,7 @@ fn print_added(name: &str, secret: &str, format: Format) -> Result<(), Failure> 
             output::secret(&format!("{:#}\n", json!({ "name": name, "secret": secret })))
         }
         Format::Table if secret.is_empty() => output::data(&format!(
-            "receiver {name} is set: test it with muster notification test {name}\n"
+            "receiver {name} is set: test it with muster receiver test {name}\n"
         )),
         Format::Table => {
             output::write_stderr_line(&format!(
@@ -320,7 +322,7 @@ async fn warn_of_unknown_regions(server: &Server, regions: &[String]) {
     for region in regions {
         if !fleet.counts.iter().any(|count| count.region == *region) {
             output::write_stderr_line(&format!(
-                "warning: no cluster has the region {region:?}: compare it with muster fleet list"
+                "warning: no cluster has the region {region:?}: compare it with muster cluster list"
             ));
         }
     }

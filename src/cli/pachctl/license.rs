@@ -227,7 +227,7 @@ async fn note_pending_clusters(server: &Server) {
     if unmanaged > 0 {
         output::write_stderr_line(&format!(
             "{unmanaged} unmanaged cluster(s) get this license with their next heartbeat: see \
-             muster fleet list --license-pending"
+             muster cluster list --license-pending"
         ));
     }
 }

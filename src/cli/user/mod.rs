@@ -21,7 +21,7 @@ use crate::fleet::review::ReportedRoles;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::locks::lock_json;
 
-/// Show who has logged in, and what each person can reach.
+/// Show what people can reach, and lock those who leave.
 #[derive(Debug, Subcommand)]
 pub(crate) enum User {
     /// List the accounts that have logged in.
@@ -134,7 +134,7 @@ impl Describe {
         }
 
         failure.hint("muster user list").hint(
-            "if the first login fails, an idpAdmin runs muster idp check-connector ID, for LDAP with --user NAME",
+            "if the first login fails, an idpAdmin runs muster connector check ID, for LDAP with --user NAME",
         )
     }
 }
@@ -161,7 +161,7 @@ impl Release {
             ));
         }
         output::write_stderr_line(
-            "roles that are bound to an address stay with it: check them with muster fleet access",
+            "roles that are bound to an address stay with it: check them with muster access describe",
         );
         ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
         self.remote.output.print(

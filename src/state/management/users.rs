@@ -10,8 +10,10 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::KnownUser;
+use muster_text::case;
 use prost::Message as _;
 
+use crate::auth::principal::GROUP_PREFIX;
 use crate::limits;
 
 /// Sorts all spellings of a principal next to each other.
@@ -62,6 +64,18 @@ impl KnownUsers {
         }
         let newest_record = records.into_iter().max_by_key(|record| record.seen_us)?;
         Some(newest_record.user.as_str())
+    }
+
+    /// How logins spell the group `principal`, if none has had exactly this spelling.
+    pub fn other_spelling_of_group(&self, principal: &str) -> Option<String> {
+        let name = principal.strip_prefix(GROUP_PREFIX)?;
+        let groups = || self.iter().flat_map(|user| &user.groups);
+        if groups().any(|group| group == name) {
+            return None;
+        }
+        groups()
+            .find(|group| case::is_same(group, name))
+            .map(|group| format!("{GROUP_PREFIX}{group}"))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &KnownUser> {

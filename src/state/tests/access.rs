@@ -136,6 +136,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Agent/Sync: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /muster.v1.Audit/Export: (off) accessViewer clusterAdmin debugger pachdLogReader root
         /muster.v1.Audit/List: (off) accessViewer clusterAdmin debugger pachdLogReader root
+        /muster.v1.Backup/Create: (off) clusterAdmin root
         /muster.v1.Backup/List: (off) clusterAdmin debugger fleetViewer root
         /muster.v1.Console/CreateLink: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
         /muster.v1.Fleet/DeclareOutage: (off) clusterAdmin licenseAdmin root

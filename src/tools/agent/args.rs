@@ -78,7 +78,7 @@ pub(crate) struct AgentArgs {
         requires = "cluster"
     )]
     cluster_token_file: Option<PathBuf>,
-    /// File that `muster fleet enroll` has written, read again when it changes. The agent then manages
+    /// File that `muster cluster create` has written, read again when it changes. The agent then manages
     /// `--cluster`. It checks the roles every 30s, or at a shorter `--interval`.
     #[arg(
         long,
@@ -146,7 +146,7 @@ pub(crate) struct AgentArgs {
     #[arg(long)]
     insecure: bool,
     /// PEM file of the CA certificates to trust for the enterprise server. Default: those in
-    /// `--credentials`, or else the system's. The agent also follows `muster fleet ca announce`.
+    /// `--credentials`, or else the system's. The agent also follows `muster cluster ca announce`.
     #[arg(long, env = "MUSTER_AGENT_CA_CERT", value_name = "FILE")]
     ca_cert: Option<PathBuf>,
     /// Pachyderm version to report to the enterprise server, unless that of `--cluster` is known.
@@ -394,7 +394,7 @@ fn read_credentials(path: &Path) -> Result<(AgentCredentials, MetadataValue<Asci
         Failure::new(format!("cannot read the credentials in {}", file_name(path)))
             .cause(reason)
             .exit(Exit::InvalidConfig)
-            .hint("use the file that `muster fleet enroll` has written")
+            .hint("use the file that `muster cluster create` has written")
     })
 }
 

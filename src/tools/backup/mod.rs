@@ -20,7 +20,7 @@ use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
-use muster_proto::v1::{ListBackupsRequest, SaveSnapshotRequest};
+use muster_proto::v1::{CreateBackupRequest, ListBackupsRequest, SaveSnapshotRequest};
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -32,7 +32,10 @@ const LATEST: &str = "latest";
 /// Write, list, verify and restore backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Backup {
-    /// Write a backup of a running group now, verify it and print its name. Retention does not
+    /// Make the server write and verify a backup now, with its own destination and key. Retention
+    /// does not delete it.
+    Create(Remote),
+    /// Write a backup from this machine, verify it and print its name. Retention does not
     /// delete it.
     Run(Run),
     /// List the backups, oldest first. Without `--from`, the server lists its own, and says when the
@@ -106,12 +109,31 @@ pub(crate) struct Restore {
 
 pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), Failure> {
     match command {
+        Backup::Create(remote) => create(&remote, invocation).await,
         Backup::Run(command) => command.run(invocation).await,
         Backup::List(command) => command.run(invocation).await,
         Backup::Verify(command) => command.run().await,
         Backup::Test(command) => command.run().await,
         Backup::Restore(command) => command.run().await,
     }
+}
+
+async fn create(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+    let server = remote.connect(invocation).await?;
+    let response = server.call(server.backup().create(CreateBackupRequest {})).await;
+    let created = response.map_err(|status| request_failure(&server, "cannot back up", &status))?;
+
+    let backup = created.backup.unwrap_or_default();
+    let encrypted = !created.key_id.is_empty();
+    let kind = if encrypted { "encrypted" } else { "unencrypted" };
+    output::write_stderr_line(&format!(
+        "the server has written and verified an {kind} backup in {}",
+        created.destination
+    ));
+    remote.output.print(
+        || format!("{}\n", backup.name),
+        || json!({ "name": backup.name, "bytes": backup.bytes, "destination": created.destination, "encrypted": encrypted }),
+    )
 }
 
 impl Run {

@@ -206,7 +206,7 @@ impl Demo {
              \nThree things to try in another terminal:\n  \
              export PACH_CONFIG={config}\n  \
              muster status                     # which example clusters are in trouble?\n  \
-             muster fleet describe payroll-eu  # what has happened to this one?\n  \
+             muster cluster describe payroll-eu  # what has happened to this one?\n  \
              muster user describe ada          # why is she locked out?\n"
         ))
     }

@@ -24,7 +24,7 @@ pub(super) const TIER: &str = "production";
 #[derive(Debug, Args)]
 pub(super) struct NotifyFlags {
     /// Also send the notifications of the demo's incident to this URL, as to a receiver of
-    /// `muster notification add`.
+    /// `muster receiver create`.
     #[arg(long, value_name = "URL")]
     notify: Option<String>,
     /// Kind of the receiver of `--notify`.

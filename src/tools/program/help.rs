@@ -4,41 +4,75 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// The headings of `muster --help`, each with its commands.
+/// The top-level commands that Muster shares with pachctl.
+pub(super) const PACHCTL_COMMANDS: [&str; 8] =
+    ["auth", "config", "connect", "enterprise", "idp", "inspect", "license", "version"];
+
+/// Commands whose subcommands all have a noun of their own. They work, but no help lists them.
+pub const ORIGINAL_NAMES: [&str; 2] = ["fleet", "notification"];
+
+const TOPIC: &str = "pachctl";
+
+/// The headings of the reference, each with its commands. `muster --help` describes the commands of the
+/// first three, and only names those of the next four.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
-    ("Run Muster", &["demo", "init", "install", "bundle", "serve", "agent"]),
+    ("Monitor clusters", &["status", "cluster", "incident", "silence", "receiver", "console"]),
+    ("Manage access", &["user", "policy", "access", "connector", "directory", "audit"]),
     (
-        "Connect to a server",
-        &[
-            "login", "logout", "whoami", "token", "connect", "console", "config", "version",
-            "inspect",
-        ],
+        "Operate Muster",
+        &["demo", "login", "doctor", "apply", "license", "backup", "replica", "upgrade"],
     ),
-    (
-        "License, enroll and monitor clusters",
-        &["license", "enterprise", "fleet", "incident", "notification"],
-    ),
-    ("Manage users and their access", &["user", "directory", "auth", "idp", "audit"]),
-    ("Configure with files", &["apply", "diff", "export"]),
-    (
-        "Operate the replicas",
-        &["status", "doctor", "health", "replica", "upgrade", "tls", "data-key"],
-    ),
-    ("Back up, recover and migrate", &["snapshot", "backup", "restore", "recover", "migrate"]),
+    ("Install", &["init", "install", "bundle", "serve", "agent", "tls", "data-key", "health"]),
+    ("Recover", &["snapshot", "restore", "recover", "migrate"]),
+    ("Scripts", &["diff", "export", "token", "whoami", "logout"]),
     ("Tools", &["bench", "debug", "completion", "man"]),
+    (
+        "Commands of pachctl",
+        &[TOPIC, "auth", "config", "connect", "enterprise", "idp", "inspect", "version"],
+    ),
 ];
+
+const FOOTER: &str = "
+Options: -v, --verbose  --rpc-timeout DURATION  --staleness DURATION  -V, --version
+
+Most commands have the verbs list, describe, create, update and delete.
+Run `muster help COMMAND` for the details of a command, and `muster help pachctl`
+for contexts, tokens, OIDC clients and the other commands shared with pachctl.";
 
 /// clap has only one heading for all subcommands, so the template contains the list itself.
 pub(crate) fn template(program: &Command) -> String {
-    let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
+    let [monitor, access, operate, others @ .., _] = COMMAND_GROUPS;
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in COMMAND_GROUPS {
-        let _ = writeln!(text, "\n{heading}:");
-        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            let _ = writeln!(text, "  {:width$}  {}", command.get_name(), summary(command));
-        }
+    for (heading, names) in [monitor, access, operate] {
+        let _ = write!(text, "\n{heading}:\n{}", described(program, names));
     }
-    text + "\nOptions:\n{options}\n\nRun `muster help COMMAND` for the details of a command."
+
+    text.push_str("\nMore commands:\n");
+    for (heading, names) in others {
+        let _ = writeln!(text, "  {:10}  {}", format!("{heading}:"), names.join(", "));
+    }
+    text + FOOTER
+}
+
+/// Adds `muster help pachctl`.
+pub(super) fn add_topic(program: Command) -> Command {
+    let commands = described(&program, &PACHCTL_COMMANDS);
+    let topic = Command::new(TOPIC)
+        .about("List the commands that Muster shares with pachctl")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .help_template(format!(
+            "These commands have the arguments and the output of pachctl.\n\nUsage: muster <COMMAND>\n\n{commands}"
+        ));
+    program.subcommand(topic)
+}
+
+fn described(program: &Command, names: &[&str]) -> String {
+    let mut text = String::new();
+    for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+        let _ = writeln!(text, "  {:10}  {}", command.get_name(), summary(command));
+    }
+    text
 }
 
 /// The first sentence of a command's description.

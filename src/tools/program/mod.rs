@@ -5,7 +5,9 @@ mod completion;
 mod examples;
 pub mod help;
 mod man;
+mod nouns;
 mod server_flags;
+mod suggestions;
 mod usage_error;
 
 use std::env;
@@ -75,24 +77,36 @@ pub type Serve = fn(Flags) -> Result<(), Failure>;
 
 /// The definitions of all commands and flags.
 pub fn definitions() -> clap::Command {
-    let program = Cli::command().mut_subcommands(|command| complete(command, ""));
+    let program = change_leaves(Cli::command(), "", |command, path| {
+        nouns::accept_yes(server_flags::add(command, path), path)
+    });
+    let program = help::add_topic(change_leaves(nouns::add(program), "", examples::add));
     let template = help::template(&program);
     program.help_template(template)
 }
 
 /// Adds what is defined for many commands in one place.
-fn complete(command: clap::Command, parent: &str) -> clap::Command {
-    let path = format!("{parent} {}", command.get_name());
-    let path = path.trim_start();
-    if command.has_subcommands() {
-        return command.mut_subcommands(|inner| complete(inner, path));
+fn change_leaves(
+    command: clap::Command,
+    path: &str,
+    change: fn(clap::Command, &str) -> clap::Command,
+) -> clap::Command {
+    if !command.has_subcommands() {
+        return change(command, path);
     }
-    examples::add(server_flags::add(command, path), path)
+    command.mut_subcommands(|inner| {
+        let path = format!("{path} {inner}");
+        change_leaves(inner, path.trim_start(), change)
+    })
 }
 
 fn parse() -> Result<(Cli, Connection), clap::Error> {
     let arguments = bool_flags::normalize(definitions, env::args_os().collect());
-    let matches = definitions().try_get_matches_from(arguments)?;
+    let mut program = definitions();
+    let mut matches = program.try_get_matches_from_mut(&arguments)?;
+    if let Some(translated) = nouns::translate(&program, &arguments) {
+        matches = program.try_get_matches_from_mut(translated)?;
+    }
     Ok((Cli::from_arg_matches(&matches)?, server_flags::read(&matches)?))
 }
 
@@ -103,7 +117,7 @@ pub fn main(serve: Serve) -> ExitCode {
 
     let exit = match parse() {
         Ok((cli, connection)) => output::report(run(cli, connection, serve)),
-        Err(error) => usage_error::report(&error, definitions(), &arguments),
+        Err(error) => usage_error::report(error, definitions(), &arguments),
     };
     let is_mistake = [Exit::Failed, Exit::Usage, Exit::InvalidConfig]
         .iter()

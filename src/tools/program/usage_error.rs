@@ -10,12 +10,11 @@ use clap::{Arg, Command};
 use muster_cli::output;
 use muster_cli::output::Exit;
 
-/// The top-level commands that Muster shares with pachctl.
-const PACHCTL_COMMANDS: [&str; 8] =
-    ["auth", "config", "connect", "enterprise", "idp", "inspect", "license", "version"];
+use super::help::PACHCTL_COMMANDS;
+use super::suggestions;
 
 /// Prints what is wrong with `words`, the arguments without the program's name.
-pub(crate) fn report(error: &clap::Error, mut program: Command, words: &[String]) -> ExitCode {
+pub(crate) fn report(mut error: clap::Error, mut program: Command, words: &[String]) -> ExitCode {
     let is_help = matches!(
         error.kind(),
         ErrorKind::DisplayHelp
@@ -36,19 +35,48 @@ pub(crate) fn report(error: &clap::Error, mut program: Command, words: &[String]
         output::write_stderr_line(
             "error: an argument contains a PEM document: give the name of the file instead",
         );
-    } else if is_split_connection_string(error, words) {
+    } else if is_split_connection_string(&error, words) {
         // clap's message would print the argument, which may be a part of a password.
         output::write_stderr_line(
             "error: an argument is unexpected: put the value of --postgres in quotes",
         );
-    } else if let Some(text) = parsed.pachctl_message(error) {
+    } else if let Some(text) = parsed.pachctl_message(&error) {
         output::write_stderr(&text);
     } else {
+        suggest_commands(&mut error, &program, words);
         drop(error.print());
     }
 
     let exit = if parsed.is_pachctl_command() { Exit::Failed } else { Exit::Usage };
     ExitCode::from(exit.code())
+}
+
+/// Replaces clap's suggestion, which compares only spellings, and only at one level.
+fn suggest_commands(error: &mut clap::Error, program: &Command, words: &[String]) {
+    let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand).cloned()
+    else {
+        return;
+    };
+    let Some(at) = words.iter().position(|word| *word == unknown) else { return };
+    let parent = ParsedCommand::parse(program, words.get(..at).unwrap_or_default()).command;
+    let path =
+        parent.get_bin_name().and_then(|name| name.split_once(' ')).map_or("", |(_, path)| path);
+
+    let found = suggestions::find(program, path, &unknown, words.get(at + 1).map(String::as_str));
+    let mut tips: Vec<String> =
+        found.iter().map(|command| format!("try 'muster {command}'")).collect();
+    if tips.is_empty() && parent.find_subcommand("list").is_some() {
+        tips.push(format!(
+            "try 'muster {path} list', or see all commands with 'muster {path} --help'"
+        ));
+    }
+    error.remove(ContextKind::SuggestedSubcommand);
+    if !tips.is_empty() {
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()),
+        );
+    }
 }
 
 fn is_split_connection_string(error: &clap::Error, words: &[String]) -> bool {

@@ -52,9 +52,9 @@ mod tests {
 
     #[test]
     fn text_of_users_stays_one_argument() {
-        let command = muster("fleet set").flag("--tier", "").flag("--region", "-x");
-        assert_eq!(command.argument("-a").to_string(), "muster fleet set --region=-x -- -a");
-        let command = muster("fleet describe").argument("a'; rm $HOME");
-        assert_eq!(command.to_string(), r"muster fleet describe 'a'\''; rm $HOME'");
+        let command = muster("cluster update").flag("--tier", "").flag("--region", "-x");
+        assert_eq!(command.argument("-a").to_string(), "muster cluster update --region=-x -- -a");
+        let command = muster("cluster describe").argument("a'; rm $HOME");
+        assert_eq!(command.to_string(), r"muster cluster describe 'a'\''; rm $HOME'");
     }
 }

@@ -91,7 +91,7 @@ pub(super) const NO_CONNECTORS: Message<'_> = Message::new(
     StatusCode::OK,
     "Sign-in is not possible yet",
     "No identity provider is configured on this server.",
-    "Administrators: add one with muster idp create-connector",
+    "Administrators: add one with muster connector create",
 );
 pub(super) const LOGIN_INVALID: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,

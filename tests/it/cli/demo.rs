@@ -56,7 +56,7 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
         "gets: Muster: [resolved] lost: demo-0\n",
         "the receiver of --notify has accepted all notifications\n",
         "with stand-ins for pachd",
-        "muster fleet enrollment-token create --cluster lab-eu ",
+        "muster cluster enrollment-token create --cluster lab-eu ",
         "lab-eu and lab-us have enrolled",
         "ada@example.com signs in to both clusters",
         "both clusters have ended her tokens, and she cannot sign in again\n",

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use muster_tools::program::help::{COMMAND_GROUPS, ORIGINAL_NAMES};
+
 use crate::support::cli::Cli;
 
 fn command_names() -> Vec<String> {
@@ -16,16 +18,15 @@ fn the_help_lists_each_command_in_exactly_one_group() {
     let cli = Cli::new();
     let help = cli.ok(&["--help"]);
     assert_eq!((cli.ok(&["help"]), cli.ok(&[])), (help.clone(), cli.ok(&["-h"])));
-    let mut listed = Vec::new();
-    for (heading, names) in muster_tools::program::help::COMMAND_GROUPS {
-        let (_, group) = help.split_once(&format!("\n{heading}:\n")).unwrap();
-        let lines: Vec<&str> = group.lines().take_while(|line| !line.is_empty()).collect();
-        assert_eq!(lines.len(), names.len(), "{heading} has an unknown command");
-        for line in lines {
-            assert!(line.len() <= 80, "shorten the first sentence: {line}");
-            listed.push(line.split_whitespace().next().unwrap());
-        }
+    assert!(help.lines().count() <= 45, "{help}");
+
+    let both = help + &cli.ok(&["help", "pachctl"]);
+    let mut listed: Vec<&str> =
+        COMMAND_GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+    for name in &listed {
+        assert!(both.split([' ', ',', '\n', '`']).any(|word| word == *name), "{name}");
     }
+    listed.extend(ORIGINAL_NAMES);
     listed.sort_unstable();
     assert_eq!(listed, command_names());
 }
@@ -36,10 +37,10 @@ fn each_command_has_its_own_help_completion_and_man_page() {
     let completion = cli.ok(&["completion", "fish"]);
     cli.ok(&["man", "pages"]);
     let index = fs::read_to_string(cli.home().join("pages/muster.1")).unwrap().replace("\\-", "-");
-    for name in command_names() {
+    for name in command_names().into_iter().filter(|name| name != "pachctl") {
         let help = cli.ok(&["help", &name]);
         assert!(help.contains(&format!("Usage: muster {name}")), "{help}");
-        assert!(!help.contains("Run Muster:"), "{help}");
+        assert!(!help.contains("Monitor clusters:"), "{help}");
         assert!(completion.contains(&format!("-a \"{name}\"")), "{name}");
         assert!(index.contains(&format!("muster-{name}(1)")), "{name}");
         assert!(cli.home().join(format!("pages/muster-{name}.1")).exists(), "{name}");

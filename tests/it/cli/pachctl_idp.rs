@@ -42,7 +42,7 @@ async fn idp_output_matches_pachctl() {
         .run_with("idp set-config", "issuer: http://pachd:1658/\nidTokenExpiry: 24h\nother: 1\n")
         .run("idp get-config")
         .run_with("idp set-config --config -", "{\"issuer\": \"http://pachd:1658/\"}")
-        .run_with("idp set-config", "{issuer: 'http://pachd:1658/', id_token_expiry: 1w}")
+        .run_with("idp set-config", "{issuer: 'http://pachd:1658/', id_token_expiry: 1y}")
         .run_with("idp set-config", "")
         .run("idp set-config --config missing")
         .run("idp get-config")

@@ -207,7 +207,7 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("list --state sleepy", 2, "[possible values: lost, missing"),
         ("list -l team=a=b", 2, "invalid selector"),
         ("list --silent-for 2days", 2, "unknown unit"),
-        ("describe pach", 1, "try:   muster fleet describe pach-1"),
+        ("describe pach", 1, "try:   muster cluster describe pach-1"),
         ("set pach-1", 2, "--region"),
         ("set --mute", 2, "no clusters are selected"),
         ("set pach-1 pach-9 --mute", 1, "no cluster is registered as \"pach-9\""),

@@ -138,14 +138,19 @@ impl Site {
     }
 
     fn lose_quorum_and_restore(&mut self) {
-        self.run(&format!("backup run --to {}", self.path("backups")));
+        self.run("backup create");
+        let files =
+            std::fs::read_dir(self.path("backups")).unwrap().map(|file| file.unwrap().path());
+        let backup =
+            files.filter(|file| file.extension().is_some_and(|it| it == "snap")).max().unwrap();
+
         self.replicas.kill(1);
         self.replicas.kill(2);
         self.wait_for(QUORUM_LOST);
 
         self.replicas.kill(0);
         (0..3).for_each(|at| std::fs::remove_dir_all(self.replicas.data_folder(at)).unwrap());
-        self.launch_all(&["--restore=latest"]);
+        self.launch_all(&["--restore", backup.file_name().unwrap().to_str().unwrap()]);
         self.wait_for(RESTORED);
         self.run("restore confirm --yes");
     }

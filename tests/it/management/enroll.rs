@@ -118,7 +118,7 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
         cluster a is enrolled
         Its root token is in muster-a/root-token: store it safely.
         The secret of Console's OIDC client is in muster-a/console-secret.
-        No policy selects it: give roles with muster fleet policy set.
+        No policy selects it: give roles with muster policy create.
 
         Install its agent in the namespace of pachd, adding --set image.repository=… for your image of Muster:
           kubectl create secret generic muster-agent --from-file=muster-a/credentials.json

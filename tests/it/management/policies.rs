@@ -79,7 +79,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
         policy readers is set, but has no effect in 1 of its 2 clusters, until an agent manages them
-          try: muster fleet list --managed=false
+          try: muster cluster list --managed=false
         2| server: SERVER (context test)
         $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger
         policy readers is unchanged
@@ -90,14 +90,14 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         $ fleet access group:data
         principal: group:data
 
-        ROLES                 ON       POLICY   THROUGH     IN
-        debugger, repoReader  cluster  readers  group:data  2 clusters: a, plain (1 not managed)
+        ROLES                 ON       POLICY   THROUGH     IN                                    ENDS
+        debugger, repoReader  cluster  readers  group:data  2 clusters: a, plain (1 not managed)  never
 
         REPORTED ROLE  ON       CLUSTER  BOUND TO    GIVEN BY
         debugger       cluster  a        group:data  person, also policy readers
         repoReader     cluster  a        group:data  policy readers
         The oldest of the clusters' reports was read AGE
-        the report is incomplete for 1 of 3 cluster(s): muster fleet access --all names them
+        the report is incomplete for 1 of 3 cluster(s): muster access list names them
         $ fleet access group:data --cluster b
         principal: group:data
 
@@ -111,13 +111,14 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
 
         no policy grants a role
 
-        REPORTED ROLE   ON               CLUSTER  BOUND TO         GIVEN BY
-        projectCreator  cluster          a        allClusterUsers  person
-        projectWriter   project default  a        allClusterUsers  person
-        projectCreator  cluster          b        allClusterUsers  person
-        projectWriter   project default  b        allClusterUsers  person
+        REPORTED ROLE   ON               CLUSTER   BOUND TO         GIVEN BY
+        projectCreator  cluster          (muster)  allClusterUsers  person
+        projectCreator  cluster          a         allClusterUsers  person
+        projectWriter   project default  a         allClusterUsers  person
+        projectCreator  cluster          b         allClusterUsers  person
+        projectWriter   project default  b         allClusterUsers  person
         The oldest of the clusters' reports was read AGE
-        the report is incomplete for 1 of 3 cluster(s): muster fleet access --all names them
+        the report is incomplete for 1 of 3 cluster(s): muster access list names them
         $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
         plan: change the policy readers
         selector:    team=data -> team=web

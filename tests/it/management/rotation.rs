@@ -71,13 +71,13 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         2| server: SERVER (context test)
         2| error: no cluster is registered as "unknown"
         2|   cause: nothing was changed
-        2|   try:   muster fleet list
+        2|   try:   muster cluster list
         exit 1
         $ fleet rotate-secrets plain
         2| server: SERVER (context test)
         2| error: no agent manages 1 cluster: plain
         2|   cause: only an agent can give a cluster its new secrets, so enroll the cluster first
-        2|   try:   muster fleet enrollment-token create --cluster plain
+        2|   try:   muster cluster enrollment-token create --cluster plain
         exit 1
         $ fleet rotate-secrets --all --dry-run
         plan: rotate the secrets of 2 clusters: a, b
@@ -101,7 +101,7 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         2| server: SERVER (context test)
         2| error: the rotation is not finished in 1 cluster: a
         2|   cause: their agents continue it, and the previous secrets stay valid meanwhile
-        2|   try:   muster fleet describe a
+        2|   try:   muster cluster describe a
         exit 7
     "#]]
     .assert_eq(&transcript.text);

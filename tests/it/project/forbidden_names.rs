@@ -146,6 +146,7 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         src/actors/heartbeat/mod.rs
         src/actors/notifier/delivery.rs
         src/actors/notifier/mod.rs
+        src/agent/probes/url.rs
         src/api/stream.rs
         src/base/net/bench_connection.rs
         src/base/net/outbound.rs

@@ -111,7 +111,11 @@ pub(super) fn hidden_ends(_: &State, listed: &ListPoliciesResponse) -> Vec<Strin
 }
 
 pub(super) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {
-    let other = state.management().users().other_spelling(user)?;
+    let users = state.management().users();
+    let other = users
+        .other_spelling(user)
+        .map(str::to_owned)
+        .or_else(|| users.other_spelling_of_group(user))?;
     Some(format!("{user} in policy {policy} has no effect: the provider spells it {other}"))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_base::calendar::TimeInput;
 use muster_base::calendar::Zone;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
@@ -20,7 +21,6 @@ use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
 use crate::apply::request::Request;
 use crate::client::connect::Server;
-use crate::fleet::maintenance_times::Time;
 
 /// A time in which problems of clusters are not notified. It has `selector` or `clusters`, and either
 /// `schedule` with `duration`, or `end`.
@@ -147,8 +147,8 @@ impl Maintenance {
 
         let zone: Zone = self.time_zone.parse().map_err(|text| Problem::new("time_zone", text))?;
         let time = |field: &str, text: Option<&str>| {
-            let time = text.map(Time::parse).transpose().map_err(|text| Problem::new(field, text));
-            time.map(|given| given.map(|time| time.in_zone(zone)))
+            let time = text.map(|text| TimeInput::parse_fixed(text, zone));
+            time.transpose().map_err(|text| Problem::new(field, text))
         };
 
         let window = MaintenanceWindow {

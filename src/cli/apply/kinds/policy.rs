@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_base::calendar::{TimeInput, Zone};
 use muster_proto::v1::{AccessPolicy, ListPoliciesRequest, RemovePolicyRequest, SetPolicyRequest};
 use muster_state::limits;
 use muster_views::fleet::rfc3339;
@@ -15,8 +16,9 @@ use super::{Context, Kind, Target, is_default};
 use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
 use crate::apply::request::Request;
+use crate::arguments::times::end_text;
 use crate::client::connect::Server;
-use crate::fleet::maintenance_times::Time;
+use crate::environment::Environment;
 use crate::fleet::policy::{NO_ENDS, loses_end};
 
 /// Roles that agents keep in force in the selected clusters.
@@ -105,6 +107,12 @@ impl Kind for Policy {
         if !change.fields.is_empty() {
             change.notes.extend(old_agents_text(&plan));
         }
+        if let Some(end) = end
+            && change.fields.iter().any(|it| it.field == "until")
+        {
+            let zone = Environment::from_process().time_zone().unwrap_or_default();
+            change.notes.push(format!("it {}", end_text(end, until.parse().ok(), zone)));
+        }
         Ok(Outcome::Change(change))
     }
 
@@ -124,11 +132,7 @@ fn parse_end(text: &str) -> Result<Option<Timestamp>, Problem> {
     if text.is_empty() {
         return Ok(None);
     }
-    match Time::parse(text) {
-        Ok(Time::Absolute(time)) => Ok(Some(Timestamp { nanos: 0, ..time })),
-        Ok(Time::Local(_)) | Err(_) => Err(Problem::new(
-            "until",
-            "it must be a time with an offset, such as 2030-01-31T18:00:00Z",
-        )),
-    }
+    let end = TimeInput::parse_fixed(text, Zone::default())
+        .map_err(|text| Problem::new("until", text))?;
+    Ok(Some(Timestamp { nanos: 0, ..end }))
 }

@@ -97,7 +97,7 @@ impl Enrollment<'_> {
             lines.push(format!("The secret of Console's OIDC client is in {path}."));
         }
         if plan.preview.policies.is_empty() {
-            lines.push("No policy selects it: give roles with muster fleet policy set.".to_owned());
+            lines.push("No policy selects it: give roles with muster policy create.".to_owned());
         }
         if plan.keeps_agent {
             return output::lines(lines);

@@ -1,4 +1,4 @@
-//! `muster fleet enroll`: compares Muster and pachd with what an enrolled cluster needs, shows the
+//! `muster cluster create`: compares Muster and pachd with what an enrolled cluster needs, shows the
 //! difference as a plan, and applies it. It deletes nothing, so a failure is repaired by repeating it.
 
 mod folder;
@@ -280,7 +280,7 @@ impl Enrollment<'_> {
                     .cause("a copy of a cluster needs --replace-login (in Helm, enrollment.replaceLogin)")
                     .hint("give the cluster its own client with --client-id and --replace-login")
             } else if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) {
-                failure.hint("ask an administrator for muster fleet enrollment-token create")
+                failure.hint("ask an administrator for muster cluster enrollment-token create")
             } else {
                 failure
             }

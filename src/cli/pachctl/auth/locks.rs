@@ -209,7 +209,7 @@ impl UserArgs {
         if late > 0 {
             failure = failure
                 .cause("pending clusters apply it soon, and unreachable ones once their reason is gone")
-                .hint(format!("muster auth describe-lock {user}"));
+                .hint(format!("muster user describe-lock {user}"));
         }
         if unmanaged > 0 {
             failure = failure

@@ -59,7 +59,7 @@ pub(crate) enum Auth {
     GetRobotToken(tokens::GetRobotToken),
     /// Revoke one token, or all tokens of a user or robot.
     ///
-    /// This affects one server only. `muster auth lock` removes a user from all managed clusters.
+    /// This affects one server only. `muster user lock` removes a user from all managed clusters.
     Revoke(tokens::Revoke),
     #[command(flatten)]
     Locks(locks::LockCommand),

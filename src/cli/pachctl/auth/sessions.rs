@@ -1,4 +1,4 @@
-//! `muster auth session …`: the browser sessions at the built-in identity provider.
+//! `muster user session …`: the browser sessions at the built-in identity provider.
 
 use clap::{ArgGroup, Args, Subcommand};
 use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
@@ -42,7 +42,7 @@ pub(crate) struct List {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("sessions").args(["ids", "user"]).required(true)))]
 pub(crate) struct Revoke {
-    /// IDs of the sessions, as in `muster auth session list`.
+    /// IDs of the sessions, as in `muster user session list`.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
     /// End all sessions of this user, in any case, and the tokens of `muster auth login`.
@@ -150,7 +150,7 @@ impl Revoke {
 
         if response.number == 0 && !is_for_user {
             return Err(
-                Failure::new("no session matches").hint("muster auth session list shows the IDs")
+                Failure::new("no session matches").hint("muster user session list shows the IDs")
             );
         }
         if response.tokens > 0 {

@@ -1,4 +1,4 @@
-//! `muster idp check-connector`.
+//! `muster connector check`.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};

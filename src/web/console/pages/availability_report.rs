@@ -65,7 +65,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     };
 
     let asked = request(visit).unwrap_or_default();
-    let command = clusters::with_filter(muster("fleet report"), visit)
+    let command = clusters::with_filter(muster("cluster report"), visit)
         .flag("--since", &rfc3339(asked.since))
         .flag("--until", &rfc3339(asked.until));
     Ok(visit.show(&AvailabilityReport {

@@ -57,7 +57,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         rows: rows.collect(),
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
         facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
-        run: muster("backup run").flag("--to", destination).flag("--backup-key-file", backup_key),
+        run: if list.schedule.is_empty() {
+            muster("backup run").flag("--to", destination)
+        } else {
+            muster("backup create")
+        },
         test: command("backup test")
             .flag("--data-key-file", "DATA_KEY")
             .flag("--backup-key-file", backup_key),

@@ -95,7 +95,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         availability.tone = availability.tone.max(Tone::Idle);
     }
     Ok(visit.show(&Cluster {
-        frame: visit.frame(id, muster("fleet describe").argument(id)),
+        frame: visit.frame(id, muster("cluster describe").argument(id)),
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
         is_muted: cluster.muted,

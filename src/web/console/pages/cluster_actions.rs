@@ -54,7 +54,7 @@ fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster) -> Form<'a> {
         reported.push(format!("region={}", cluster.region));
     }
 
-    let command = muster("fleet set")
+    let command = muster("cluster update")
         .flag("--region", if region.is_empty() { "REGION" } else { region })
         .flag("--tier", if cluster.tier.is_empty() { "TIER" } else { &cluster.tier });
     let tier_hint = "The loss of a cluster of the tier production is critical.";
@@ -110,7 +110,7 @@ pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
         Err(Status::invalid_argument("choose a duration"))
     };
 
-    let command = muster("fleet set --mute --for 1d").argument(&id);
+    let command = muster("cluster update --mute --for 1d").argument(&id);
     let form = Form::new(visit, &format!("Mute {id}"), command, &cluster_url(&id))
         .effect(MUTE_EFFECT)
         .field(Field::new("seconds", "Duration", chosen).options(&MUTE_DURATIONS))
@@ -120,7 +120,7 @@ pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
 
 pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
     let id = present(describe(visit).await?.cluster)?.id;
-    let command = muster("fleet set --unmute").argument(&id);
+    let command = muster("cluster update --unmute").argument(&id);
     let form = Form::new(visit, &format!("Unmute {id}"), command, &cluster_url(&id))
         .effect("Problems of the cluster open incidents again, including one that it has now.");
     let request = Ok(SetAttributesRequest { muted: Some(false), ..Default::default() });

@@ -83,7 +83,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let shown = count_of(&list.clusters, "cluster");
     let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
     Ok(visit.show(&Clusters {
-        frame: visit.frame("Clusters", with_filter(muster("fleet list"), visit)),
+        frame: visit.frame("Clusters", with_filter(muster("cluster list"), visit)),
         summary: match (matching, visit.get("after").is_empty()) {
             (Some(tab), _) => format!("{shown} of {}", tab.count),
             (None, true) if list.next_page_token.is_empty() => shown,

@@ -112,7 +112,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         events.pop();
     }
 
-    let command = muster("fleet events").flag("--type", visit.get("type"));
+    let command = muster("cluster events").flag("--type", visit.get("type"));
     let page_url = |id: &str| visit.url_with(PATH, &[("before", id)]);
     Ok(visit.show(&Events {
         frame: visit.frame("Events", command.flag("--cluster", visit.get("cluster"))),

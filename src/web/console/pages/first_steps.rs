@@ -27,19 +27,19 @@ const CONNECTOR: Step = Step {
     title: "Add a connector",
     url: "/console/identity",
     purpose: "It lets people sign in with their company accounts.",
-    command: "muster idp create-connector --config connector.yaml",
+    command: "muster connector create --config connector.yaml",
 };
 const RECEIVER: Step = Step {
     title: "Add a receiver",
     url: "/console/notifications",
     purpose: "It tells somebody when a cluster is lost.",
-    command: "muster notification add slack NAME URL",
+    command: "muster receiver create slack NAME URL",
 };
 const CLUSTER: Step = Step {
     title: "Enroll the first cluster",
     url: "/console/enrollment",
     purpose: "Its agent does that with an enrollment token.",
-    command: "muster fleet enrollment-token create --cluster ID --reusable",
+    command: "muster cluster enrollment-token create --cluster ID --reusable",
 };
 
 impl FirstSteps {

@@ -23,7 +23,7 @@ const FILTERS: &[Filter] = &[
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     // The page does not reload itself, because its reads are audited.
-    let frame = visit.frame("Identity", muster("idp list-connector")).without_updates();
+    let frame = visit.frame("Identity", muster("connector list")).without_updates();
     if !visit.state.auth().is_on() {
         return Ok(visit.show(&Sections::while_auth_is_off(frame)));
     }
@@ -83,7 +83,7 @@ async fn connectors(visit: &Visit) -> Result<Section, Status> {
         ],
         empty: "Users sign in through a connector to your identity provider. Create one:"
             .to_owned(),
-        first_step: "muster idp create-connector",
+        first_step: "muster connector create",
         ..Section::default()
     };
     let connectors = listed
@@ -193,7 +193,7 @@ pub(in crate::console) async fn end_sessions(visit: &Visit) -> Outcome {
     let email = user
         .strip_prefix("user:")
         .ok_or_else(|| Status::invalid_argument("the address names no user"))?;
-    let command = muster("auth session revoke").flag("--user", email);
+    let command = muster("user session revoke").flag("--user", email);
     Form::new(visit, &format!("End the sessions of {email}"), command, PATH)
         .effect(
             "The user is signed out of all browsers, this console and the command line. Their \

@@ -81,7 +81,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let cut =
         if is_cut { format!(". The first {ROWS_MAX} entries are shown.") } else { String::new() };
     Ok(visit.show(&Maintenance {
-        frame: visit.frame("Maintenance", muster("fleet maintenance list")),
+        frame: visit.frame("Maintenance", muster("silence list")),
         rows: running_rows.chain(planned_rows).take(ROWS_MAX).collect(),
         summary: format!(
             "{} of {} in maintenance{cut}",
@@ -156,7 +156,7 @@ impl Row {
 fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
     let cluster = visit.get("cluster");
     let selector = visit.get("selector").trim();
-    let command = muster("fleet maintenance start --for 1h").argument("NAME");
+    let command = muster("silence create --for 1h").argument("NAME");
     let name_field = Field::new("name", "Name", "").required();
     let form = if cluster.is_empty() {
         let command =
@@ -282,14 +282,10 @@ pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
     let MaintenanceWindow { name, selector, clusters, reason, end, .. } = running
         .ok_or_else(|| Status::not_found("this maintenance is not running, or has a schedule"))?;
 
-    let form = Form::new(
-        visit,
-        &format!("Extend the maintenance {name}"),
-        muster("fleet maintenance list"),
-        PATH,
-    )
-    .effect(format!("It now ends at {}.", Time::exact(end).text()))
-    .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
+    let form =
+        Form::new(visit, &format!("Extend the maintenance {name}"), muster("silence list"), PATH)
+            .effect(format!("It now ends at {}.", Time::exact(end).text()))
+            .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
     let end = end.map(|end| later(end, visit.get("seconds").parse().unwrap_or(0)));
     let notice = format!("The maintenance {name} lasts until {}.", Time::exact(end).text());
 
@@ -310,7 +306,7 @@ pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
 }
 
 async fn end_for_cluster(visit: &Visit, cluster: &str) -> Outcome {
-    let command = muster("fleet maintenance end").flag("--cluster", cluster);
+    let command = muster("silence end").flag("--cluster", cluster);
     let form = Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
         .effect(END_EFFECT);
     let request = SetAttributesRequest {

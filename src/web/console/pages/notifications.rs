@@ -48,7 +48,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut rows: Vec<Row> = receivers.iter().map(|status| Row::new(visit, status)).collect();
     rows.truncate(ROWS_MAX);
     Ok(visit.show(&Notifications {
-        frame: visit.frame("Notifications", muster("notification list")),
+        frame: visit.frame("Notifications", muster("receiver list")),
         summary: if rows.len() < receivers.len() {
             format!("{ROWS_MAX} of {total}")
         } else {
@@ -136,7 +136,7 @@ fn scope(receiver: &NotificationReceiver) -> String {
 
 pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
     let name = visit.get("name");
-    Form::new(visit, &format!("Test {name}"), muster("notification test").argument(name), PATH)
+    Form::new(visit, &format!("Test {name}"), muster("receiver test").argument(name), PATH)
         .effect(
             "This replica sends a sample to the receiver now. The people behind it may be \
              notified.",
@@ -158,7 +158,7 @@ pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
 
 pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
     let name = visit.get("name");
-    Form::new(visit, &format!("Retry {name}"), muster("notification retry").argument(name), PATH)
+    Form::new(visit, &format!("Retry {name}"), muster("receiver retry").argument(name), PATH)
         .effect(
             "All failed notifications are sent again, and the receiver is enabled if it was \
              disabled.",
@@ -178,7 +178,7 @@ pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
 pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     let request = RemoveReceiverRequest { name: name.to_owned() };
-    Form::new(visit, &format!("Remove {name}"), muster("notification remove").argument(name), PATH)
+    Form::new(visit, &format!("Remove {name}"), muster("receiver delete").argument(name), PATH)
         .effect(
             "The receiver gets no further notifications, not even the end of open incidents. Its \
              settings and credentials are deleted.",

@@ -18,6 +18,22 @@ the definitions in `src/cli/`.
 The guides explain the [exit codes](../guides/operations.md#exit-codes) and the
 [environment variables of Pachyderm](../guides/clients.md#environment-variables). Durations have the same syntax as in
 the [configuration](configuration.md).
+
+Nouns also work in the plural, and verbs have the usual synonyms, such as `ls`, `get`, `show`, `add` and `rm`. Scripts may
+also use `muster fleet` and `muster notification`, whose subcommands are those of `cluster`, `policy`, `access`, `silence`
+and `receiver` under other names.
+
+## Times
+
+| form | example | time zone |
+| --- | --- | --- |
+| a time with an offset | `2030-01-31T18:00+01:00` | its offset |
+| a date, with or without a time | `2030-01-31`, `2030-01-31 18:00` | UTC, unless a maintenance names a zone |
+| a time of day, or a named day | `18:00`, `friday`, `yesterday`, `friday 18:00` | that of this machine, and UTC in the console |
+| a duration before or after now | `4h`, `1w` | |
+
+Files accept only the first two forms. As an end, a named day includes that day, but a date means the start of its day.
+A period from one date to the same date covers that day.
 ";
 
 const HEADER: [&str; 2] = ["argument", "meaning"];

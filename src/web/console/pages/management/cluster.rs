@@ -41,7 +41,7 @@ impl ManagementCard {
             cluster.management.iter().flat_map(|management| management_fields(management, ago));
         let failures = cluster.management.iter().flat_map(failed_conditions);
         let enroll =
-            muster("fleet enrollment-token create --reusable").flag("--cluster", &cluster.id);
+            muster("cluster enrollment-token create --reusable").flag("--cluster", &cluster.id);
         (!cluster.enterprise_server).then(|| ManagementCard {
             facts: facts(fields),
             failures: failures
@@ -88,7 +88,7 @@ pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) ->
 
 pub(in crate::console) async fn rotate(visit: &Visit) -> Outcome {
     let id = present(describe(visit).await?.cluster)?.id;
-    let command = muster("fleet rotate-secrets").argument(&id);
+    let command = muster("cluster rotate-secrets").argument(&id);
     Form::new(visit, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))
         .effect(
             "The agent replaces the secret of pachd's heartbeats and that of its OIDC client. \

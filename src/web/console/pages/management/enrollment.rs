@@ -20,7 +20,8 @@ const SEARCHED_PAGES_MAX: u32 = 10;
 const SEARCHED_PAGE_SIZE: u32 = 1000;
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let frame = visit.frame("Enrollment", muster("fleet enrollment-token list")).without_updates();
+    let frame =
+        visit.frame("Enrollment", muster("cluster enrollment-token list")).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
     page.offer("CreateEnrollmentToken", "primary", "Create a token", "/console/enrollment/token");
     page.instructions = Some(Instructions {
@@ -29,7 +30,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             (
                 "Create an enrollment token, with the button above or with this command. ID is the \
                  name that the cluster gets in Muster:",
-                muster("fleet enrollment-token create --cluster ID --reusable").to_string(),
+                muster("cluster enrollment-token create --cluster ID --reusable").to_string(),
             ),
             (
                 "Both show the commands that install the agent beside pachd. The agent enrolls its \
@@ -76,7 +77,7 @@ async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
         ..Section::default()
     };
     if !request.page_token.is_empty() || rows.len() > page_size() {
-        let command = "muster fleet list --managed=false";
+        let command = "muster cluster list --managed=false";
         let searched = number((SEARCHED_PAGES_MAX * SEARCHED_PAGE_SIZE).into());
         section.empty = format!("The first {searched} clusters are managed. Check all of them:");
         section.first_step = command;

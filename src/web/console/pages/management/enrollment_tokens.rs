@@ -58,7 +58,7 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
         empty: "With an enrollment token, the owner of a cluster can enroll it without any role \
                 at Muster. There is none. An administrator can create one:"
             .to_owned(),
-        first_step: "muster fleet enrollment-token create",
+        first_step: "muster cluster enrollment-token create",
         ..Section::default()
     };
     if may(visit, "RevokeEnrollmentToken") {
@@ -90,7 +90,7 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
     let cluster = Field::new("cluster", "Cluster ID", "").hint(
         "It may be registered already. Leave it empty to allow any ID that is not registered.",
     );
-    Form::new(visit, "Create an enrollment token", muster("fleet enrollment-token create"), PATH)
+    Form::new(visit, "Create an enrollment token", muster("cluster enrollment-token create"), PATH)
         .effect(
             "The holder of the token can enroll clusters, and nothing else. They get the \
              attributes below, and the policies that select them.",
@@ -177,7 +177,7 @@ pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
     if id.is_empty() {
         return Err(Status::invalid_argument("the address names no token"));
     }
-    let command = muster("fleet enrollment-token revoke").argument(id);
+    let command = muster("cluster enrollment-token revoke").argument(id);
     Form::new(visit, &format!("Revoke the enrollment token {id}"), command, PATH)
         .effect(
             "The token stops working immediately. The clusters that it has enrolled stay enrolled.",

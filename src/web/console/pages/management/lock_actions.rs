@@ -31,7 +31,7 @@ async fn find_user(visit: &Visit) -> Result<GetAccessResponse, Status> {
 
 pub(in crate::console) async fn choose(visit: &Visit) -> Outcome {
     let next = url(LOCK_PATH, &[("user", visit.get("user").trim())]);
-    Form::new(visit, "Lock a user", muster("auth lock USER"), PATH)
+    Form::new(visit, "Lock a user", muster("user lock USER"), PATH)
         .effect("The next page states what the lock does, and asks you to confirm it.")
         .field(
             Field::new("user", "E-mail address", "")
@@ -47,7 +47,7 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
     let user = found.principal.as_str();
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
 
-    let command = muster("auth lock").argument(address);
+    let command = muster("user lock").argument(address);
     let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
         .effect(
             "The user can no longer sign in, and their sessions end. Every managed cluster \
@@ -98,7 +98,7 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
 pub(in crate::console) async fn unlock(visit: &Visit) -> Outcome {
     let user = find_user(visit).await?.principal;
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(&user);
-    let command = muster("auth unlock").argument(address);
+    let command = muster("user unlock").argument(address);
     Form::new(visit, &format!("Unlock {address}"), command, &lock_url(&user))
         .effect(
             "The user can sign in again, and has the same roles as before. Revoked tokens stay \

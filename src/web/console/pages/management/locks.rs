@@ -126,7 +126,7 @@ fn users_section(visit: &Visit, statuses: &[LockStatus]) -> Section {
         empty: "No user is locked. A lock blocks the logins of someone who has left, and revokes \
                 their tokens in all managed clusters:"
             .to_owned(),
-        first_step: "muster auth lock USER",
+        first_step: "muster user lock USER",
         ..Section::default()
     };
     let user = |status: &LockStatus| {
@@ -176,7 +176,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let lock = present(status.lock.clone())?;
 
     let user = lock.user.as_str();
-    let mut page = Page::new(visit.frame(user, muster("auth describe-lock").argument(user)));
+    let mut page = Page::new(visit.frame(user, muster("user describe-lock").argument(user)));
     let access = url(user_access::PATH, &[("principal", user)]);
     page.buttons.push(Button { text: "See the roles", url: access, class: "" });
 

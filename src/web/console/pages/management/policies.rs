@@ -32,7 +32,7 @@ pub(super) fn policy_url(name: &str) -> String {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
-    let mut page = Page::new(visit.frame("Policies", muster("fleet policy list")));
+    let mut page = Page::new(visit.frame("Policies", muster("policy list")));
     page.filters = FILTERS;
 
     let newer = total(found.newer_state.as_ref());
@@ -67,7 +67,7 @@ fn policies_section(visit: &Visit, statuses: &[PolicyStatus]) -> Section {
         empty: "A policy gives users and groups roles in all managed clusters with certain \
                 labels. There is none yet. An administrator can create one:"
             .to_owned(),
-        first_step: "muster fleet policy set NAME --all --principal group:data --role repoReader",
+        first_step: "muster policy create NAME --all --principal group:data --role repoReader",
         ..Section::default()
     };
     let name = |status: &PolicyStatus| {
@@ -125,7 +125,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let status = find(visit, visit.get("name")).await?;
     let policy = present(status.policy.clone())?;
     let name = policy.name.as_str();
-    let command = muster("fleet policy describe").argument(name);
+    let command = muster("policy describe").argument(name);
     let mut page = Page::new(visit.frame(&format!("Policy {name}"), command));
     page.offer("SetPolicy", "", "Edit", &url(EDIT_PATH, &[("policy", name)]));
     let remove = url("/console/policies/remove", &[("name", name)]);
@@ -165,7 +165,7 @@ fn clusters(status: &PolicyStatus) -> Section {
         empty: "The policy selects no cluster. Labels that only an agent reports do not count. \
                 Give a cluster a label:"
             .to_owned(),
-        first_step: "muster fleet label ID team=data",
+        first_step: "muster cluster label ID team=data",
         ..Section::default()
     }
 }

@@ -1,11 +1,11 @@
 //! Changes of access policies. Each one shows its plan before it is confirmed.
 
+use muster_base::calendar::{Direction, TimeContext, TimeInput, Zone};
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_text::{go_duration, parse_time};
 use muster_views::fleet::rfc3339;
 use muster_views::management::{old_agents_text, policy_fields};
 use prost::Message;
@@ -120,13 +120,12 @@ fn entered_end(visit: &Visit) -> Result<Option<Timestamp>, Status> {
         return Ok(None);
     }
 
-    let now = visit.server.now().to_proto().unwrap_or_default().seconds;
-    let seconds = match (go_duration::parse(text), parse_time(text)) {
-        (Ok(duration), _) => now.saturating_add_unsigned(duration.as_secs()),
-        (Err(_), Some(time)) => time.unix_timestamp(),
-        (Err(_), None) => now,
-    };
-    if seconds <= now {
+    let now = visit.server.now().to_proto().unwrap_or_default();
+    let utc = Zone::default();
+    let context =
+        TimeContext { now, direction: Direction::Future, local_zone: utc, date_zone: utc };
+    let seconds = text.parse::<TimeInput>().map_or(now, |input| input.end(context)).seconds;
+    if seconds <= now.seconds {
         return Err(Status::invalid_argument(
             "the end must be a duration such as 4h, or a future time such as 2030-01-31T18:00:00Z",
         ));
@@ -240,7 +239,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
         return Ok(visit.done(PATH, &format!("The policy {name} is removed.")));
     }
 
-    let command = muster("fleet policy remove").argument(name);
+    let command = muster("policy delete").argument(name);
     let mut page = plan_page(visit, &format!("Remove the policy {name}"), command, &plan);
     page.confirmation = Some(Confirmation {
         fields: Vec::new(),
@@ -286,7 +285,7 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
 pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
-    let mut form = Form::new(visit, "Confirm the policies", muster("fleet policy confirm"), PATH);
+    let mut form = Form::new(visit, "Confirm the policies", muster("policy confirm"), PATH);
     if visit.may("/muster.v1.Management/ConfirmPolicies") {
         form = form.planned(Ok(Step::ConfirmPolicies(ConfirmPoliciesRequest {})));
     }

@@ -50,10 +50,10 @@ fn request(visit: &Visit) -> ListAccessRequest {
 
 fn command(visit: &Visit, request: &ListAccessRequest) -> Command {
     let words = match (request.principals.is_empty(), request.findings_only) {
-        (true, true) => "fleet access --all --findings",
-        (true, false) => "fleet access --all",
-        (false, true) => "fleet access --findings",
-        (false, false) => "fleet access",
+        (true, true) => "access list --findings",
+        (true, false) => "access list",
+        (false, true) => "access describe --findings",
+        (false, false) => "access describe",
     };
     let command = muster(words)
         .flag("--role", &request.roles.join(","))
@@ -215,7 +215,7 @@ pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
 }
 
 pub(in crate::console) async fn refresh(visit: &Visit) -> Outcome {
-    Form::new(visit, "Read the clusters again", muster("fleet access --all --refresh"), PATH)
+    Form::new(visit, "Read the clusters again", muster("access list --refresh"), PATH)
         .effect("Each agent reads the roles of its cluster now, and not only every hour.")
         .run("Read again", async {
             api(visit).refresh_access(RefreshAccessRequest::default()).await?;

@@ -28,7 +28,7 @@ const FILTERS: &[Filter] = &[
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let principal = visit.get("principal").trim();
     let cluster = visit.get("cluster").trim();
-    let command = muster("fleet access")
+    let command = muster("access describe")
         .flag("--cluster", cluster)
         .argument(if principal.is_empty() { "USER" } else { principal });
     let mut page = Page { filters: FILTERS, ..Page::new(visit.frame("Access of a user", command)) };

@@ -1,0 +1,265 @@
+//! The one syntax of times in flags, files and forms.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use chrono::Weekday;
+use muster_text::{go_duration, parse_time};
+use prost_types::Timestamp;
+
+use super::Zone;
+
+const DAY: i64 = 24 * 60 * 60;
+
+const SYNTAX: &str = "must be a time such as 2030-01-31, 2030-01-31T18:00, 2030-01-31T18:00:00Z or \
+                      18:00, a day such as friday or yesterday, or a duration such as 24h or 1w";
+const FIXED_SYNTAX: &str = "must be like 2030-12-31, 2030-12-31T23:30 or 2030-12-31T23:59:59Z";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimeInput(Form);
+
+/// Times without an offset are in seconds, counted as in UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    WithOffset(Timestamp),
+    Date(i64),
+    DateAndTime(i64),
+    TimeOfDay(i64),
+    NamedDay(Day, Option<i64>),
+    Duration(Duration),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Day {
+    AfterToday(i64),
+    Weekday(Weekday),
+}
+
+/// Where a weekday, a time of day or a duration lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Past,
+    Future,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct TimeContext {
+    pub now: Timestamp,
+    pub direction: Direction,
+    /// For times of day and named days.
+    pub local_zone: Zone,
+    /// For dates. Scripts rely on UTC, unless they name a zone.
+    pub date_zone: Zone,
+}
+
+impl FromStr for TimeInput {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<TimeInput, &'static str> {
+        let text = text.trim();
+        let form = with_date(text)
+            .or_else(|| time_of_day(text).map(Form::TimeOfDay))
+            .or_else(|| named_day(text))
+            .or_else(|| go_duration::parse(text).ok().map(Form::Duration));
+        form.map(TimeInput).ok_or(SYNTAX)
+    }
+}
+
+fn with_date(text: &str) -> Option<Form> {
+    let mut text = text.replacen(' ', "T", 1);
+    let minutes_end = "2030-12-31T23:30".len();
+    if text.get(minutes_end..).is_some_and(|offset| offset.starts_with(['Z', 'z', '+', '-'])) {
+        text.insert_str(minutes_end, ":00");
+    }
+
+    let completed = |end: &str| Some(parse_time(&format!("{text}{end}"))?.unix_timestamp());
+    if let Some(date) = completed("T00:00:00Z") {
+        return Some(Form::Date(date));
+    }
+    if let Some(local) = completed(":00Z").or_else(|| completed("Z")) {
+        return Some(Form::DateAndTime(local));
+    }
+    let time = parse_time(&text)?;
+    let nanos = time.nanosecond().try_into().ok()?;
+    Some(Form::WithOffset(Timestamp { seconds: time.unix_timestamp(), nanos }))
+}
+
+fn time_of_day(text: &str) -> Option<i64> {
+    let Form::DateAndTime(seconds) = with_date(&format!("1970-01-01T{text:0>5}"))? else {
+        return None;
+    };
+    Some(seconds)
+}
+
+fn named_day(text: &str) -> Option<Form> {
+    let (name, time) = match text.split_once(' ') {
+        Some((name, time)) => (name, Some(time_of_day(time.trim())?)),
+        None => (text, None),
+    };
+    let day = match name.to_lowercase().as_str() {
+        "yesterday" => Day::AfterToday(-1),
+        "today" => Day::AfterToday(0),
+        "tomorrow" => Day::AfterToday(1),
+        "now" if time.is_none() => return Some(Form::Duration(Duration::ZERO)),
+        weekday => Day::Weekday(weekday.parse().ok()?),
+    };
+    Some(Form::NamedDay(day, time))
+}
+
+fn in_zone(local: i64, zone: Zone) -> Timestamp {
+    Timestamp { seconds: zone.resolve(local).unwrap_or(local), nanos: 0 }
+}
+
+impl TimeInput {
+    /// For files, whose meaning must not depend on when they are applied.
+    pub fn parse_fixed(text: &str, zone: Zone) -> Result<Timestamp, &'static str> {
+        let context = TimeContext {
+            now: Timestamp::default(),
+            direction: Direction::Future,
+            local_zone: zone,
+            date_zone: zone,
+        };
+        Ok(TimeInput(with_date(text).ok_or(FIXED_SYNTAX)?).start(context))
+    }
+
+    /// Whether it is a date alone. As an end, that excludes its day.
+    pub fn is_date(self) -> bool {
+        matches!(self.0, Form::Date(_))
+    }
+
+    /// Whether people mean their own clock by it.
+    pub fn is_local(self) -> bool {
+        matches!(self.0, Form::TimeOfDay(_) | Form::NamedDay(..))
+    }
+
+    /// Whether it is `today`, `tomorrow` or `yesterday`, which the start of a period does not move.
+    pub fn counts_from_today(self) -> bool {
+        matches!(self.0, Form::NamedDay(Day::AfterToday(_), _))
+    }
+
+    /// A day stands for its beginning.
+    pub fn start(self, context: TimeContext) -> Timestamp {
+        let TimeContext { now, direction, local_zone, date_zone } = context;
+        match self.0 {
+            Form::WithOffset(time) => time,
+            Form::Date(local) | Form::DateAndTime(local) => in_zone(local, date_zone),
+            Form::TimeOfDay(seconds) => in_zone(context.nearest(seconds, DAY), local_zone),
+            Form::NamedDay(day, time) => in_zone(context.local_time(day, time), local_zone),
+            Form::Duration(duration) => {
+                let nanos = i32::try_from(duration.subsec_nanos()).unwrap_or_default();
+                let seconds = i64::try_from(duration.as_secs()).unwrap_or_default();
+                let sign = if direction == Direction::Past { -1 } else { 1 };
+                let time = Timestamp {
+                    seconds: now.seconds + i64::from(sign) * seconds,
+                    nanos: now.nanos + sign * nanos,
+                }
+                .normalized();
+                if time.seconds < 0 { Timestamp::default() } else { time }
+            }
+        }
+    }
+
+    /// A named day is included. A date is not, because scripts that end access rely on that.
+    pub fn end(self, context: TimeContext) -> Timestamp {
+        if let Form::NamedDay(day, None) = self.0 {
+            return in_zone(context.local_time(day, None) + DAY, context.local_zone);
+        }
+        self.start(context)
+    }
+
+    /// As [`TimeInput::end`], but a period from a date to the same date is that day.
+    pub fn end_after(self, start: Option<TimeInput>, context: TimeContext) -> Timestamp {
+        if let Form::Date(date) = self.0
+            && start == Some(self)
+        {
+            return in_zone(date + DAY, context.date_zone);
+        }
+        self.end(context)
+    }
+}
+
+impl TimeContext {
+    fn local_now(self) -> i64 {
+        self.local_zone.local(self.now.seconds).unwrap_or(self.now.seconds)
+    }
+
+    /// The last or the next local time that lies `offset` seconds into a period.
+    fn nearest(self, offset: i64, period: i64) -> i64 {
+        let last = self.local_now() - (self.local_now() - offset).rem_euclid(period);
+        if self.direction == Direction::Past { last } else { last + period }
+    }
+
+    /// On a Friday, `friday` is today, and `friday 9:00` is the last or the next such time.
+    fn local_time(self, day: Day, time: Option<i64>) -> i64 {
+        let today = self.local_now() - self.local_now().rem_euclid(DAY);
+        let weekday = match day {
+            Day::AfterToday(days) => return today + days * DAY + time.unwrap_or(0),
+            // The Unix epoch was a Thursday.
+            Day::Weekday(weekday) => i64::from(weekday.days_since(Weekday::Thu)) * DAY,
+        };
+        if time.is_none() && today.rem_euclid(7 * DAY) == weekday {
+            return today;
+        }
+        self.nearest(weekday + time.unwrap_or(0), 7 * DAY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Direction::{Future, Past};
+    use super::*;
+
+    /// A Saturday at 22:00 in Berlin, before the night in which summer time begins.
+    fn context(direction: Direction) -> TimeContext {
+        let now = "2030-03-30T21:00:00Z".parse().unwrap();
+        TimeContext {
+            now,
+            direction,
+            local_zone: "Europe/Berlin".parse().unwrap(),
+            date_zone: Zone::default(),
+        }
+    }
+
+    #[test]
+    fn each_form_has_its_zone_and_direction() {
+        for (text, direction, start, end) in [
+            ("2030-04-05", Future, "04-05T00:00", "04-05T00:00"),
+            ("2030-04-05 18:00", Future, "04-05T18:00", "04-05T18:00"),
+            ("2030-04-05T18:00+03:00", Past, "04-05T15:00", "04-05T15:00"),
+            ("8:00", Future, "03-31T06:00", "03-31T06:00"),
+            ("22:00", Future, "03-31T20:00", "03-31T20:00"),
+            ("23:00", Past, "03-29T22:00", "03-29T22:00"),
+            ("Friday", Future, "04-04T22:00", "04-05T22:00"),
+            ("fri", Past, "03-28T23:00", "03-29T23:00"),
+            ("saturday", Future, "03-29T23:00", "03-30T23:00"),
+            ("saturday 9:00", Future, "04-06T07:00", "04-06T07:00"),
+            ("yesterday", Past, "03-28T23:00", "03-29T23:00"),
+            ("tomorrow", Future, "03-30T23:00", "03-31T22:00"),
+            ("1w", Past, "03-23T21:00", "03-23T21:00"),
+        ] {
+            let input: TimeInput = text.parse().unwrap();
+            let found = [input.start(context(direction)), input.end(context(direction))];
+            assert_eq!(
+                found.map(|it| it.to_string()),
+                [start, end].map(|it| format!("2030-{it}:00Z")),
+                "{text}"
+            );
+        }
+        for text in ["", "8", "25:00", "08:00Z", "2030-02-30", "1/2/2030", "friday noon"] {
+            assert!(text.parse::<TimeInput>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn one_date_twice_is_that_day_and_files_have_only_fixed_times() {
+        let day: TimeInput = "2030-01-31".parse().unwrap();
+        assert_eq!(day.end_after(Some(day), context(Past)).to_string(), "2030-02-01T00:00:00Z");
+
+        let berlin = context(Past).local_zone;
+        let fixed = TimeInput::parse_fixed("2030-07-01", berlin).unwrap();
+        assert_eq!(berlin.describe(fixed.seconds), "Mon 2030-07-01 00:00 (Europe/Berlin)");
+        for text in ["friday", "4h", "18:00"] {
+            assert!(TimeInput::parse_fixed(text, berlin).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Resolves times in arguments, and tells people what they mean by their own clock.
+
+use muster_base::calendar::{Direction, TimeContext, TimeInput, Zone};
+use muster_base::runtime::clock::{self, Clock as _, SystemClock};
+use prost_types::Timestamp;
+
+use crate::environment::Environment;
+use crate::output;
+
+const DATE_EXCLUDES_ITS_DAY: &str =
+    "a date alone means the start of that day: to include the day, give the next date";
+
+pub(crate) fn future(now: Timestamp, environment: &Environment) -> TimeContext {
+    let local_zone = environment.time_zone().unwrap_or_default();
+    TimeContext { now, direction: Direction::Future, local_zone, date_zone: Zone::default() }
+}
+
+/// The start and the end of a period in the past, by this machine's clock.
+pub(crate) fn past_period(
+    since: Option<TimeInput>,
+    until: Option<TimeInput>,
+    environment: &Environment,
+) -> (Option<Timestamp>, Option<Timestamp>) {
+    if until.is_some_and(TimeInput::is_date) && since != until {
+        output::write_stderr_line(&format!("note: in --until, {DATE_EXCLUDES_ITS_DAY}"));
+    }
+    let context = TimeContext {
+        direction: Direction::Past,
+        ..future(clock::to_message(SystemClock.now()), environment)
+    };
+    (since.map(|it| it.start(context)), until.map(|it| it.end_after(since, context)))
+}
+
+/// Such as `ends on Fri 2030-02-01 18:00 (Europe/Berlin)`. `typed` is none if a duration was given.
+pub(crate) fn end_text(end: Timestamp, typed: Option<TimeInput>, zone: Zone) -> String {
+    let text = format!("ends on {}", zone.describe(end.seconds));
+    if typed.is_some_and(TimeInput::is_date) {
+        format!("{text}; {DATE_EXCLUDES_ITS_DAY}")
+    } else {
+        text
+    }
+}

@@ -1,0 +1,62 @@
+//! Warns about a selector that matches no cluster. That is allowed, because the clusters may come later.
+
+use std::collections::BTreeSet;
+
+use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
+
+use crate::client::connect::Server;
+use crate::output;
+
+pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
+    if selector.trim().is_empty() {
+        return;
+    }
+    let list = async |selector: &str, page_size| {
+        let filter = ClusterFilter { selector: selector.to_owned(), ..ClusterFilter::default() };
+        let request = ListRequest { filter: Some(filter), page_size, ..ListRequest::default() };
+        server.call(server.fleet().list(request)).await.map(|page| page.clusters)
+    };
+    // The command itself reports an invalid selector or a missing permission.
+    if !list(selector, 1).await.is_ok_and(|clusters| clusters.is_empty()) {
+        return;
+    }
+
+    let mut warning = format!("warning: the selector {selector:?} matches no cluster");
+    if let Some(label) = closest_label(selector, &list("", 0).await.unwrap_or_default()) {
+        warning.extend(["; the closest label is ", &label]);
+    }
+    output::write_stderr_line(&warning);
+}
+
+/// The label that most resembles the first term of the selector that no cluster has.
+fn closest_label(selector: &str, clusters: &[FleetCluster]) -> Option<String> {
+    let mut labels = BTreeSet::new();
+    for cluster in clusters {
+        let own = cluster.labels.iter().map(|(key, value)| (key.as_str(), value));
+        let all = own.chain([("region", &cluster.region), ("tier", &cluster.tier)]);
+        labels.extend(
+            all.filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={value}")),
+        );
+    }
+
+    let term = selector.split(',').map(str::trim).find(|term| !labels.contains(*term))?;
+    let term = term.to_lowercase().replace(" in (", "=");
+    let similarity = |label: &String| strsim::jaro_winkler(&term, &label.to_lowercase());
+    labels.into_iter().max_by(|one, other| similarity(one).total_cmp(&similarity(other)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mistyped_term_gets_the_suggestion() {
+        let clusters = ["production", "dev"].map(|tier| FleetCluster {
+            region: "eu".to_owned(),
+            tier: tier.to_owned(),
+            ..FleetCluster::default()
+        });
+        assert_eq!(closest_label("region=eu,tier=prod", &clusters).unwrap(), "tier=production");
+        assert_eq!(closest_label("region in (EU)", &clusters).unwrap(), "region=eu");
+    }
+}
