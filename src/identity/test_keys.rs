@@ -17,7 +17,7 @@ static USED: AtomicUsize = AtomicUsize::new(0);
 pub(crate) fn next() -> Option<KeyPair> {
     let directory = std::env::var_os(VARIABLE)?;
     let name = format!("signing-{}.pem", USED.fetch_add(1, Ordering::Relaxed));
-    let pem = std::fs::read_to_string(Path::new(&directory).join(name)).ok()?;
+    let pem = muster_text::pem::read(&Path::new(&directory).join(name)).ok()?;
     let (_label, der) = muster_text::pem::first_section(&pem, "private key").ok()?;
     KeyPair::from_pkcs8(&der).ok()
 }

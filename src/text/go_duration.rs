@@ -96,7 +96,8 @@ mod tests {
             assert_eq!(read(bad), Err(format!("time: invalid duration {bad:?}")));
         }
         assert_eq!(read("5"), Err("time: missing unit in duration \"5\"".to_owned()));
-        assert_eq!(read("5w"), Err("time: unknown unit \"w\" in duration \"5w\"".to_owned()));
+        assert_eq!(read("5w"), read("35d"));
+        assert_eq!(read("5y"), Err("time: unknown unit \"y\" in duration \"5y\"".to_owned()));
         assert!(read(&format!("{}h", "9".repeat(300))).is_err());
     }
 

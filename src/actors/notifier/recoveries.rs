@@ -67,7 +67,9 @@ impl Recoveries {
             .checked_until
             .replace(now)
             .unwrap_or(LogTime(now.0.saturating_sub(START_MARGIN_US)));
-        let mut outages = state.fleet().monitoring().outages().since("", checked).into_iter();
+        let outages = state.fleet().monitoring().outages().since("", checked).into_iter();
+        // The time before the group existed is stored as an outage, too.
+        let mut outages = outages.filter(|it| it.start != LogTime(0));
         let outage =
             outages.find(|it| it.end > checked && it.start.plus_seconds(alert_delay) <= it.end);
 

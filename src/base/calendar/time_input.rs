@@ -12,7 +12,7 @@ use super::Zone;
 const DAY: i64 = 24 * 60 * 60;
 
 const SYNTAX: &str = "must be a time such as 2030-01-31, 2030-01-31T18:00, 2030-01-31T18:00:00Z or \
-                      18:00, a day such as friday or yesterday, or a duration such as 24h or 1w";
+                      18:00, a day such as friday, 'friday 18:00' or yesterday, or a duration such as 24h or 1w";
 const FIXED_SYNTAX: &str = "must be like 2030-12-31, 2030-12-31T23:30 or 2030-12-31T23:59:59Z";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

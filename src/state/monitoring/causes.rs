@@ -23,6 +23,12 @@ impl Monitoring {
         self.silence_since(cluster, cluster.last_heartbeat).status(now) >= Status::Late
     }
 
+    /// The last problem of an agent that has fallen silent may be over.
+    pub(super) fn has_current_problem(&self, cluster: &Cluster, now: LogTime) -> bool {
+        let is_reported = !cluster.problem().is_empty() && !self.is_silent(cluster, now);
+        is_reported || cluster.health.is_locked_out()
+    }
+
     /// Whether the incident about flapping stands for the times in which the cluster is MISSING. It does
     /// not hide a problem that the agent reports, because that has its own cause and remedy.
     pub(super) fn flapping_covers(&self, cluster: &Cluster) -> bool {
@@ -34,8 +40,7 @@ impl Monitoring {
             return Cause::default();
         }
 
-        let is_reported = !cluster.problem().is_empty() && !self.is_silent(cluster, now);
-        if is_reported || cluster.health.is_locked_out() {
+        if self.has_current_problem(cluster, now) {
             return Cause { kind: DowntimeCause::Problem, problem: cluster.problem().to_owned() };
         }
 

@@ -135,10 +135,14 @@ impl Monitoring {
 
         // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
         let settled = LogTime(cluster.health.since.0.saturating_add(protection.period_us));
-        // A login that cannot start fails both a probe and the condition `client`.
         let fails_in_outages = |kind: ConditionKind| {
-            kind <= ConditionKind::Pachd
-                || (kind == ConditionKind::Client && self.has(Feature::Probes))
+            // A login that cannot start fails both a probe and the condition `client`. Likewise, a
+            // read-only database fails a probe, and refuses locks and policies.
+            let needs_writes = matches!(kind, ConditionKind::Locks | ConditionKind::Policies);
+            let has_reported_outage = !cluster.problem().is_empty() || status == Status::Recovering;
+            let fails_with_probe =
+                kind == ConditionKind::Client || (needs_writes && has_reported_outage);
+            kind <= ConditionKind::Pachd || (fails_with_probe && self.has(Feature::Probes))
         };
         let can_be_cause = |kind: &ConditionKind| {
             !fails_in_outages(*kind)

@@ -253,7 +253,7 @@ pub fn state_sentence(
     let unheard = now.0.saturating_sub(cluster.last_heartbeat.0);
     let is_overdue = unheard > silence.interval.saturating_add(silence.slack());
     let unheard = format_seconds(unheard / 1_000_000);
-    if !cluster.problem().is_empty() {
+    if monitoring.has_current_problem(cluster, now) {
         return problem_sentence(cluster.problem());
     }
 

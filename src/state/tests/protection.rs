@@ -252,3 +252,14 @@ fn an_agent_changes_its_own_cluster_unless_a_copy_runs() {
     world.seen().settings_problem = "cannot register".to_owned();
     assert!(world.pass(300, RUNNING).contains("settings open"));
 }
+
+#[test]
+fn a_read_only_database_is_one_incident_unless_locks_still_fail_afterwards() {
+    let mut world = World::managed(level::NEWEST);
+    world.seen().locks_problem = "read-only".to_owned();
+    assert_eq!(
+        world.pass(300, &[SYNC, "heartbeat c1/a every=60 problem=database"]),
+        "MISSING open"
+    );
+    assert_eq!(world.pass(120, RUNNING), "MISSING ended, locks open");
+}

@@ -106,7 +106,7 @@ impl ManagementDemo {
         for cluster in &self.clusters {
             cluster.pachd.work_as(&LEAVER.email());
         }
-        self.succeed(&format!("fleet access --all --refresh --cluster {}", ids.join(","))).await?;
+        self.succeed(&format!("access list --refresh --cluster {}", ids.join(","))).await?;
 
         self.company.provision(LEAVER, Employment::Ended).await?;
         chapter.step("the identity provider deactivates her, and tells Muster through SCIM");
@@ -154,10 +154,10 @@ impl ManagementDemo {
         let id = format!("lab-{region}");
         let pachd = StandIn::start(format!("stand-in-{id}")).await.map_err(|it| io_failure(&it))?;
         // The stand-in of an earlier run is gone, and its agent would be waited for.
-        drop(self.succeed(&format!("fleet delete {id} --yes")).await);
+        drop(self.succeed(&format!("cluster delete {id} --yes")).await);
 
         let create = format!(
-            "fleet enrollment-token create --cluster {id} --reusable --region {region} --label {TEAM}=lab"
+            "cluster enrollment-token create --cluster {id} --reusable --region {region} --label {TEAM}=lab"
         );
         let token = self.succeed(&create).await?;
         chapter.detail(&format!("an administrator runs: muster {create}"), []);

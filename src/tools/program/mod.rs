@@ -3,6 +3,7 @@
 mod bool_flags;
 mod completion;
 mod examples;
+mod flag_synonyms;
 pub mod help;
 mod man;
 mod nouns;
@@ -78,7 +79,8 @@ pub type Serve = fn(Flags) -> Result<(), Failure>;
 /// The definitions of all commands and flags.
 pub fn definitions() -> clap::Command {
     let program = change_leaves(Cli::command(), "", |command, path| {
-        nouns::accept_yes(server_flags::add(command, path), path)
+        let command = flag_synonyms::add(server_flags::add(command, path), path);
+        nouns::accept_yes(command, path)
     });
     let program = help::add_topic(change_leaves(nouns::add(program), "", examples::add));
     let template = help::template(&program);

@@ -30,7 +30,8 @@ const KEYWORDS: &[(&str, &[&str])] = &[
 ];
 
 /// Verbs that a noun lacks on purpose, and what to do instead.
-const INSTEAD: [(&str, &str, &str); 4] = [
+const INSTEAD: [(&str, &str, &str); 5] = [
+    ("access", "export report", "access list -o csv"),
     ("user", "delete remove rm", "user lock"),
     ("user", "create add invite", "policy create"),
     ("access", "create add", "policy create"),
@@ -68,9 +69,7 @@ pub(super) fn find(program: &Command, parent: &str, word: &str, next: Option<&st
         let is_sibling = above == parent;
         let is_destructive =
             path.split([' ', '-']).any(|part| DESTRUCTIVE.split(' ').any(|it| it == part));
-        let is_similar = is_sibling
-            && !is_destructive
-            && strsim::normalized_damerau_levenshtein(&word, name) >= SIMILARITY_MIN;
+        let is_similar = is_sibling && !is_destructive && is_similar(&word, name);
 
         // `backup delete` must not suggest `cluster delete`.
         let may_be_elsewhere = parent.is_empty() || !(is_usual_verb || is_destructive);
@@ -82,6 +81,10 @@ pub(super) fn find(program: &Command, parent: &str, word: &str, next: Option<&st
     }
     found.truncate(SUGGESTIONS_MAX);
     found
+}
+
+pub(super) fn is_similar(typed: &str, name: &str) -> bool {
+    strsim::normalized_damerau_levenshtein(typed, name) >= SIMILARITY_MIN
 }
 
 fn all_commands<'a>(parent: &'a Command, path: &str) -> Vec<(String, &'a Command)> {

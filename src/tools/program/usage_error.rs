@@ -44,6 +44,7 @@ pub(crate) fn report(mut error: clap::Error, mut program: Command, words: &[Stri
         output::write_stderr(&text);
     } else {
         suggest_commands(&mut error, &program, words);
+        suggest_flags(&mut error, parsed.command);
         drop(error.print());
     }
 
@@ -66,9 +67,10 @@ fn suggest_commands(error: &mut clap::Error, program: &Command, words: &[String]
     let mut tips: Vec<String> =
         found.iter().map(|command| format!("try 'muster {command}'")).collect();
     if tips.is_empty() && parent.find_subcommand("list").is_some() {
-        tips.push(format!(
-            "try 'muster {path} list', or see all commands with 'muster {path} --help'"
-        ));
+        let verbs =
+            parent.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help");
+        let verbs: Vec<&str> = verbs.map(Command::get_name).collect();
+        tips.push(format!("'muster {path}' must be followed by one of: {}", verbs.join(", ")));
     }
     error.remove(ContextKind::SuggestedSubcommand);
     if !tips.is_empty() {
@@ -77,6 +79,38 @@ fn suggest_commands(error: &mut clap::Error, program: &Command, words: &[String]
             ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()),
         );
     }
+}
+
+/// For a flag that is no mere typing error, shows the flags and examples of the command. clap would
+/// suggest an unrelated flag, such as `--server` for `--user`.
+fn suggest_flags(error: &mut clap::Error, command: &Command) {
+    let text_of = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let unknown = text_of(ContextKind::InvalidArg);
+    let similar = text_of(ContextKind::SuggestedArg);
+    let is_typing_error = similar.starts_with(&unknown)
+        || suggestions::is_similar(
+            unknown.trim_start_matches('-'),
+            similar.trim_start_matches('-'),
+        );
+    if error.kind() != ErrorKind::UnknownArgument || !unknown.starts_with('-') || is_typing_error {
+        return;
+    }
+
+    let own =
+        command.get_arguments().filter(|it| !it.is_hide_set() && it.get_help_heading().is_none());
+    let flags: Vec<&str> = own.filter_map(Arg::get_long).filter(|name| *name != "help").collect();
+    if flags.is_empty() {
+        return;
+    }
+    let mut tips = vec![format!("its main flags are --{}", flags.join(", --")).into()];
+    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    for example in help.lines().map(str::trim).filter(|line| line.starts_with("muster ")) {
+        tips.push(format!("for example: {example}").into());
+    }
+
+    error.remove(ContextKind::SuggestedArg);
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    error.insert(ContextKind::Usage, ContextValue::StyledStr(command.clone().render_usage()));
 }
 
 fn is_split_connection_string(error: &clap::Error, words: &[String]) -> bool {

@@ -69,7 +69,7 @@ fn flags_and_settings_have_the_same_duration_syntax() {
         ("0.5d", true),
         ("999999d", true),
         ("7", false),
-        ("1w", false),
+        ("1y", false),
     ] {
         for command in [
             &["fleet", "events", "--since"][..],

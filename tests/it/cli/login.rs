@@ -58,7 +58,7 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         $ fleet delete payrol -y
         2| server: SERVER (context test)
         2| error: there is no cluster "payrol"
-        2|   try:   muster fleet list
+        2|   try:   muster cluster list
         exit 1
         $ fleet delete localhost -y
         2| server: SERVER (context test)

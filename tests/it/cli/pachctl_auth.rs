@@ -305,7 +305,6 @@ async fn d49_auth_output_matches_pachctl() {
         $ auth bogus
         2| error: unrecognized subcommand 'bogus'
         2| 
-        2|   tip: a similar subcommand exists: 'logout'
         2| 
         2| Usage: muster auth [OPTIONS] <COMMAND>
         2| 

@@ -40,7 +40,12 @@ struct Site {
 
 impl Site {
     fn start() -> Site {
-        let flags = ["--heartbeat-grace=8s", "--data-key-file=key", "--backup-to=backups"];
+        let flags = [
+            "--heartbeat-grace=8s",
+            "--data-key-file=key",
+            "--backup-to=backups",
+            "--backup-schedule=0 3 * * *",
+        ];
         let replicas = Replicas::prepare(3, Setup { peer_tls: true, ..Setup::with_flags(&flags) });
         std::fs::write(replicas.folder().join("key"), "k".repeat(32)).unwrap();
         std::fs::create_dir(replicas.folder().join("backups")).unwrap();
@@ -139,10 +144,9 @@ impl Site {
 
     fn lose_quorum_and_restore(&mut self) {
         self.run("backup create");
-        let files =
+        let mut files =
             std::fs::read_dir(self.path("backups")).unwrap().map(|file| file.unwrap().path());
-        let backup =
-            files.filter(|file| file.extension().is_some_and(|it| it == "snap")).max().unwrap();
+        let backup = files.find(|file| file.to_str().unwrap().contains("-manual-")).unwrap();
 
         self.replicas.kill(1);
         self.replicas.kill(2);

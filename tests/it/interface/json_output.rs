@@ -320,9 +320,10 @@ async fn record_management(recorder: &mut Recorder) {
     recorder.record("fleet policy confirm", "--yes");
     recorder.record("fleet rotate-secrets", "lab --wait=0s");
     recorder.record("fleet ca announce", "--public --wait=0s");
+    recorder.record("fleet ca cancel", "--wait=0s");
+    recorder.record("fleet ca announce", "--public --wait=0s");
     recorder.record("fleet ca status", "");
     recorder.record("fleet ca finish", "--wait=0s");
-    recorder.record("fleet ca cancel", "--wait=0s");
     recorder.record("auth lock", "ann@x.example --wait=0s");
     recorder.record("auth describe-lock", "ann@x.example --wait=0s");
     recorder.record("auth list-locks", "");

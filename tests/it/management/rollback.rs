@@ -55,11 +55,11 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     restart(&mut admin, current, &[2]);
     drop(agent);
     let agent = start_agent(&admin, current, &pachd);
+    admin.ok("auth lock ann@x.example --wait 60s");
     admin.ok("license add-cluster --id new --address grpc://new.example:30650");
     admin.ok(
         "fleet policy set guest --all --principal user:guest@x --role repoReader --for 1h --yes",
     );
-    admin.ok("auth lock ann@x.example --wait 60s");
     let has_role = || !pachd.roles("", "user:guest@x").is_empty();
     wait::until("the role", || has_role().then_some(()));
     admin.wait_json("status", "/pending_upgrade/obstacles", json!([]));

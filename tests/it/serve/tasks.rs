@@ -60,6 +60,8 @@ async fn restartable_tasks_are_reported_and_work_again_after_a_panic() {
     let (mut tasks, backups) = (documented("restartable"), tempfile::tempdir().unwrap());
     // It has its own test, because a panic of the notifier stops it.
     tasks.remove("delivery");
+    // It runs only with --auto-join.
+    tasks.remove("learner-cleanup");
     let to = backups.path().to_str().unwrap();
     let mut setup = Setup::with_flags(&["--backup-schedule", "* * * * * *", "--backup-to", to]);
     setup.env.push((PANIC.to_owned(), Vec::from_iter(tasks.clone()).join(",")));

@@ -1,0 +1,48 @@
+//! Other names that people try for the flags of the daily commands.
+
+use clap::{Arg, Command};
+
+const COMMANDS: [&str; 5] = ["fleet ", "notification ", "incident ", "audit list", "auth lock"];
+
+const SYNONYMS: [(&str, &[&str]); 8] = [
+    ("at", &["start", "from"]),
+    ("since", &["start", "from"]),
+    ("until", &["end", "to", "expires"]),
+    ("for", &["duration"]),
+    ("min-severity", &["severity"]),
+    ("reason", &["note", "comment", "message"]),
+    ("note", &["reason", "comment", "message"]),
+    ("description", &["reason", "note", "comment"]),
+];
+
+/// Adds those that the command does not use for another flag.
+pub(super) fn add(command: Command, path: &str) -> Command {
+    if !COMMANDS.iter().any(|start| path.starts_with(start)) {
+        return command;
+    }
+
+    let aliases = command.get_arguments().filter_map(Arg::get_all_aliases).flatten();
+    let names = command.get_arguments().filter_map(Arg::get_long).chain(aliases);
+    let mut taken: Vec<String> = names.map(str::to_owned).collect();
+    command.mut_args(|mut flag| {
+        let known = SYNONYMS.iter().find(|(name, _)| flag.get_long() == Some(name));
+        for &synonym in known.into_iter().flat_map(|(_, synonyms)| *synonyms) {
+            if !taken.iter().any(|name| name == synonym) {
+                taken.push(synonym.to_owned());
+                flag = flag.alias(synonym);
+            }
+        }
+        flag
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::program::definitions;
+
+    #[test]
+    fn the_usual_names_of_flags_are_accepted() {
+        let line = "muster silence create a --from 22:00 --duration 2h --comment upgrade";
+        definitions().try_get_matches_from(line.split(' ')).unwrap();
+    }
+}
