@@ -257,7 +257,8 @@ def both_sources(group, monitoring, processes):
     recover_cluster(group, monitoring, processes, earlier, ends)
 
     monitoring.wait(f"Muster: [resolved] lost: {CLUSTER}")
-    assert monitoring.subjects() == [
+    # On a slow machine, the outage is long enough for Muster to report its end.
+    assert [subject for subject in monitoring.subjects() if "lost the majority" not in subject] == [
         f"Muster: [warning] missing: {CLUSTER}",
         f"Muster: [critical] lost: {CLUSTER}",
         f"Muster: [warning] Replica r{leader} is unreachable",

@@ -15,6 +15,7 @@ use crate::support::cli::Cli;
 use crate::support::client::Client;
 use crate::support::identity_admin::setup_with_data_key;
 use crate::support::replicas::{Replicas, Setup};
+use crate::support::wait;
 
 async fn start(flags: &[&str]) -> (Replicas, Client, Cli, TempDir) {
     let (key, mut setup) = setup_with_data_key();
@@ -40,7 +41,9 @@ async fn reads_without_secrets_and_dry_runs_leave_no_record() {
     let (_replicas, client, cli, _key) = start(&[]).await;
     // The first use of the root token is recorded.
     cli.ok(&["auth", "whoami"]);
-    let before = cli.ok(&["audit", "export"]);
+    let before = wait::until("the record of the sign-in", || {
+        Some(cli.ok(&["audit", "export"])).filter(|log| log.contains("sign-in with the root token"))
+    });
     for command in [
         "fleet list",
         "fleet describe localhost",
