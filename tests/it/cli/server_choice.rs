@@ -34,6 +34,7 @@ const WITHOUT_CHOICE: &[&str] = &[
     "logout",
     "man",
     "migrate values",
+    "pachctl",
     "recover",
     "serve",
     "snapshot inspect",
@@ -50,23 +51,31 @@ fn arguments(name: &str, command: &Command) -> String {
     match name {
         "apply" | "diff" => "-f fleet.yaml",
         "auth revoke" => "--user user:a",
-        "auth session revoke" => "--user a",
+        "auth session revoke" | "user session revoke" => "--user a",
         "backup run" => "--to backups",
-        "fleet access" => "--all",
-        "fleet ca announce" => "--public",
-        "fleet label" => "a k=v",
-        "fleet maintenance start" => "m a --for 1h",
-        "fleet outage" => "--from 2h --until 1h",
+        "fleet access" | "access list" | "access describe" => "--all",
+        "fleet ca announce" | "cluster ca announce" => "--public",
+        "fleet label" | "cluster label" => "a k=v",
+        "fleet maintenance start" | "silence create" | "silence update" => "m a --for 1h",
+        "fleet outage" | "cluster outage" => "--from 2h --until 1h",
         "upgrade run" => "-- true",
-        "fleet policy set" => "p --all --principal user:a --role repoReader",
+        "fleet policy set" | "policy create" | "policy update" => {
+            "p --all --principal user:a --role repoReader"
+        }
         "fleet maintenance end"
+        | "silence end"
+        | "silence delete"
+        | "cluster rotate-secrets"
+        | "connector check"
         | "replica add"
         | "fleet rotate-secrets"
         | "idp check-connector"
         | "replica prefer" => "a",
-        "fleet set" => "a --tier t",
+        "fleet set" | "cluster update" => "a --tier t",
         "incident ack" => "1",
-        "notification add" => "webhook w http://127.0.0.1:9",
+        "notification add" | "receiver create" | "receiver update" => {
+            "webhook w http://127.0.0.1:9"
+        }
         "replica configure" => "--voters 3",
         _ => {
             let required = command.get_arguments().filter(|argument| argument.is_required_set());
