@@ -49,6 +49,15 @@ async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_re
     let mut replicas = start(4, &[]);
     let receiver = add_receiver(&replicas).await;
 
+    // The leader records twice a second that the group is available. An outage before its second
+    // record cannot be distinguished from the time before the group existed.
+    let first = replicas.wait_same_index().await;
+    wait::until_ok("several records of availability", || async {
+        let index = replicas.wait_same_index().await;
+        if index >= first + 8 { Ok(()) } else { Err(format!("the index is {index}")) }
+    })
+    .await;
+
     replicas.kill(2);
     replicas.kill(3);
     let alarm = wait::until("the alarm", || events_with(&receiver, "QuorumLost").pop());
