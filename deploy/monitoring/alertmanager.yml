@@ -13,7 +13,7 @@ route:
   group_interval: 5m
   repeat_interval: 12h
   routes:
-    # `muster notification test` must reach a person.
+    # `muster receiver test` must reach a person.
     - matchers: ['alertname="MusterTest"']
     # Visible in Alertmanager, but not sent.
     - matchers: ['severity="info"']

@@ -1,4 +1,4 @@
-//! The file that `muster fleet enroll` writes for the agent of a managed cluster.
+//! The file that `muster cluster create` writes for the agent of a managed cluster.
 
 use muster_base::net::address::Address;
 use muster_base::net::failover::KnownReplicas;

@@ -5,7 +5,7 @@
 //! While the license server is not reachable, the license stays valid until it expires. Only an
 //! explicit rejection by that server disables it.
 //!
-//! With the credentials of an *enrollment* (`muster fleet enroll`), the agent also manages its
+//! With the credentials of an *enrollment* (`muster cluster create`), the agent also manages its
 //! cluster: see [`management`].
 
 mod credentials;

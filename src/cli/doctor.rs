@@ -4,6 +4,7 @@ use clap::Args;
 use muster_base::release::Release;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorRequest};
 use muster_text::escape::escape_line;
+use muster_views::spellings;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -93,15 +94,17 @@ fn lines(check: &DoctorCheck) -> Vec<String> {
         format!("{result:9} {name:15} {}", escape_line(text))
     };
     if check.findings.is_empty() {
-        return vec![row("ok", &check.name, &format!("{}.", check.goal))];
+        // Servers before 0.7.0 send only the goal.
+        let text = if check.passed_text.is_empty() { &check.goal } else { &check.passed_text };
+        return vec![row("ok", &check.name, &format!("{text}."))];
     }
 
     let mut lines = Vec::new();
     for finding in &check.findings {
         lines.push(row(&finding.severity.to_uppercase(), &check.name, &finding.text));
-        lines.push(row("", "", &finding.remedy));
+        lines.push(row("", "", &spellings::current(&finding.remedy)));
         if !finding.command.is_empty() {
-            lines.push(row("", "", &format!("try: {}", finding.command)));
+            lines.push(row("", "", &format!("try: {}", spellings::current(&finding.command))));
         }
     }
     lines

@@ -12,8 +12,9 @@ use muster_proto::v1::{
     SummaryResponse,
 };
 use muster_text::{format_duration, go_duration};
-use muster_views::fleet::{STATES, state_name};
-use muster_views::group_health::findings::{including_outside_failures, is_cut_off};
+use muster_views::fleet::{STATES, state_name, subtract_own_registration};
+use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
+use muster_views::spellings;
 use muster_views::upgrade::PendingUpgrade;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
@@ -230,7 +231,7 @@ fn problems_text(problems: &[Problem]) -> String {
     for problem in problems {
         text.extend(["\n", &problem.text, "\n"]);
         if !problem.command.is_empty() {
-            text.extend(["  try: ", &problem.command, "\n"]);
+            text.extend(["  try: ", &spellings::current(&problem.command), "\n"]);
         }
     }
     text
@@ -240,12 +241,9 @@ fn group_text(group: &GroupStatus, health: &GroupHealth) -> String {
     let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
     let doubt = if is_cut_off(health) { " here; the others may still be serving" } else { "" };
     format!(
-        "{}, {} of {} {} respond, can lose {}, {}{doubt}",
+        "{}, {}, {}{doubt}",
         level_name(health).to_uppercase(),
-        health.responding,
-        health.voters,
-        if health.voters == 1 { "voter" } else { "voters" },
-        health.tolerated_failures(),
+        quorum_text(health, "voter"),
         leader.map_or_else(|| "no leader".to_owned(), |leader| format!("leader {}", leader.name)),
     )
 }
@@ -267,7 +265,10 @@ fn count(fleet: &SummaryResponse, state: ClusterState) -> u64 {
 }
 
 fn fleet_text(fleet: &SummaryResponse) -> String {
-    let counts = STATES.map(|state| (count(fleet, state), state_name(state).to_lowercase()));
+    let mut fleet = fleet.clone();
+    subtract_own_registration(fleet.own_registration.as_ref(), &mut fleet.total, &mut fleet.counts);
+
+    let counts = STATES.map(|state| (count(&fleet, state), state_name(state).to_lowercase()));
     let mut parts: Vec<String> = counts
         .into_iter()
         .filter(|(count, _)| *count > 0)

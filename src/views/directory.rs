@@ -66,8 +66,8 @@ pub fn last_contact(directory: &Directory) -> Option<Timestamp> {
 /// Names and values. A value may be empty.
 pub fn fields(directory: &Directory, format: TimeFormat<'_>) -> Vec<(&'static str, String)> {
     let time = |time: Option<Timestamp>| time.map_or_else(|| "never".to_owned(), format);
-    let brake = match directory.max_removal_percent {
-        100 => "off".to_owned(),
+    let approval = match directory.max_removal_percent {
+        100 => "never".to_owned(),
         percent => format!("above {percent} % of the accounts"),
     };
 
@@ -75,7 +75,7 @@ pub fn fields(directory: &Directory, format: TimeFormat<'_>) -> Vec<(&'static st
         ("state", DirectoryState::of(directory).name().to_owned()),
         ("protocol", protocol(directory).to_owned()),
         ("accounts", directory.accounts.to_string()),
-        ("brake", brake),
+        ("removals need approval", approval),
     ];
     if uses_scim(directory) {
         fields.extend([

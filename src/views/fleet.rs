@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use muster_proto::v1::{
-    ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent, FleetIncident,
-    IntervalSource, ProbeOutcome,
+    ClusterCount, ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent,
+    FleetIncident, IntervalSource, ProbeOutcome,
 };
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
@@ -20,6 +20,22 @@ pub const STATES: [ClusterState; 6] = [
     ClusterState::Pending,
     ClusterState::Healthy,
 ];
+
+/// Muster registers itself for its license, but is not a cluster to its users. So counts for people omit it.
+pub fn subtract_own_registration(
+    own: Option<&ClusterCount>,
+    total: &mut u64,
+    counts: &mut Vec<ClusterCount>,
+) {
+    let Some(own) = own else { return };
+    *total = total.saturating_sub(1);
+    for part in counts.iter_mut() {
+        if part.state == own.state && part.region == own.region && part.tier == own.tier {
+            part.clusters = part.clusters.saturating_sub(1);
+        }
+    }
+    counts.retain(|part| part.clusters > 0);
+}
 
 /// Such as `LATE`; empty for an older release, which does not evaluate the health.
 pub fn state_name(state: ClusterState) -> &'static str {

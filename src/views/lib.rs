@@ -1,5 +1,6 @@
 //! What the API, the console and the command line derive alike from the messages of the API.
 
+pub mod audit;
 pub mod availability;
 pub mod directory;
 pub mod effects;
@@ -10,6 +11,7 @@ pub mod label;
 pub mod management;
 pub mod review;
 pub mod shell;
+pub mod spellings;
 pub mod upgrade;
 pub mod urgency;
 pub mod users;

@@ -121,6 +121,22 @@ pub fn attributes_text(region: &str, tier: &str, labels: &BTreeMap<String, Strin
     all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
+/// Such as `locked 5m ago`. `ago` formats a time in the past.
+pub fn lock_state(lock: &UserLock, ago: impl Fn(Option<Timestamp>) -> String) -> String {
+    if lock.unlocked_at.is_some() {
+        format!("unlocked {}", ago(lock.unlocked_at))
+    } else if is_unmatched(lock) {
+        format!("locked {}, matched nobody", ago(lock.locked_at))
+    } else {
+        format!("locked {}", ago(lock.locked_at))
+    }
+}
+
+/// Whether an active lock names no known user, which usually means that the address is mistyped.
+pub fn is_unmatched(lock: &UserLock) -> bool {
+    lock.matched_nobody && lock.unlocked_at.is_none()
+}
+
 /// What a lock covers besides its address.
 pub fn lock_fields(lock: &UserLock) -> Vec<(&'static str, String)> {
     let id_tokens = if lock.id_tokens_ended {

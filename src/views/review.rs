@@ -1,4 +1,4 @@
-//! The report on access, as the command line and the console show it.
+//! The access report, as the command line and the console show it.
 
 use muster_proto::v1::{AccessGap, AccessGapKind, AccessRow, ListAccessResponse};
 use muster_text::csv;
@@ -31,6 +31,18 @@ impl Finding {
     }
 }
 
+/// The meaning of a finding's name.
+pub fn finding_text(name: &str) -> &str {
+    match name {
+        "locked-user" => "locked, but still has roles",
+        "admin-outside-policy" => "administrator without a policy",
+        "all-users" => "applies to all users",
+        "token-without-expiry" => "has a token that never expires",
+        "unreliable-membership" => "group reported by an outdated agent",
+        unknown => unknown,
+    }
+}
+
 pub fn gap_name(gap: &AccessGap) -> &'static str {
     match gap.kind() {
         AccessGapKind::Unspecified => "unknown",
@@ -51,10 +63,11 @@ pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
     Some(format!("the report is incomplete for {incomplete} of {clusters} cluster(s)"))
 }
 
-/// Such as `policy admins, until TIME`, or `person, also policy admins`.
+/// Such as `policy admins, until TIME`, or `granted directly, also policy admins`.
 pub fn source_text(row: &AccessRow) -> String {
     let AccessRow { source, policy, .. } = row;
-    let mut text = match (source.as_str(), policy.as_str()) {
+    let source = if source == "person" { "granted directly" } else { source };
+    let mut text = match (source, policy.as_str()) {
         ("policy", "") => "an ended policy".to_owned(),
         ("policy", name) => format!("policy {name}"),
         (source, "") => source.to_owned(),

@@ -5,20 +5,44 @@ use muster_proto::v1::{DescribeUserResponse, UserAccount};
 use crate::directory::TimeFormat;
 use crate::shell::quote;
 
+/// Adds the prefix `user:` to a bare e-mail address.
+pub fn principal_of(text: &str) -> String {
+    if text.contains('@') && !text.contains(':') { format!("user:{text}") } else { text.to_owned() }
+}
+
 /// `CONNECTOR:USER_ID`.
 pub fn account_name(account: &UserAccount) -> String {
     format!("{}:{}", account.connector, account.user_id)
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccountState {
+    Locked,
+    ConnectorDeleted,
+    RemovalPending,
+    Active,
+}
+
+impl AccountState {
+    pub fn of(account: &UserAccount) -> AccountState {
+        if !account.lock.is_empty() {
+            AccountState::Locked
+        } else if account.connector_deleted {
+            AccountState::ConnectorDeleted
+        } else if account.pending_removal.as_ref().is_some_and(|removal| removal.locks) {
+            AccountState::RemovalPending
+        } else {
+            AccountState::Active
+        }
+    }
+}
+
 pub fn account_state(account: &UserAccount) -> &'static str {
-    if !account.lock.is_empty() {
-        "locked"
-    } else if account.connector_deleted {
-        "connector deleted"
-    } else if account.pending_removal.as_ref().is_some_and(|removal| removal.locks) {
-        "removal pending"
-    } else {
-        "active"
+    match AccountState::of(account) {
+        AccountState::Locked => "locked",
+        AccountState::ConnectorDeleted => "connector deleted",
+        AccountState::RemovalPending => "removal pending",
+        AccountState::Active => "active",
     }
 }
 

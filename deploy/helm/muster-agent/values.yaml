@@ -32,7 +32,7 @@ enrollment:
 
 credentials:
   # The Secret with the keys enrollment-token and root-token. Without enrollment.id, it has the key credentials.json,
-  # which `muster fleet enroll` writes.
+  # which `muster cluster create` writes.
   existingSecret: muster-agent
 
 server:

@@ -254,11 +254,7 @@ impl DeliveryTask {
         let is_known = receiver.results.iter().any(|it| it.url == *url && it.error == error);
         if result.is_err() && !is_known {
             let receiver = name_of(receiver);
-            tracing::warn!(
-                receiver,
-                error,
-                "notification not delivered: see muster notification list"
-            );
+            tracing::warn!(receiver, error, "notification not delivered: see muster receiver list");
         }
 
         self.results.retain(|it| it.url != *url);

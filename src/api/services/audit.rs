@@ -8,6 +8,7 @@ use muster_proto::v1::{
 use muster_state::LogTime;
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
+use muster_views::audit::is_read;
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
@@ -115,7 +116,9 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
             text.contains(part)
         }
     };
+    let is_hidden = request.hide_reads && record.refusal.is_empty() && is_read(&record.rpc);
     is_outcome
+        && !is_hidden
         && has(&record.principal, &request.principal)
         && (request.match_parts
             || request.principal.is_empty()

@@ -9,7 +9,8 @@ use prost_types::Timestamp;
 
 use super::Zone;
 
-const DAY: i64 = 24 * 60 * 60;
+const HOUR: i64 = 60 * 60;
+const DAY: i64 = 24 * HOUR;
 
 const SYNTAX: &str = "must be a time such as 2030-01-31, 2030-01-31T18:00, 2030-01-31T18:00:00Z or \
                       18:00, a day such as friday, 'friday 18:00' or yesterday, or a duration such as 24h or 1w";
@@ -27,12 +28,15 @@ enum Form {
     TimeOfDay(i64),
     NamedDay(Day, Option<i64>),
     Duration(Duration),
+    Ago(Duration),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Day {
     AfterToday(i64),
     Weekday(Weekday),
+    /// `last friday` or `next friday`, which is never today.
+    Adjacent(Weekday, Direction),
 }
 
 /// Where a weekday, a time of day or a duration lies.
@@ -57,10 +61,12 @@ impl FromStr for TimeInput {
 
     fn from_str(text: &str) -> Result<TimeInput, &'static str> {
         let text = text.trim();
+        let words = text.to_lowercase();
         let form = with_date(text)
-            .or_else(|| time_of_day(text).map(Form::TimeOfDay))
-            .or_else(|| named_day(text))
-            .or_else(|| go_duration::parse(text).ok().map(Form::Duration));
+            .or_else(|| time_of_day(&words).map(Form::TimeOfDay))
+            .or_else(|| named_day(&words))
+            .or_else(|| duration(text).map(Form::Duration))
+            .or_else(|| duration(text.strip_suffix(" ago")?).map(Form::Ago));
         form.map(TimeInput).ok_or(SYNTAX)
     }
 }
@@ -84,7 +90,31 @@ fn with_date(text: &str) -> Option<Form> {
     Some(Form::WithOffset(Timestamp { seconds: time.unix_timestamp(), nanos }))
 }
 
+/// Also accepts a unit in words, as in `2 hours`.
+fn duration(text: &str) -> Option<Duration> {
+    let Some((number, unit)) = text.split_once(' ') else { return go_duration::parse(text).ok() };
+    let symbol = match unit.trim_end_matches('s') {
+        "minute" => 'm',
+        "hour" => 'h',
+        "day" => 'd',
+        "week" => 'w',
+        _ => return None,
+    };
+    go_duration::parse(&format!("{number}{symbol}")).ok()
+}
+
 fn time_of_day(text: &str) -> Option<i64> {
+    for (suffix, start) in [("am", 0), ("pm", DAY / 2)] {
+        if let Some(time) = text.strip_suffix(suffix).map(str::trim_end) {
+            let seconds = clock_time(time).or_else(|| clock_time(&format!("{time}:00")))?;
+            let is_valid = (HOUR..13 * HOUR).contains(&seconds);
+            return is_valid.then_some(start + seconds % (DAY / 2));
+        }
+    }
+    clock_time(text)
+}
+
+fn clock_time(text: &str) -> Option<i64> {
     let Form::DateAndTime(seconds) = with_date(&format!("1970-01-01T{text:0>5}"))? else {
         return None;
     };
@@ -92,11 +122,20 @@ fn time_of_day(text: &str) -> Option<i64> {
 }
 
 fn named_day(text: &str) -> Option<Form> {
+    let (direction, text) = match text.split_once(' ') {
+        Some(("last", rest)) => (Some(Direction::Past), rest),
+        Some(("next", rest)) => (Some(Direction::Future), rest),
+        Some(_) | None => (None, text),
+    };
     let (name, time) = match text.split_once(' ') {
         Some((name, time)) => (name, Some(time_of_day(time.trim())?)),
         None => (text, None),
     };
-    let day = match name.to_lowercase().as_str() {
+    if let Some(direction) = direction {
+        return Some(Form::NamedDay(Day::Adjacent(name.parse().ok()?, direction), time));
+    }
+
+    let day = match name {
         "yesterday" => Day::AfterToday(-1),
         "today" => Day::AfterToday(0),
         "tomorrow" => Day::AfterToday(1),
@@ -132,9 +171,9 @@ impl TimeInput {
         matches!(self.0, Form::TimeOfDay(_) | Form::NamedDay(..))
     }
 
-    /// Whether it is `today`, `tomorrow` or `yesterday`, which the start of a period does not move.
+    /// Whether it is a day such as `tomorrow` or `next friday`, which the start of a period does not move.
     pub fn counts_from_today(self) -> bool {
-        matches!(self.0, Form::NamedDay(Day::AfterToday(_), _))
+        matches!(self.0, Form::NamedDay(Day::AfterToday(_) | Day::Adjacent(..), _))
     }
 
     /// A day stands for its beginning.
@@ -145,6 +184,8 @@ impl TimeInput {
             Form::Date(local) | Form::DateAndTime(local) => in_zone(local, date_zone),
             Form::TimeOfDay(seconds) => in_zone(context.nearest(seconds, DAY), local_zone),
             Form::NamedDay(day, time) => in_zone(context.local_time(day, time), local_zone),
+            Form::Ago(duration) => TimeInput(Form::Duration(duration))
+                .start(TimeContext { direction: Direction::Past, ..context }),
             Form::Duration(duration) => {
                 let nanos = i32::try_from(duration.subsec_nanos()).unwrap_or_default();
                 let seconds = i64::try_from(duration.as_secs()).unwrap_or_default();
@@ -194,6 +235,12 @@ impl TimeContext {
         let today = self.local_now() - self.local_now().rem_euclid(DAY);
         let weekday = match day {
             Day::AfterToday(days) => return today + days * DAY + time.unwrap_or(0),
+            Day::Adjacent(weekday, direction) => {
+                let offset = i64::from(weekday.days_since(Weekday::Thu)) * DAY;
+                let day = TimeContext { direction, ..self }.nearest(offset, 7 * DAY);
+                let day = if day == today { day - 7 * DAY } else { day };
+                return day + time.unwrap_or(0);
+            }
             // The Unix epoch was a Thursday.
             Day::Weekday(weekday) => i64::from(weekday.days_since(Weekday::Thu)) * DAY,
         };
@@ -235,6 +282,12 @@ mod tests {
             ("saturday 9:00", Future, "04-06T07:00", "04-06T07:00"),
             ("yesterday", Past, "03-28T23:00", "03-29T23:00"),
             ("tomorrow", Future, "03-30T23:00", "03-31T22:00"),
+            ("last saturday", Past, "03-22T23:00", "03-23T23:00"),
+            ("next saturday 9am", Future, "04-06T07:00", "04-06T07:00"),
+            ("12:30 AM", Future, "03-30T23:30", "03-30T23:30"),
+            ("12pm", Past, "03-30T11:00", "03-30T11:00"),
+            ("2 hours", Future, "03-30T23:00", "03-30T23:00"),
+            ("2 days ago", Future, "03-28T21:00", "03-28T21:00"),
             ("1w", Past, "03-23T21:00", "03-23T21:00"),
         ] {
             let input: TimeInput = text.parse().unwrap();
@@ -245,7 +298,9 @@ mod tests {
                 "{text}"
             );
         }
-        for text in ["", "8", "25:00", "08:00Z", "2030-02-30", "1/2/2030", "friday noon"] {
+        for text in
+            ["", "8", "25:00", "08:00Z", "2030-02-30", "1/2/2030", "friday noon", "13pm", "1 month"]
+        {
             assert!(text.parse::<TimeInput>().is_err(), "{text}");
         }
     }

@@ -28,6 +28,13 @@ impl FromStr for Zone {
 }
 
 impl Zone {
+    /// UTC, and then the zones that are named after a place.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        let all = TZ_VARIANTS.iter().map(|zone| zone.name());
+        let places = all.filter(|name| name.contains('/') && !name.starts_with("Etc/"));
+        ["UTC"].into_iter().chain(places)
+    }
+
     pub fn name(self) -> &'static str {
         self.0.name()
     }

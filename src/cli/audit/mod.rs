@@ -7,13 +7,17 @@ use clap::{Args, Subcommand, ValueEnum};
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
 use muster_replica::audit::AuditLine;
+use muster_views::audit::{csv_header, csv_line};
+use muster_views::users::principal_of;
+use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use self::export_stream::ExportStream;
 use super::output::{self, Failure};
 use crate::arguments::times::past_period;
 use crate::client::connect::{Invocation, Server};
-use crate::client::remote::{Remote, request_failure};
+use crate::client::remote::{Connection, Remote, request_failure};
+use crate::fleet::review::ReviewFormat;
 use crate::format::go_format;
 use crate::format::table::{or_dash, table};
 
@@ -31,7 +35,7 @@ pub(crate) enum Audit {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only requests of this principal, such as `robot:ci` or `anonymous`.
+    /// Only requests of this principal, such as `ann@example.com`, `robot:ci` or `anonymous`.
     #[arg(long, default_value = "", hide_default_value = true)]
     principal: String,
     /// Only methods whose path contains this text in any case, such as `AddCluster` or `role`.
@@ -62,8 +66,14 @@ pub(crate) struct List {
     /// Maximum number of records; 0: all.
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     limit: usize,
+    /// Omit successful requests that have only read something.
+    #[arg(long)]
+    hide_reads: bool,
     #[command(flatten)]
-    remote: Remote,
+    connection: Connection,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: ReviewFormat,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -77,6 +87,9 @@ pub(crate) struct Export {
     /// Only records with a higher sequence number.
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0, hide_default_value = true)]
     after: u64,
+    /// Start with the first record since this time, such as `yesterday` or `30d`.
+    #[arg(long, value_name = "TIME", conflicts_with = "after")]
+    since: Option<TimeInput>,
     #[command(flatten)]
     remote: Remote,
 }
@@ -91,7 +104,7 @@ pub(crate) async fn run(command: Audit, invocation: &Invocation) -> Result<(), F
 
 impl List {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.connection.connect(invocation).await?;
         let limit = if self.limit == 0 { usize::MAX } else { self.limit };
 
         let mut request = self.request(invocation);
@@ -110,9 +123,11 @@ impl List {
 
         records.truncate(limit);
         records.reverse();
-        self.remote
-            .output
-            .print(|| format_records(&records, last.total), || records_json(&records, &last))
+        output::data(&match self.output {
+            ReviewFormat::Table => format_records(&records, last.total),
+            ReviewFormat::Json => format!("{:#}\n", records_json(&records, &last)),
+            ReviewFormat::Csv => csv_header() + &records.iter().map(csv_line).collect::<String>(),
+        })
     }
 
     fn request(&self, invocation: &Invocation) -> ListAuditRequest {
@@ -123,7 +138,12 @@ impl List {
             Some(OutcomeFilter::Refused) => AuditOutcome::Refused,
         };
         ListAuditRequest {
-            principal: self.principal.clone(),
+            principal: if self.match_parts {
+                self.principal.clone()
+            } else {
+                principal_of(&self.principal)
+            },
+            hide_reads: self.hide_reads,
             rpc: self.rpc.clone(),
             match_parts: self.match_parts,
             resource: self.resource.clone(),
@@ -148,7 +168,15 @@ async fn fetch_page(
 impl Export {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let mut export = ExportStream::start(&server, self.after).await?;
+        let mut after = self.after;
+        if let (Some(since), _) = past_period(self.since, None, &invocation.environment) {
+            let until = Some(Timestamp { nanos: since.nanos - 1, ..since }.normalized());
+            let request = ListAuditRequest { until, page_size: 1, ..ListAuditRequest::default() };
+            let earlier = fetch_page(&server, request).await?.records;
+            after = earlier.first().map_or(0, |record| record.sequence);
+        }
+
+        let mut export = ExportStream::start(&server, after).await?;
         while let Some(lines) = export.next(&server).await? {
             output::data(&lines.iter().map(AuditLine::text).collect::<String>())?;
         }

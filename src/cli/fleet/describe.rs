@@ -16,7 +16,7 @@ use super::cluster::{cluster_json, time_json};
 use super::event::{self, event_json};
 use super::format::{FleetFormat, yaml};
 use super::list::fetch_page;
-use super::{fleet_failure, management};
+use super::{fleet_failure, management, no_match};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::go_format;
@@ -58,7 +58,7 @@ impl Describe {
         })
     }
 
-    /// The failure, which names the first cluster whose ID starts with the given text.
+    /// The failure, which names the first cluster whose ID starts with the given text, or resembles it.
     async fn unknown_cluster(&self, server: &Server) -> Result<Failure, Failure> {
         let request =
             ListRequest { id_prefix: self.id.clone(), page_size: 1, ..ListRequest::default() };
@@ -66,7 +66,10 @@ impl Describe {
         let failure = Failure::new(format!("no cluster is registered as {:?}", self.id));
         Ok(match response.clusters.first() {
             Some(similar) => failure.hint(format!("muster cluster describe {}", similar.id)),
-            None => failure.hint("muster cluster list"),
+            None => {
+                let all = fetch_page(server, ListRequest::default()).await?.clusters;
+                no_match::unknown_name(failure, "cluster", &self.id, all.iter().map(|it| &it.id))
+            }
         })
     }
 }

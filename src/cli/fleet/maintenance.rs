@@ -1,6 +1,7 @@
 //! `muster silence …`.
 
 use clap::{Args, Subcommand};
+use muster_base::secrets::entropy;
 use muster_proto::v1::{
     ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, SetAttributesRequest,
     StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest, SummaryResponse, plan_step,
@@ -39,11 +40,22 @@ pub(crate) enum Maintenance {
     End(End),
     /// List the running and the planned maintenance.
     List(Remote),
+    /// Print a maintenance with its clusters and times.
+    Describe {
+        /// Name of the maintenance.
+        name: String,
+        #[command(flatten)]
+        remote: Remote,
+    },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Start {
     /// Name of the maintenance, to end it. Without IDs and a selector, it is the ID of the one cluster.
+    /// With a selector, the default is a generated name.
+    #[arg(id = "name", value_name = "NAME", required_unless_present_any = ["selector", "region"])]
+    given_name: Option<String>,
+    #[arg(skip)]
     name: String,
     /// IDs of single clusters, instead of a selector. Without `--at` or `--schedule`, other clusters
     /// with a maintenance of this name keep it.
@@ -85,7 +97,8 @@ impl Maintenance {
         match self {
             Maintenance::Start(command) => command.run(invocation).await,
             Maintenance::End(command) => command.run(invocation).await,
-            Maintenance::List(remote) => list(&remote, invocation).await,
+            Maintenance::List(remote) => list(None, &remote, invocation).await,
+            Maintenance::Describe { name, remote } => list(Some(&name), &remote, invocation).await,
         }
     }
 }
@@ -95,6 +108,11 @@ impl Start {
         self.times.use_local_zone(&invocation.environment);
         let server = self.options.remote.connect_for_plan(invocation).await?;
         let (_, now) = matching(&server, ClusterFilter::default()).await?;
+        self.name = self.given_name.take().unwrap_or_else(|| {
+            let name = format!("silence-{}", hex::encode(entropy::bytes::<3>()));
+            output::write_stderr_line(&format!("the maintenance gets the name {name}"));
+            name
+        });
         self.times.explain(now, &invocation.environment)?;
         if self.selector.is_some() || !self.region.is_empty() {
             no_match::warn_of_selector(&server, &selector(self.selector.as_deref(), &self.region))
@@ -389,9 +407,20 @@ fn would_recur(
     Ok(recurs)
 }
 
-async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+async fn list(only: Option<&str>, remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
-    let summary = fetch_summary(&server).await?;
+    let mut summary = fetch_summary(&server).await?;
+
+    if let Some(name) = only {
+        let names =
+            summary.maintenance.iter().chain(&summary.cluster_maintenance).map(|it| &it.name);
+        if !names.clone().any(|it| it == name) {
+            let failure = Failure::new(format!("there is no maintenance {name:?}"));
+            return Err(no_match::unknown_name(failure, "silence", name, names));
+        }
+        summary.maintenance.retain(|it| it.name == name);
+        summary.cluster_maintenance.retain(|it| it.name == name);
+    }
     remote.output.print(
         || {
             let mut summary = summary.clone();

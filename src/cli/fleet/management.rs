@@ -2,6 +2,7 @@
 
 use muster_proto::v1::{ClusterCondition, ClusterManagement, FleetCluster, PolicyDrift};
 use muster_views::management::{drift_name, failed_conditions, management_fields};
+use muster_views::spellings;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -21,7 +22,10 @@ pub(super) fn lines(
     let Some(it) = &cluster.management else { return vec![("managed", "no".to_owned())] };
     let fields = management_fields(it, |time| ago(time.as_ref(), now));
     let failures = failed_conditions(it).flat_map(|failed| {
-        [("unprotected", or_dash(&failed.detail)), ("remedy", or_dash(&failed.remedy))]
+        [
+            ("unprotected", or_dash(&failed.detail)),
+            ("remedy", or_dash(&spellings::current(&failed.remedy))),
+        ]
     });
     fields.into_iter().map(|(name, value)| (name, or_dash(&value))).chain(failures).collect()
 }

@@ -1,12 +1,16 @@
-//! Warns about a selector that matches no cluster. That is allowed, because the clusters may come later.
+//! Says when a selector or a name matches nothing, and names the closest match.
 
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
+use muster_views::shell::quote;
 
 use crate::client::connect::Server;
-use crate::output;
+use crate::output::{self, Failure};
 
+const SIMILARITY_MIN: f64 = 0.8;
+
+/// Such a selector is allowed, because its clusters may come later.
 pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
     if selector.trim().is_empty() {
         return;
@@ -26,6 +30,22 @@ pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
         warning.extend(["; the closest label is ", &label]);
     }
     output::write_stderr_line(&warning);
+}
+
+/// The failure for an unknown name, with the command for the most similar of the `known` ones.
+pub(crate) fn unknown_name<'a>(
+    failure: Failure,
+    noun: &str,
+    name: &str,
+    known: impl Iterator<Item = &'a String>,
+) -> Failure {
+    let rated =
+        known.map(|it| (strsim::jaro_winkler(&name.to_lowercase(), &it.to_lowercase()), it));
+    let similar = rated.filter(|(similarity, _)| *similarity >= SIMILARITY_MIN);
+    match similar.min_by(|one, other| other.0.total_cmp(&one.0)) {
+        Some((_, closest)) => failure.hint(format!("muster {noun} describe {}", quote(closest))),
+        None => failure.hint(format!("muster {noun} list")),
+    }
 }
 
 /// The label that most resembles the first term of the selector that no cluster has.

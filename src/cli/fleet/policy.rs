@@ -67,8 +67,14 @@ pub(crate) struct Set {
     all: bool,
     /// `user:EMAIL`, `group:NAME`, `robot:NAME` or `allClusterUsers`. Can be repeated, or be a list
     /// with commas.
-    #[arg(long, required = true)]
+    #[arg(long, required_unless_present_any = ["user", "group"])]
     principal: Vec<String>,
+    /// Short for `--principal user:EMAIL`.
+    #[arg(long, value_name = "EMAIL", value_delimiter = ',')]
+    user: Vec<String>,
+    /// Short for `--principal group:NAME`.
+    #[arg(long, value_name = "NAME")]
+    group: Vec<String>,
     /// Roles of Pachyderm, such as `repoReader,projectViewer`.
     #[arg(long, required = true, value_delimiter = ',')]
     role: Vec<String>,
@@ -122,9 +128,9 @@ impl Set {
         let end = self.end(&server, invocation).await?;
         let policy = AccessPolicy {
             end,
+            principals: self.principals(),
             name: self.name,
             selector: self.selector.unwrap_or_default(),
-            principals: self.principal.iter().flat_map(|list| split_principals(list)).collect(),
             roles: self.role,
             project: self.project.unwrap_or_default(),
             description: self.description,
@@ -132,6 +138,19 @@ impl Set {
         };
         no_match::warn_of_selector(&server, &policy.selector).await;
         change(&server, &policy.name, Some(&policy), &self.options).await
+    }
+
+    fn principals(&self) -> Vec<String> {
+        let mut all: Vec<_> =
+            self.principal.iter().flat_map(|list| split_principals(list)).collect();
+        for (prefix, names) in [(USER_PREFIX, &self.user), (GROUP_PREFIX, &self.group)] {
+            all.extend(
+                names
+                    .iter()
+                    .map(|name| format!("{prefix}{}", name.trim().trim_start_matches(prefix))),
+            );
+        }
+        all
     }
 
     /// By the server's clock, because the policy ends by that.

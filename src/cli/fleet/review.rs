@@ -29,7 +29,7 @@ const GAPS_SHOWN_MAX: usize = 20;
 const ROLES_SHOWN_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum ReviewFormat {
+pub(crate) enum ReviewFormat {
     Table,
     Json,
     /// Comma-separated values, for spreadsheets.

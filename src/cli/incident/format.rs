@@ -6,6 +6,7 @@ use muster_proto::v1::{
 };
 use muster_text::format_duration;
 use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
+use muster_views::spellings;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -127,8 +128,8 @@ fn property_lines(
         ("tier", incident.tier.clone()),
         ("labels", marked_labels(&incident.labels, &incident.reported_labels)),
         ("address", incident.address.clone()),
-        ("next step", next_step.to_owned()),
-        ("see also", incident.command.clone()),
+        ("next step", spellings::current(next_step)),
+        ("see also", spellings::current(&incident.command)),
     ];
     lines.retain(|(_, value)| !value.is_empty());
     lines

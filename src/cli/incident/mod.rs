@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    AcknowledgeIncidentsRequest, DescribeIncidentRequest, ListIncidentsRequest,
+    AcknowledgeIncidentsRequest, DescribeIncidentRequest, FleetIncident, ListIncidentsRequest,
     ListIncidentsResponse,
 };
 use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
+use muster_state::monitoring::selector::{REGION, Selector, TIER};
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -18,6 +19,7 @@ use self::format::{description_json, format_description, format_list, list_json}
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Remote, request_failure};
+use crate::fleet::no_match;
 use crate::output::{Exit, Failure};
 
 /// Show and acknowledge incidents. Each lasting problem of a cluster, a region or the group is one.
@@ -52,8 +54,20 @@ pub(crate) struct List {
     /// Only incidents of this cluster.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
+    /// Only incidents with these labels, such as `team=data` or `tier=production`.
+    #[arg(short = 'l', long)]
+    selector: Option<String>,
     #[command(flatten)]
     remote: Remote,
+}
+
+fn label_of<'a>(incident: &'a FleetIncident, key: &str) -> Option<&'a str> {
+    let attribute = match key {
+        REGION => &incident.region,
+        TIER => &incident.tier,
+        _ => return incident.labels.get(key).map(String::as_str),
+    };
+    if attribute.is_empty() { None } else { Some(attribute) }
 }
 
 impl List {
@@ -65,7 +79,15 @@ impl List {
             cluster: self.cluster.unwrap_or_default(),
             ..ListIncidentsRequest::default()
         };
-        let response = fetch_all(&server, request).await?;
+        let mut response = fetch_all(&server, request).await?;
+        if let Some(text) = &self.selector {
+            let selector = Selector::parse(text).map_err(|_| {
+                Failure::new("the selector must be like team=data,tier=production")
+                    .exit(Exit::Usage)
+            })?;
+            no_match::warn_of_selector(&server, text).await;
+            response.incidents.retain(|incident| selector.matches(|key| label_of(incident, key)));
+        }
         self.remote.output.print(|| format_list(&response), || list_json(&response))
     }
 }

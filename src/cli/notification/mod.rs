@@ -49,6 +49,8 @@ pub(crate) enum Notification {
     Add(Box<Add>),
     /// List the receivers with their last results and failed deliveries.
     List(Remote),
+    /// Print the settings of a receiver, its last results and its failed deliveries.
+    Describe(Named),
     /// Send a sample now and print the result.
     Test(Named),
     /// Remove a receiver.
@@ -182,7 +184,8 @@ impl Severity {
 pub(crate) async fn run(command: Notification, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Notification::Add(command) => command.run(invocation).await,
-        Notification::List(remote) => list(&remote, invocation).await,
+        Notification::List(remote) => list(None, &remote, invocation).await,
+        Notification::Describe(it) => list(Some(&it.name), &it.remote, invocation).await,
         Notification::Test(command) => command.test(invocation).await,
         Notification::Remove(command) => command.run(invocation).await,
         Notification::Retry(command) => command.retry(invocation).await,
@@ -328,11 +331,20 @@ async fn warn_of_unknown_regions(server: &Server, regions: &[String]) {
     }
 }
 
-async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+async fn list(only: Option<&str>, remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let response = server.call(server.notification().list(ListReceiversRequest {})).await;
-    let found = response
+    let mut found = response
         .map_err(|status| request_failure(&server, "cannot list the receivers of", &status))?;
+
+    if let Some(name) = only {
+        let names = found.receivers.iter().filter_map(|it| Some(&it.receiver.as_ref()?.name));
+        if !names.clone().any(|it| it == name) {
+            let failure = Failure::new(format!("there is no receiver {name:?}"));
+            return Err(no_match::unknown_name(failure, "receiver", name, names));
+        }
+        found.receivers.retain(|it| it.receiver.as_ref().is_some_and(|it| it.name == name));
+    }
     remote.output.print(
         || {
             let mut found = found.clone();

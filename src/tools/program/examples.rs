@@ -19,30 +19,37 @@ const EXAMPLES: &[&str] = &[
     "status --wait=2m --voters 3",
     "doctor --ignore tls -o json",
     "backup list",
+    "backup create",
+    "backup verify latest --from s3://backups/muster --backup-key-file backup-key",
     "backup test --from s3://backups/muster --data-key-file data-key --backup-key-file backup-key",
     "console --context test",
     "license activate < license.txt",
     "license get-state -o json",
     "cluster list --selector team=data",
+    "cluster list --unhealthy",
     "cluster list --watch",
     "cluster describe payroll",
     "cluster create payroll --cluster grpcs://payroll.example:30650 --tier production",
     "cluster rotate-secrets payroll",
     "cluster ca announce tls-new/api-ca.crt",
     "cluster ca announce --public",
+    "access list --role clusterAdmin --selector tier=production",
+    "access list group:data",
     "access list --refresh -o csv",
     "cluster delete payroll --dry-run",
     "cluster update payroll --tier production --region eu",
     "cluster update payroll --mute --for 12h",
     "cluster label payroll team=data",
     "cluster events --follow",
+    "cluster report payroll --month 2030-01",
     "cluster report -o csv > availability.csv",
     "silence create payroll --until 08:00",
     "silence create upgrade --selector tier=staging --for 2h",
+    "silence create patch-day --region eu --schedule '0 2 * * SAT' --for 4h --time-zone Europe/Berlin",
     "silence list",
     "silence end upgrade",
-    "policy create readers --selector team=data --principal group:data --role repoReader",
-    "policy create staging --selector tier=staging --principal user:ann@example.com --role repoReader",
+    "policy create readers --selector team=data --group data --role repoReader",
+    "policy create staging --selector tier=staging --user ann@example.com --role repoReader --until friday",
     "policy list",
     "policy describe readers",
     "policy delete readers",
@@ -52,6 +59,8 @@ const EXAMPLES: &[&str] = &[
     "incident ack 12 --note restarting",
     "receiver create webhook ops https://hooks.example/muster",
     "receiver create slack ops https://hooks.slack.com/services/T000/B000/XXXX",
+    "receiver create email ops smtp://mail.example:587 --from muster@example.com --to ops@example.com",
+    "receiver update webhook ops https://hooks.example/muster --min-severity critical",
     "receiver test ops",
     "receiver list",
     "user list example.com",
@@ -69,6 +78,7 @@ const EXAMPLES: &[&str] = &[
     "connector check company --user ann",
     "audit list --since 24h",
     "audit list --rpc role --since 168h",
+    "audit list --user ann@example.com --limit 0 -o csv",
     "apply -f fleet.yaml --dry-run",
     "diff -f fleet.yaml",
     "export > fleet.yaml",
@@ -100,7 +110,11 @@ mod tests {
         let mut program = crate::program::definitions();
         for example in EXAMPLES {
             let line = format!("muster {example}");
-            let words = line.split(' ').take_while(|word| !["<", ">"].contains(word));
+            let words = line.split('\'').enumerate().flat_map(|(at, part)| {
+                let is_quoted = at % 2 == 1;
+                if is_quoted { vec![part] } else { part.split_whitespace().collect() }
+            });
+            let words = words.take_while(|word| !["<", ">"].contains(word));
             if let Err(error) = program.try_get_matches_from_mut(words) {
                 panic!("{line}: {error}");
             }

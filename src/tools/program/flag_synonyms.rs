@@ -4,11 +4,14 @@ use clap::{Arg, Command};
 
 const COMMANDS: [&str; 5] = ["fleet ", "notification ", "incident ", "audit list", "auth lock"];
 
-const SYNONYMS: [(&str, &[&str]); 8] = [
+const SYNONYMS: [(&str, &[&str]); 11] = [
     ("at", &["start", "from"]),
     ("since", &["start", "from"]),
     ("until", &["end", "to", "expires"]),
-    ("for", &["duration"]),
+    ("for", &["duration", "ttl"]),
+    ("schedule", &["cron", "every", "repeat"]),
+    ("principal", &["user", "actor"]),
+    ("rpc", &["action"]),
     ("min-severity", &["severity"]),
     ("reason", &["note", "comment", "message"]),
     ("note", &["reason", "comment", "message"]),
@@ -31,6 +34,9 @@ pub(super) fn add(command: Command, path: &str) -> Command {
                 taken.push(synonym.to_owned());
                 flag = flag.alias(synonym);
             }
+        }
+        if flag.get_all_aliases().is_some_and(|all| all.contains(&"message")) {
+            flag = flag.short_alias('m');
         }
         flag
     })

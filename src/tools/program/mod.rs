@@ -6,6 +6,7 @@ mod examples;
 mod flag_synonyms;
 pub mod help;
 mod man;
+mod named_arguments;
 mod nouns;
 mod server_flags;
 mod suggestions;
@@ -105,6 +106,7 @@ fn change_leaves(
 fn parse() -> Result<(Cli, Connection), clap::Error> {
     let arguments = bool_flags::normalize(definitions, env::args_os().collect());
     let mut program = definitions();
+    let arguments = named_arguments::to_positions(&program, &arguments).unwrap_or(arguments);
     let mut matches = program.try_get_matches_from_mut(&arguments)?;
     if let Some(translated) = nouns::translate(&program, &arguments) {
         matches = program.try_get_matches_from_mut(translated)?;

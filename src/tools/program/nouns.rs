@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, Command};
+use muster_views::spellings::VERBS;
 
 /// Each noun with its other names. Those that exist only here have a description.
 #[rustfmt::skip]
@@ -23,54 +24,6 @@ pub(super) const NOUNS: [(&str, &[&str], &str); 13] = [
     ("replica", &["replicas"], ""),
     ("license", &["licenses"], ""),
     ("audit", &[], ""),
-];
-
-/// A noun, a verb, and the original command, possibly with a flag.
-const VERBS: &[(&str, &str, &str)] = &[
-    ("cluster", "list", "fleet list"),
-    ("cluster", "describe", "fleet describe"),
-    ("cluster", "create", "fleet enroll"),
-    ("cluster", "update", "fleet set"),
-    ("cluster", "delete", "fleet delete"),
-    ("cluster", "label", "fleet label"),
-    ("cluster", "events", "fleet events"),
-    ("cluster", "report", "fleet report"),
-    ("cluster", "outage", "fleet outage"),
-    ("cluster", "enrollment-token", "fleet enrollment-token"),
-    ("cluster", "rotate-secrets", "fleet rotate-secrets"),
-    ("cluster", "ca", "fleet ca"),
-    ("policy", "list", "fleet policy list"),
-    ("policy", "describe", "fleet policy describe"),
-    ("policy", "create", "fleet policy set"),
-    ("policy", "update", "fleet policy set"),
-    ("policy", "delete", "fleet policy remove"),
-    ("policy", "confirm", "fleet policy confirm"),
-    ("access", "list", "fleet access"),
-    ("access", "describe", "fleet access"),
-    ("silence", "list", "fleet maintenance list"),
-    ("silence", "create", "fleet maintenance start"),
-    ("silence", "update", "fleet maintenance start"),
-    ("silence", "end", "fleet maintenance end"),
-    ("silence", "delete", "fleet maintenance end --delete"),
-    ("receiver", "list", "notification list"),
-    ("receiver", "create", "notification add"),
-    ("receiver", "update", "notification add --replace"),
-    ("receiver", "delete", "notification remove"),
-    ("receiver", "test", "notification test"),
-    ("receiver", "retry", "notification retry"),
-    ("connector", "list", "idp list-connector"),
-    ("connector", "describe", "idp get-connector"),
-    ("connector", "create", "idp create-connector"),
-    ("connector", "update", "idp update-connector"),
-    ("connector", "delete", "idp delete-connector"),
-    ("connector", "check", "idp check-connector"),
-    ("user", "lock", "auth lock"),
-    ("user", "unlock", "auth unlock"),
-    ("user", "list-locks", "auth list-locks"),
-    ("user", "describe-lock", "auth describe-lock"),
-    ("user", "session", "auth session"),
-    ("replica", "describe", "replica status"),
-    ("license", "describe", "license get-state"),
 ];
 
 /// A verb with one of these names also has the others.
@@ -204,6 +157,9 @@ mod tests {
         for (name, ..) in NOUNS.into_iter().filter(|(name, ..)| *name != "license") {
             let noun = program.find_subcommand(name).unwrap();
             assert!(noun.find_subcommand("list").is_some(), "{name}");
+            if !["backup", "audit"].contains(&name) {
+                assert!(noun.find_subcommand("describe").is_some(), "{name}");
+            }
             for (names, flag) in SYNONYMS.into_iter().zip(['o', 'o', 'y', 'y', 'y']) {
                 let verbs: Vec<_> =
                     names.iter().filter_map(|it| noun.find_subcommand(it)).collect();
@@ -214,6 +170,21 @@ mod tests {
                         "{name} {verb} lacks -{flag}"
                     );
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn selectors_and_dry_runs_exist_wherever_they_apply() {
+        let program = definitions();
+        let selectors = "cluster list, cluster update, cluster report, access list, incident list, \
+                         policy create, silence create, receiver create";
+        let dry_runs = "cluster create, cluster update, cluster delete, policy create, policy delete, \
+                        silence create, silence delete, receiver create, receiver delete, user lock";
+        for (flag, commands) in [("selector", selectors), ("dry-run", dry_runs)] {
+            for path in commands.split(", ") {
+                let command = copy(&program, path).unwrap();
+                assert!(command.get_arguments().any(|it| it.get_long() == Some(flag)), "{path}");
             }
         }
     }

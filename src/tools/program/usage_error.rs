@@ -5,6 +5,7 @@
 
 use std::process::ExitCode;
 
+use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 use muster_cli::output;
@@ -45,6 +46,7 @@ pub(crate) fn report(mut error: clap::Error, mut program: Command, words: &[Stri
     } else {
         suggest_commands(&mut error, &program, words);
         suggest_flags(&mut error, parsed.command);
+        suggest_examples(&mut error, parsed.command);
         drop(error.print());
     }
 
@@ -103,14 +105,27 @@ fn suggest_flags(error: &mut clap::Error, command: &Command) {
         return;
     }
     let mut tips = vec![format!("its main flags are --{}", flags.join(", --")).into()];
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    for example in help.lines().map(str::trim).filter(|line| line.starts_with("muster ")) {
-        tips.push(format!("for example: {example}").into());
-    }
+    tips.extend(examples(command));
 
     error.remove(ContextKind::SuggestedArg);
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     error.insert(ContextKind::Usage, ContextValue::StyledStr(command.clone().render_usage()));
+}
+
+/// clap's message for a missing or surplus argument does not show what a correct command looks like.
+fn suggest_examples(error: &mut clap::Error, command: &Command) {
+    let has_tip =
+        [ContextKind::Suggested, ContextKind::SuggestedArg].map(|it| error.get(it).is_some());
+    let tips = examples(command);
+    if !has_tip.contains(&true) && !tips.is_empty() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    }
+}
+
+fn examples(command: &Command) -> Vec<StyledStr> {
+    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let lines = help.lines().map(str::trim).filter(|line| line.starts_with("muster "));
+    lines.map(|example| format!("for example: {example}").into()).collect()
 }
 
 fn is_split_connection_string(error: &clap::Error, words: &[String]) -> bool {
@@ -184,9 +199,12 @@ impl<'a> ParsedCommand<'a> {
 }
 
 /// Whether the value of this flag is the next argument.
-fn takes_next_argument(command: &Command, flag: &str) -> bool {
+pub(super) fn takes_next_argument(command: &Command, flag: &str) -> bool {
     let matches_flag = |arg: &&Arg| match flag.strip_prefix("--") {
-        Some(long) => arg.get_long() == Some(long),
+        Some(long) => {
+            arg.get_long() == Some(long)
+                || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
+        }
         None => flag.chars().nth(1) == arg.get_short() && flag.chars().count() == 2,
     };
     command.get_arguments().find(matches_flag).is_some_and(|arg| arg.get_action().takes_values())

@@ -20,6 +20,16 @@ pub const SHARED_ZONE: &str = "shared_zone";
 /// Outdated data directories have cost the quorum, and a running replica has newer data.
 pub const NEWEST_DATA: &str = "newest_data";
 
+/// Such as `3 of 3 replicas respond, can lose 1`. `noun` is the word for one voting replica.
+pub fn quorum_text(health: &GroupHealth, noun: &str) -> String {
+    let GroupHealth { responding, voters, .. } = health;
+    let plural = if *voters == 1 { "" } else { "s" };
+    format!(
+        "{responding} of {voters} {noun}{plural} respond, can lose {}",
+        health.tolerated_failures()
+    )
+}
+
 /// A problem that only a newer release knows counts as one of its replica.
 pub(super) fn scope(label: &str) -> Scope {
     ProblemKind::with_label(label).map_or(Scope::Replica, ProblemKind::scope)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use muster_base::license::SELF_ID;
 use muster_log::IncidentKind;
 use muster_proto::v1::{
     ClusterCount, ClusterFilter, ClusterUrgency, Disruption, FleetCluster, ListOrder, ListRequest,
@@ -158,7 +159,14 @@ pub(super) fn page(
         index: state.index(),
         time: now.to_proto(),
         counts: counts(state),
+        own_registration: own_registration(state, now),
     })
+}
+
+fn own_registration(state: &State, now: LogTime) -> Option<ClusterCount> {
+    let own = fleet_cluster(state, SELF_ID, state.fleet().get(SELF_ID)?, now);
+    let count = ClusterCount { state: own.state, region: own.region, tier: own.tier, clusters: 1 };
+    own.enterprise_server.then_some(count)
 }
 
 /// The page token is the last ID.
@@ -366,6 +374,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
         problems: problems
             .filter_map(|(_, id)| Some(fleet_cluster(state, id, fleet.get(id)?, now)))
             .collect(),
+        own_registration: own_registration(state, now),
         managed: count_managed(search, state),
         in_maintenance,
         silenced: silenced(search, state, now),

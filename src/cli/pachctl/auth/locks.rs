@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    DescribeLockRequest, DescribeLockResponse, ListLocksRequest, LockState, LockStatus,
-    LockUserRequest, UnlockUserRequest, UserLock,
+    DescribeLockRequest, DescribeLockResponse, DescribeUserRequest, DescribeUserResponse,
+    ListLocksRequest, LockState, LockStatus, LockUserRequest, UnlockUserRequest, UserLock,
 };
 use muster_text::go_duration;
 use muster_views::enrollment::ended_tokens_text;
+use muster_views::management::lock_state;
 use muster_views::urgency;
+use muster_views::users::account_name;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use tonic::Code;
 
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
@@ -43,6 +46,9 @@ pub(crate) enum LockCommand {
         /// A reason for other administrators.
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
+        /// Only show whom the lock would affect.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Let a locked user log in again. Revoked tokens stay revoked.
     ///
@@ -85,7 +91,10 @@ pub(crate) struct UserArgs {
 impl LockCommand {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
-            LockCommand::Lock { user, reason } => user.lock(reason, invocation).await,
+            LockCommand::Lock { user, dry_run: true, .. } => user.preview_lock(invocation).await,
+            LockCommand::Lock { user, reason, dry_run: false } => {
+                user.lock(reason, invocation).await
+            }
             LockCommand::Unlock(user) => user.unlock(invocation).await,
             LockCommand::DescribeLock(user) => {
                 let server = user.remote.connect(invocation).await?;
@@ -100,6 +109,35 @@ impl LockCommand {
 }
 
 impl UserArgs {
+    async fn preview_lock(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = DescribeUserRequest { user: self.user.clone() };
+        let person = match server.call(server.management().describe_user(request)).await {
+            Ok(person) => person,
+            Err(status) if status.code() == Code::NotFound => DescribeUserResponse::default(),
+            Err(status) => return Err(fleet_failure(&server, "cannot find the user at", &status)),
+        };
+
+        let accounts: Vec<String> = person.accounts.iter().map(account_name).collect();
+        if accounts.is_empty() {
+            output::write_stderr_line(
+                "warning: Muster knows no login of this user: check the spelling, or search with muster user list",
+            );
+        }
+        let user = &self.user;
+        self.remote.output.print(
+            || {
+                let details = properties(&[
+                    ("accounts", or_dash(&accounts.join(", "))),
+                    ("browser sessions", person.sessions.to_string()),
+                    ("tokens at Muster", person.tokens.to_string()),
+                ]);
+                format!("would lock {user}, and revoke the user's tokens in all managed clusters\n{details}")
+            },
+            || json!({ "user": user, "accounts": accounts, "dry_run": true }),
+        )
+    }
+
     async fn lock(mut self, reason: String, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let request = LockUserRequest { user: self.user.clone(), reason };
@@ -262,13 +300,7 @@ async fn list(
 
 fn row(status: &LockStatus, now: Option<&Timestamp>) -> [String; 5] {
     let lock = status.lock.clone().unwrap_or_default();
-    let state = match lock.unlocked_at.as_ref() {
-        None if lock.matched_nobody => {
-            format!("locked {}, matched nobody", ago(lock.locked_at.as_ref(), now))
-        }
-        None => format!("locked {}", ago(lock.locked_at.as_ref(), now)),
-        unlocked => format!("unlocked {}", ago(unlocked, now)),
-    };
+    let state = lock_state(&lock, |time| ago(time.as_ref(), now));
     let clusters = format!(
         "{} confirmed, {} pending, {} unreachable, {} unmanaged",
         status.confirmed, status.pending, status.unreachable, status.unmanaged
