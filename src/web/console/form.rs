@@ -9,7 +9,9 @@ use muster_text::no_break_space::NO_BREAK_SPACES;
 use tonic::Status;
 
 use super::command::Command;
+use super::field::Field;
 use super::frame::Frame;
+use super::pages::Tab;
 use super::plan::Plan;
 use super::visit::Visit;
 use super::{Outcome, problem};
@@ -19,6 +21,7 @@ use crate::http_status;
 #[template(path = "console/form.html")]
 pub(super) struct Form<'a> {
     frame: Frame<'a>,
+    tabs: Vec<Tab>,
     effects: Vec<String>,
     fields: Vec<Field>,
     button: &'static str,
@@ -32,71 +35,11 @@ pub(super) struct Form<'a> {
     plan: Plan,
 }
 
-#[derive(Default)]
-pub(super) struct Field {
-    name: &'static str,
-    label: String,
-    hint: &'static str,
-    value: String,
-    /// Values and texts of a selection.
-    options: Vec<(String, String)>,
-    control: Control,
-    is_required: bool,
-}
-
-#[derive(Default)]
-enum Control {
-    #[default]
-    Line,
-    Lines,
-    Hidden,
-    Selection,
-    Checkboxes,
-}
-
-impl Field {
-    /// A line of text, which is [`Visit::get`] of `name` after the form was sent.
-    pub(super) fn new(name: &'static str, label: &str, value: &str) -> Field {
-        Field { name, label: label.to_owned(), value: value.to_owned(), ..Field::default() }
-    }
-
-    pub(super) fn hint(self, hint: &'static str) -> Field {
-        Field { hint, ..self }
-    }
-
-    pub(super) fn required(self) -> Field {
-        Field { is_required: true, ..self }
-    }
-
-    pub(super) fn hidden(name: &'static str, value: &str) -> Field {
-        Field { control: Control::Hidden, ..Field::new(name, "", value) }
-    }
-
-    pub(super) fn multiline(self) -> Field {
-        Field { control: Control::Lines, ..self }
-    }
-
-    /// A selection of these values, each with its text.
-    pub(super) fn options(self, options: &[(&str, &str)]) -> Field {
-        let options =
-            options.iter().map(|&(value, text)| (value.to_owned(), text.to_owned())).collect();
-        Field { options, control: Control::Selection, ..self }
-    }
-
-    /// The value of the field lists the checked options, separated by commas.
-    pub(super) fn checkboxes(self, options: &[(&str, &str)]) -> Field {
-        Field { control: Control::Checkboxes, ..self.options(options) }
-    }
-
-    fn is(&self, value: &str) -> bool {
-        self.value.split(',').any(|chosen| chosen == value)
-    }
-}
-
 impl<'a> Form<'a> {
     pub(super) fn new(visit: &'a Visit, title: &str, command: Command, back: &str) -> Form<'a> {
         Form {
             frame: visit.frame(title, command).without_updates(),
+            tabs: Vec::new(),
             effects: Vec::new(),
             fields: Vec::new(),
             button: "",
@@ -118,6 +61,16 @@ impl<'a> Form<'a> {
     pub(super) fn field(mut self, field: Field) -> Form<'a> {
         self.fields.push(field);
         self
+    }
+
+    pub(super) fn fields(mut self, fields: impl IntoIterator<Item = Field>) -> Form<'a> {
+        self.fields.extend(fields);
+        self
+    }
+
+    /// Adds links to the variants of this form.
+    pub(super) fn with_tabs(self, tabs: Vec<Tab>) -> Form<'a> {
+        Form { tabs, ..self }
     }
 
     /// The request of the action, whose effects must be confirmed.
@@ -206,7 +159,9 @@ impl<'a> Form<'a> {
         };
 
         self.set_error(status, error);
-        self.keep_entered_values();
+        for field in &mut self.fields {
+            field.keep_entered_value(visit);
+        }
         Ok(visit.respond(status, self.render()))
     }
 
@@ -224,17 +179,6 @@ impl<'a> Form<'a> {
         }
         if self.plan.has_changed(visit) {
             self.error.push_str(" The plan is no longer the one shown before. Check it again.");
-        }
-    }
-
-    fn keep_entered_values(&mut self) {
-        let visit = self.frame.visit;
-        for field in &mut self.fields {
-            field.value = if matches!(field.control, Control::Checkboxes) {
-                visit.all(field.name).join(",")
-            } else {
-                visit.get(field.name).to_owned()
-            };
         }
     }
 }

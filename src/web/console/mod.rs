@@ -7,9 +7,12 @@ mod assets;
 mod command;
 mod cookies;
 mod download;
+mod field;
 mod form;
 mod frame;
+mod inputs;
 mod live;
+mod navigation;
 mod pages;
 mod plan;
 mod problem;
@@ -34,7 +37,8 @@ use self::pages::management::{
 };
 use self::pages::{
     access, audit, availability_report, backups, checklist, cluster, cluster_actions, clusters,
-    events, identity, incidents, license, maintenance, notifications, overview, replicas,
+    events, identity, incidents, license, maintenance, maintenance_schedule, new_receiver,
+    notifications, overview, replicas,
 };
 pub(super) use self::sign_in::continue_login;
 use self::visit::Visit;
@@ -99,9 +103,11 @@ static ROUTES: &[Route] = routes! {
     Page "/events.csv" => events::export,
     Page "/maintenance" => maintenance::page,
     Form "/maintenance/start" => maintenance::start,
+    Form "/maintenance/schedule" => maintenance_schedule::create,
     Form "/maintenance/extend" => maintenance::extend,
     Form "/maintenance/end" => maintenance::end,
     Page "/notifications" => notifications::page,
+    Form "/notifications/new" => new_receiver::create,
     Form "/notifications/test" => notifications::test,
     Form "/notifications/retry" => notifications::retry,
     Form "/notifications/remove" => notifications::remove,
@@ -138,6 +144,7 @@ static ROUTES: &[Route] = routes! {
     Page "/license" => license::page,
     Form "/license/activate" => license::activate,
     Page "/backups" => backups::page,
+    Form "/backups/create" => backups::create,
     Page "/checklist" => checklist::page,
     Page "/audit" => audit::page,
     Page "/audit.csv" => audit::export,

@@ -22,13 +22,23 @@ pub(super) struct Plan {
     is_removal: bool,
 }
 
+/// What to say if a change that selects clusters affects none.
+fn warning_without_effects(step: &Step) -> Option<&'static str> {
+    if let Step::StartMaintenance(_) = step {
+        return Some("The maintenance covers no further cluster: check the selector");
+    }
+    let Step::SetReceiver(request) = step else { return None };
+    let has_selector = !request.receiver.as_ref()?.selector.is_empty();
+    has_selector.then_some("The receiver gets the incidents of no cluster: check the selector")
+}
+
 impl Plan {
     pub(super) async fn request(visit: &Visit, step: Step) -> Result<Plan, Status> {
         if !visit.state.has(Feature::CentralManagement) {
             return Ok(Plan::default());
         }
 
-        let is_window = matches!(step, Step::StartMaintenance(_));
+        let without_effects = warning_without_effects(&step);
         let is_removal = matches!(step, Step::EndMaintenance(_) | Step::RemoveReceiver(_));
         let own_maintenance = if let Step::SetAttributes(request) = &step {
             request.maintenance_until.map(|_| request.maintenance_name.clone())
@@ -52,9 +62,8 @@ impl Plan {
             });
         }
         let mut plan = Plan::of(response.effects.as_ref(), &[]);
-        if is_window && plan.lines.is_empty() {
-            plan.lines
-                .push("The maintenance covers no further cluster: check the selector".to_owned());
+        if plan.lines.is_empty() {
+            plan.lines.extend(without_effects.map(str::to_owned));
         }
         Ok(Plan { is_removal, ..plan })
     }

@@ -13,7 +13,8 @@ use tonic::{Code, Status};
 
 use super::Outcome;
 use super::command::Command;
-use super::frame::{Entry, Frame, NAVIGATION};
+use super::frame::Frame;
+use super::navigation::{MENU, MenuPage};
 use super::text::sentence;
 use super::visit::Visit;
 use crate::http_status;
@@ -28,8 +29,11 @@ struct Problem<'a> {
 
 impl Problem<'_> {
     /// For a visitor who may not see the overview, where every sign-in leads.
-    fn other_pages(&self) -> Vec<&'static Entry> {
-        let pages = NAVIGATION.iter().flat_map(|(_, entries)| self.frame.visit.useful(entries));
+    fn other_pages(&self) -> Vec<&'static MenuPage> {
+        let pages = MENU
+            .iter()
+            .flat_map(|(_, entries)| self.frame.visit.useful(entries))
+            .map(|(_, page)| page);
         pages.take_while(|entry| entry.path != "/console").collect()
     }
 }

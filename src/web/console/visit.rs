@@ -85,6 +85,15 @@ impl Visit {
         self.state.auth().is_on() && self.principal.is_none()
     }
 
+    /// Why the state may be outdated. An overloaded replica can miss the deadline despite a quorum.
+    pub(super) fn quorum_problem(&self) -> &'static str {
+        if self.server.replica.group().status().leader.is_some() {
+            "The leader has not responded in time"
+        } else {
+            "This replica has no quorum"
+        }
+    }
+
     pub(super) fn is_post(&self) -> bool {
         self.request.method() == Method::POST
     }

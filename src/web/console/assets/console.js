@@ -1,5 +1,5 @@
 // @ts-check
-// What the console adds if it has JavaScript: live updates, copying of commands, and the key "/".
+// What the console adds if it has JavaScript: live updates, copying of commands, the local time zone, and the key "/".
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
@@ -52,6 +52,11 @@ function finishUpdate() {
 }
 
 document.documentElement.classList.toggle('can-copy', Boolean(navigator.clipboard));
+
+// The server selects a time zone only if the form has times in it.
+const zones = document.querySelector('select[name=zone]:not(:has([selected]))');
+const localZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+if (zones instanceof HTMLSelectElement && [...zones.options].some((it) => it.value === localZone)) zones.value = localZone;
 
 document.addEventListener('click', async ({ target }) => {
   if (!(target instanceof HTMLElement) || !target.matches('.copy')) return;

@@ -9,24 +9,27 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_proto::v1::ServerRoles;
 use muster_proto::v1::plan_step::Request as Step;
+use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use tonic::{Code, Status};
 
 use super::section::{Cell, Filter, Section, Sections, column, optional};
 use crate::console::Outcome;
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
+use crate::console::inputs::principals::known_principals;
 use crate::console::plan::Plan;
 use crate::console::text::{count, number};
 use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/access";
-const ROLES_PATH: &str = "/console/access/roles";
+pub(super) const ROLES_PATH: &str = "/console/access/roles";
 const REVOKE_PATH: &str = "/console/access/revoke";
 /// Only clusterAdmin may call this RPC. That role also changes roles and revokes tokens.
-const EXTRACT_TOKENS: &str = "/auth_v2.API/ExtractAuthTokens";
+pub(super) const EXTRACT_TOKENS: &str = "/auth_v2.API/ExtractAuthTokens";
 const FILTERS: &[Filter] =
-    &[Filter { name: "text", label: "Principal", example: "Part of the name" }];
+    &[Filter { name: "text", label: "User, group or robot", example: "Part of the name" }];
 const PRINCIPAL_HINT: &str = "Such as user:ada@example.com, group:operators or robot:ci.";
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
@@ -38,8 +41,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 
     let is_admin = visit.may(EXTRACT_TOKENS);
     let mut roles = Section {
-        title: "Roles",
-        columns: vec![column("Principal"), column("Roles")],
+        title: "Roles at Muster",
+        columns: vec![column("Who"), column("Roles")],
         empty: "No one has a role. Start with the read-only role:".to_owned(),
         first_step: "muster auth set enterprise fleetViewer allClusterUsers",
         ..Section::default()
@@ -122,7 +125,8 @@ const ROLES: [(&str, &str); 10] = [
 ];
 
 pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
-    let principal = visit.get("principal").trim();
+    let principal = principal_of(visit.get("principal").trim());
+    let principal = principal.as_str();
     let current = bindings(visit).await?.remove(principal).unwrap_or_default();
     let checked = if current.is_empty() { "fleetViewer".to_owned() } else { current.join(",") };
     let subject = if principal.is_empty() { "PRINCIPAL" } else { principal };
@@ -162,8 +166,8 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
         Ok(format!("{principal} now has {now}."))
     };
     Form::new(visit, "Set roles", command, PATH)
-        .effect("This replaces all roles that the principal has on this server.")
-        .field(Field::new("principal", "Principal", principal).hint(PRINCIPAL_HINT).required())
+        .effect("This replaces all roles that the user, group or robot has at Muster. Roles in clusters come from policies.")
+        .field(Field::new("principal", "User, group or robot", principal).hint(PRINCIPAL_HINT).suggest(known_principals(visit).await).required())
         .field(Field::new("roles", "Roles", &checked).checkboxes(&options))
         .with_plan(plan)
         .run("Set the roles", save)
@@ -172,7 +176,7 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
 
 async fn check_roles(visit: &Visit, principal: &str, roles: &[String]) -> Result<Plan, Status> {
     if principal.ends_with(':') {
-        return Err(Status::invalid_argument("the principal has no name after the colon"));
+        return Err(Status::invalid_argument("there is no name after the colon"));
     }
     let roles = ServerRoles { principal: principal.to_owned(), roles: roles.to_vec() };
     Box::pin(Plan::request(visit, Step::SetRoles(roles))).await
@@ -190,7 +194,7 @@ fn plan_roles(principal: &str, old: &[String], new: &[String], effects: &Plan) -
 pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
     let principal = visit.get("principal").trim();
     if principal.is_empty() {
-        return Err(Status::invalid_argument("the address names no principal"));
+        return Err(Status::invalid_argument("the address names no user or robot"));
     }
     let command = muster("auth revoke --enterprise").flag("--user", principal);
     Form::new(visit, &format!("Revoke the tokens of {principal}"), command, PATH)

@@ -2,9 +2,10 @@
 
 use askama::Template;
 use futures::{StreamExt as _, stream};
+use muster_base::calendar::Zone;
 use muster_proto::v1::audit_client::AuditClient;
 use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest};
-use muster_text::csv;
+use muster_views::audit::{csv_header, csv_line, sentence};
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 use tonic::Status;
@@ -18,18 +19,6 @@ use crate::console::visit::Visit;
 use crate::console::{Outcome, download, wording};
 
 const PATH: &str = "/console/audit";
-const CSV_COLUMNS: [&str; 10] = [
-    "sequence",
-    "time",
-    "principal",
-    "peer",
-    "rpc",
-    "resource",
-    "outcome",
-    "refusal",
-    "request_id",
-    "count",
-];
 
 #[derive(Template)]
 #[template(path = "console/audit.html")]
@@ -41,7 +30,9 @@ struct Audit<'a> {
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let request = ListAuditRequest { page_size: PAGE_SIZE, ..filter(visit)? };
+    // A search for a method finds it even if it only reads. Exports always have the reads.
+    let hide_reads = visit.get("reads").is_empty() && visit.get("rpc").is_empty();
+    let request = ListAuditRequest { page_size: PAGE_SIZE, hide_reads, ..filter(visit)? };
     let command = command(visit, &request);
     let listed = AuditClient::new(visit.channel()).list(request).await?.into_inner();
 
@@ -52,17 +43,14 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     };
     let records = Section {
         title: "Records",
-        columns: vec![
-            column("Time"),
-            column("Request"),
-            column("Outcome"),
-            column("Principal"),
-            column("Resource"),
-        ],
+        columns: vec![column("Time"), column("What happened"), column("Outcome")],
         rows: listed.records.iter().map(row).collect(),
         empty: empty.to_owned(),
         first_step: "",
-        summary: format!("Newest first; the log has {}", count(listed.total, "record")),
+        summary: format!(
+            "Newest first; the log has {}. Click a sentence to see the stored record.",
+            count(listed.total, "record")
+        ),
         first_url: (!visit.get("before").is_empty()).then(|| page_url("")),
         next_url: (listed.next_page_token > 0)
             .then(|| page_url(&listed.next_page_token.to_string())),
@@ -78,7 +66,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 }
 
 fn command(visit: &Visit, request: &ListAuditRequest) -> Command {
-    let mut command = muster("audit list --match-parts")
+    let reads = if request.hide_reads { " --hide-reads" } else { "" };
+    let mut command = muster(&format!("audit list --match-parts{reads}"))
         .flag("--since", &rfc3339(request.since))
         .flag("--until", &rfc3339(request.until));
     for name in ["principal", "rpc", "resource", "outcome", "before"] {
@@ -104,17 +93,26 @@ fn row(record: &AuditRecord) -> Row {
     } else {
         Badge::new(Tone::Warn, "Refused")
     };
-    let method = record.rpc.rsplit_once('/').map_or(record.rpc.as_str(), |(_, method)| method);
-    let times =
-        if record.count > 1 { format!(" ({} times)", number(record.count)) } else { String::new() };
-    let from = if record.peer.is_empty() { "" } else { " from " };
+    let mut text = sentence(record, &|time| Zone::default().describe(time.seconds));
+    if record.count > 1 {
+        text.extend([" (", &number(record.count), " times)"]);
+    }
+
+    let mut raw = vec![
+        ("sequence", record.sequence.to_string()),
+        ("principal", record.principal.clone()),
+        ("peer", record.peer.clone()),
+        ("rpc", record.rpc.clone()),
+        ("resource", record.resource.clone()),
+        ("refusal", record.refusal.clone()),
+        ("request_id", record.request_id.clone()),
+    ];
+    raw.retain(|(_, value)| !value.is_empty());
     Row {
         name: Time::exact(record.time).text().to_owned(),
         cells: vec![
-            Cell::Text(format!("{method}{times}")),
+            Cell::Expandable(wording::plain(&text, ""), raw),
             Cell::State(badge, wording::name(&record.refusal)),
-            Cell::Text(format!("{}{from}{}", record.principal, record.peer)),
-            Cell::text(&wording::plain(&record.resource, "")),
         ],
     }
 }
@@ -132,22 +130,7 @@ pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
                 Ok(Some((listed.records.iter().map(csv_line).collect::<String>(), next)))
             }
         });
-    download::csv("audit.csv", csv::line(CSV_COLUMNS), parts.boxed_local()).await
-}
-
-fn csv_line(record: &AuditRecord) -> String {
-    csv::line([
-        record.sequence.to_string().as_str(),
-        rfc3339(record.time).as_str(),
-        record.principal.as_str(),
-        record.peer.as_str(),
-        record.rpc.as_str(),
-        record.resource.as_str(),
-        if record.refusal.is_empty() { "ok" } else { "refused" },
-        record.refusal.as_str(),
-        record.request_id.as_str(),
-        record.count.to_string().as_str(),
-    ])
+    download::csv("audit.csv", csv_header(), parts.boxed_local()).await
 }
 
 fn filter(visit: &Visit) -> Result<ListAuditRequest, Status> {
@@ -183,4 +166,16 @@ fn minute(text: &str, seconds: &str) -> Result<Option<Timestamp>, Status> {
     }
     let time = format!("{text}:{seconds}Z").parse::<Timestamp>().or_else(|_| text.parse());
     time.map(Some).map_err(|_| Status::invalid_argument("a time must be like 2030-01-31T14:05"))
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_state::rpcs::{AuditPolicy, RPCS};
+
+    #[test]
+    fn each_audited_method_has_a_sentence() {
+        for rpc in RPCS.iter().filter(|rpc| rpc.audit != AuditPolicy::Denials) {
+            assert!(muster_views::audit::action_of(rpc.path).is_some(), "{}", rpc.path);
+        }
+    }
 }

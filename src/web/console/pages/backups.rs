@@ -3,11 +3,14 @@
 use askama::Template;
 use muster_proto::v1::backup_client::BackupClient;
 use muster_proto::v1::restore_client::RestoreClient;
-use muster_proto::v1::{ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest};
+use muster_proto::v1::{
+    CreateBackupRequest, ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest,
+};
 
 use super::verdict::Verdict;
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
+use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::text::{Time, Tone, count, count_of, number, sentence, span};
 use crate::console::visit::Visit;
@@ -26,6 +29,7 @@ struct Backups<'a> {
     summary: String,
     /// Empty without a schedule.
     facts: Vec<(&'static str, String)>,
+    may_create: bool,
     run: Command,
     test: Command,
 }
@@ -57,6 +61,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         rows: rows.collect(),
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
         facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
+        may_create: !list.destination.is_empty() && visit.may("/muster.v1.Backup/Create"),
         run: if list.schedule.is_empty() {
             muster("backup run").flag("--to", destination)
         } else {
@@ -66,6 +71,17 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             .flag("--data-key-file", "DATA_KEY")
             .flag("--backup-key-file", backup_key),
     }))
+}
+
+pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
+    Form::new(visit, "Back up now", muster("backup create"), "/console/backups")
+        .effect("Muster writes a backup to its usual destination and verifies it. Retention does not delete this backup.")
+        .run("Write the backup", async {
+            let created = BackupClient::new(visit.channel()).create(CreateBackupRequest {}).await?;
+            let name = created.into_inner().backup.unwrap_or_default().name;
+            Ok(format!("The backup {name} is written and verified."))
+        })
+        .await
 }
 
 fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use muster_proto::v1::{DoctorCheck, DoctorRequest};
+use muster_views::spellings;
 
 use crate::console::Outcome;
 use crate::console::command::muster;

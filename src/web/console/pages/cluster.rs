@@ -216,7 +216,8 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
     let subject = "Next deadline";
     let url = String::new();
     if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
-        let (tone, headline, detail) = match incident.and_then(next_step) {
+        let step = incident.and_then(next_step);
+        let (tone, headline, detail) = match step.as_deref() {
             Some(step) => (Tone::Info, "Check the cluster", step),
             None => (Tone::Idle, "Wait for a heartbeat", "The state changes when one arrives."),
         };
@@ -231,6 +232,16 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
     let state = Badge::of_state(cluster.next_state()).text;
     let when = visit.relative(cluster.next_state_at);
     let exact = Time::exact(cluster.next_state_at);
+    if cluster.state() == ClusterState::Healthy && cluster.agent_problem.is_empty() {
+        return Verdict {
+            subject: "Heartbeats",
+            url,
+            tone: Tone::Good,
+            headline: "On time".to_owned(),
+            detail: format!("The next one is expected before {}.", exact.text()),
+        };
+    }
+
     let headline = format!("{state} {}", when.text());
     let detail = if cluster.agent_problem.is_empty() {
         format!("If no heartbeat arrives by {}.", exact.text())

@@ -16,7 +16,9 @@ use super::cluster::describe;
 use super::own_registration::is_own;
 use crate::console::Outcome;
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
+use crate::console::inputs::clusters::KnownLabels;
 use crate::console::problem::present;
 use crate::console::text::cluster_url;
 use crate::console::visit::Visit;
@@ -32,11 +34,11 @@ const MUTE_DURATIONS: [(&str, &str); 5] = [
 const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clusters by these \
                            attributes. If roles or alerts would change, you see that first.";
 const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems open no new ones, \
-                           so no receiver hears of its loss. Its events are still recorded.";
+                           so no receiver is notified of its loss. Its events are still recorded.";
 
 pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     let cluster = present(describe(visit).await?.cluster)?;
-    let form = edit_form(visit, &cluster);
+    let form = edit_form(visit, &cluster, &KnownLabels::fetch(visit).await);
 
     let request = edited(visit);
     if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
@@ -45,7 +47,7 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     change(visit, form, "Save", of_cluster(&cluster.id, request), "The attributes are saved.").await
 }
 
-fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster) -> Form<'a> {
+fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster, known: &KnownLabels) -> Form<'a> {
     let id = &cluster.id;
     let assigned = assigned_labels(cluster);
     let mut reported = reported_labels(cluster);
@@ -62,9 +64,10 @@ fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster) -> Form<'a> {
         Field::new("labels", "Labels", &assigned.join("\n")).hint("One key=value in each line.");
     let mut form = Form::new(visit, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
         .effect(EDIT_EFFECT)
-        .field(Field::new("region", "Region", region))
-        .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint))
+        .field(Field::new("region", "Region", region).suggest(known.regions()))
+        .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint).suggest(known.tiers()))
         .field(labels.multiline())
+        .field(Field::new("label", "Add a known label", "").suggest(known.labels()))
         .field(Field::hidden("shown-region", region))
         .field(Field::hidden("shown-tier", &cluster.tier))
         .field(Field::hidden("shown-labels", &assigned.join(",")));
@@ -84,6 +87,7 @@ fn edited(visit: &Visit) -> Result<SetAttributesRequest, Status> {
     };
     let shown = parse_labels(visit.get("shown-labels"))?;
     let mut labels = parse_labels(visit.get("labels"))?;
+    labels.extend(parse_labels(visit.get("label"))?);
     let remove_labels = shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
     labels.retain(|key, value| shown.get(key) != Some(&*value));
     Ok(SetAttributesRequest {
@@ -146,7 +150,7 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
     let deleted_clients = if may_delete_clients { linked } else { &[] };
     let keeps_clients = deleted_clients.len() < linked.len();
     let command =
-        muster(if keeps_clients { "fleet delete --keep-clients" } else { "fleet delete" });
+        muster(if keeps_clients { "cluster delete --keep-clients" } else { "cluster delete" });
     let logins = if deleted_clients.is_empty() {
         "Its OIDC client remains, so users can still log in there.".to_owned()
     } else {

@@ -7,12 +7,14 @@ use futures::{StreamExt as _, stream};
 use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse, ReportRequest,
 };
-use muster_views::fleet::{STATES, csv_header, csv_rows, flags, state_name};
+use muster_views::fleet::{
+    STATES, csv_header, csv_rows, flags, state_name, subtract_own_registration,
+};
 use tonic::{Code, Status};
 
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
 use super::first_steps::FirstSteps;
-use super::own_registration::{self, is_own};
+use super::own_registration::is_own;
 use super::{Choice, PAGE_SIZE, Tab, choices};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
@@ -52,6 +54,8 @@ struct Row {
     region: String,
     tier: String,
     version: String,
+    labels: Vec<String>,
+    is_managed: bool,
     last_heartbeat: Time,
     availability: AvailabilityBar,
 }
@@ -70,7 +74,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         }
         Err(status) => return Err(status),
     };
-    own_registration::subtract(visit, &mut list.total, &mut list.counts).await;
+    subtract_own_registration(list.own_registration.as_ref(), &mut list.total, &mut list.counts);
     list.clusters.retain(|cluster| !is_own(cluster));
 
     let mut bars = availability_bars(visit, &list.clusters).await?;
@@ -219,11 +223,13 @@ impl Row {
             state: Badge::of_state(cluster.state()),
             reason: if has_problem { cluster.reason.clone() } else { String::new() },
             flags: flags(cluster)
-                .filter(|flag| *flag != "no incident")
+                .filter(|flag| !["no incident", "managed"].contains(flag))
                 .map(str::to_owned)
                 .collect(),
             region: or_dash(&cluster.region),
             tier: or_dash(&cluster.tier),
+            labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+            is_managed: cluster.management.as_ref().is_some_and(|it| it.managed),
             version: or_dash(&cluster.version),
             last_heartbeat: visit.relative(cluster.last_heartbeat),
             availability,

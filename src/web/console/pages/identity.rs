@@ -23,7 +23,7 @@ const FILTERS: &[Filter] = &[
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     // The page does not reload itself, because its reads are audited.
-    let frame = visit.frame("Identity", muster("connector list")).without_updates();
+    let frame = visit.frame("Sign-in", muster("connector list")).without_updates();
     if !visit.state.auth().is_on() {
         return Ok(visit.show(&Sections::while_auth_is_off(frame)));
     }
@@ -31,7 +31,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         issuer(visit).await?,
         connectors(visit).await?,
         clients(visit).await?,
-        sessions(visit).await?,
+        sessions(visit, user(visit)).await?,
     ];
     Ok(visit.show(&Sections { frame, action: None, filters: FILTERS, sections }))
 }
@@ -129,14 +129,15 @@ async fn clients(visit: &Visit) -> Result<Section, Status> {
     }))
 }
 
-async fn sessions(visit: &Visit) -> Result<Section, Status> {
+/// The sessions of a principal, or all sessions if it is empty.
+pub(super) async fn sessions(visit: &Visit, user: String) -> Result<Section, Status> {
     let title = "Browser sessions";
     if !visit.may("/muster.v1.Provider/ListSessions") {
         return Ok(Section::needs_role(title, "clusterAdmin"));
     }
 
     let after = visit.get("after-session");
-    let request = ListSessionsRequest { user: user(visit), after_id: after.to_owned() };
+    let request = ListSessionsRequest { user, after_id: after.to_owned() };
     let mut listed =
         ProviderClient::new(visit.channel()).list_sessions(request).await?.into_inner();
     let has_more = listed.more || listed.sessions.len() > page_size();
@@ -155,7 +156,7 @@ async fn sessions(visit: &Visit) -> Result<Section, Status> {
             ),
         ],
     });
-    let page_url = |id: &str| visit.url_with(PATH, &[("after-session", id)]);
+    let page_url = |id: &str| visit.url_with(visit.request.path(), &[("after-session", id)]);
     Ok(Section {
         title,
         columns: vec![

@@ -6,12 +6,14 @@ use muster_proto::v1::{
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
 use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
+use muster_views::spellings;
 use tonic::Status;
 
 use super::section::page_size;
 use super::{Link, PAGE_SIZE, Tab};
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
@@ -108,8 +110,8 @@ fn detail(incident: &FleetIncident, message: &str) -> String {
 }
 
 /// None if the incident is resolved.
-pub(super) fn next_step(incident: &FleetIncident) -> Option<&str> {
-    incident.resolved_at.is_none().then_some(&incident.next_step)
+pub(super) fn next_step(incident: &FleetIncident) -> Option<String> {
+    incident.resolved_at.is_none().then(|| spellings::current(&incident.next_step))
 }
 
 pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {
@@ -203,7 +205,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     Ok(visit.show(&Incident {
         frame: visit.frame(&incident.title, muster("incident describe").argument(id)),
         row: Row::new(visit, &incident, visit.may(ACKNOWLEDGE)),
-        next_step: next_step(&incident).map(str::to_owned),
+        next_step: next_step(&incident),
         subject: Link { text, url: incident.page.clone() },
         facts: vec![
             ("Incident", incident.id.to_string()),

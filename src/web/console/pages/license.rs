@@ -14,7 +14,8 @@ use tonic::Status;
 
 use super::verdict::Verdict;
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
@@ -37,7 +38,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let command = if visit.may("/license_v2.API/GetActivationCode") {
         "license get-state"
     } else {
-        "fleet report"
+        "cluster report"
     };
     Ok(visit.show(&License {
         frame: visit.frame("License", muster(command)),

@@ -1,6 +1,7 @@
 //! Running and planned maintenance, with its start and its end.
 
 use askama::Template;
+use muster_base::calendar::TimeInput;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest,
@@ -14,30 +15,32 @@ use super::Link;
 use super::cluster_actions::{change, of_cluster};
 use crate::console::Outcome;
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
 use crate::console::frame::Frame;
+use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
+use crate::console::inputs::times::{entered_time, entered_zone, zone_field};
 use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, or_dash, span};
 use crate::console::visit::{Visit, url};
 
-const PATH: &str = "/console/maintenance";
+pub(super) const PATH: &str = "/console/maintenance";
 const EXTEND_PATH: &str = "/console/maintenance/extend";
 /// The API returns no more than this of single clusters.
 const ROWS_MAX: usize = 100;
 /// IDs that a row names.
 const IDS_MAX: usize = 3;
-const DURATIONS: [(&str, &str); 6] = [
+pub(super) const DURATIONS: [(&str, &str); 7] = [
     ("1800", "30 minutes"),
     ("3600", "1 hour"),
     ("7200", "2 hours"),
+    ("14400", "4 hours"),
     ("28800", "8 hours"),
     ("86400", "1 day"),
     ("604800", "7 days"),
 ];
-const SCOPES: [(&str, &str); 2] =
-    [("selector", "Those that match the selector"), ("all", "All clusters")];
 const START_EFFECT: &str =
-    "Open incidents end. Receivers only hear of problems that remain after the end.";
-const END_EFFECT: &str = "Receivers hear of problems again, including those that exist now, \
+    "Open incidents are closed. Receivers are notified only of problems that remain afterwards.";
+const END_EFFECT: &str = "Receivers are notified of problems again, including those that exist now, \
                           unless another maintenance covers the cluster.";
 
 #[derive(Template)]
@@ -153,7 +156,7 @@ impl Row {
     }
 }
 
-fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
+async fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
     let cluster = visit.get("cluster");
     let selector = visit.get("selector").trim();
     let command = muster("silence create --for 1h").argument("NAME");
@@ -166,10 +169,8 @@ fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
                 name_field
                     .hint("Such as upgrade-eu. A maintenance with the same name is replaced."),
             )
-            .field(Field::new("scope", "Clusters", "selector").options(&SCOPES))
-            .field(
-                Field::new("selector", "Selector", selector).hint("Such as region=eu,team=data."),
-            )
+            .field(scope_field("selector"))
+            .fields(KnownLabels::fetch(visit).await.selector_fields(selector))
     } else {
         let title = format!("Start maintenance of {cluster}");
         Form::new(visit, &title, command.argument(cluster), &cluster_url(cluster))
@@ -178,9 +179,9 @@ fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
 
     form.effect(START_EFFECT)
         .field(
-            Field::new("start", "Start", "")
-                .hint("Such as 2030-01-31 22:00, in UTC. Leave it empty to start now."),
+            Field::new("start", "Start", "").hint("Leave it empty to start now.").date_and_time(),
         )
+        .field(zone_field(None))
         .field(Field::new("seconds", "Duration", seconds).options(&DURATIONS).required())
         .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
 }
@@ -190,10 +191,10 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
     let name = visit.get("name").trim();
     let reason = visit.get("reason").trim();
     let seconds = if visit.is_post() { visit.get("seconds") } else { "3600" };
-    let form = start_form(visit, seconds);
+    let form = start_form(visit, seconds).await;
 
     let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
-    let start_at = match entered_start(visit) {
+    let start_at = match entered_time(visit, "start", TimeInput::start) {
         Ok(start_at) => start_at,
         Err(status) => return form.run("Start maintenance", async { Err(status) }).await,
     };
@@ -201,8 +202,9 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
     let end = start.zip(seconds).map(|(start, seconds)| later(start, seconds));
     let notice = |clusters: u64| {
         let clusters = count(clusters, "cluster");
-        let until = Time::exact(end);
-        format!("The maintenance {name} covers {clusters} until {}.", until.text())
+        let until =
+            entered_zone(visit).unwrap_or_default().describe(end.unwrap_or_default().seconds);
+        format!("The maintenance {name} covers {clusters} until {until}.")
     };
     let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"));
 
@@ -229,39 +231,18 @@ fn later(time: Timestamp, seconds: u32) -> Timestamp {
     Timestamp { seconds: time.seconds + i64::from(seconds), ..time }
 }
 
-/// None if the maintenance starts now.
-fn entered_start(visit: &Visit) -> Result<Option<Timestamp>, Status> {
-    let text = visit.get("start").trim().replacen(' ', "T", 1);
-    if text.is_empty() {
-        return Ok(None);
-    }
-
-    let time = ["", "Z", ":00Z"]
-        .into_iter()
-        .find_map(|end| muster_text::parse_time(&format!("{text}{end}")));
-    let time =
-        time.ok_or_else(|| Status::invalid_argument("the start must be like 2030-01-31 22:00"))?;
-    let start = Timestamp { seconds: time.unix_timestamp(), nanos: 0 };
-    if visit.seconds_until(start) < 0 {
-        return Err(Status::invalid_argument("the start is in the past: times are in UTC"));
-    }
-    Ok(Some(start))
-}
-
 fn entered_window(
     visit: &Visit,
     start_at: Option<Timestamp>,
     end: Timestamp,
 ) -> Result<StartMaintenanceRequest, Status> {
-    let selector = visit.get("selector").trim();
-    let is_empty = selector.split(',').all(|term| term.trim().is_empty());
     let cluster = visit.get("cluster");
-    if cluster.is_empty() && is_empty != (visit.get("scope") == "all") {
-        return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
+    if cluster.is_empty() {
+        check_scope(visit)?;
     }
     let window = MaintenanceWindow {
         name: visit.get("name").trim().to_owned(),
-        selector: selector.to_owned(),
+        selector: entered_selector(visit),
         clusters: if cluster.is_empty() { Vec::new() } else { vec![cluster.to_owned()] },
         end: Some(end),
         reason: visit.get("reason").trim().to_owned(),
@@ -327,9 +308,9 @@ pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
     let delete_schedule = !visit.get("delete").is_empty();
     let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
     let (words, schedule) = if delete_schedule {
-        ("fleet maintenance end --delete", "Its schedule is deleted, so it does not start again.")
+        ("silence delete", "Its schedule is deleted, so it does not start again.")
     } else {
-        ("fleet maintenance end", "If it has a schedule, it starts again at the next time.")
+        ("silence end", "If it has a schedule, it starts again at the next time.")
     };
     Form::new(visit, &format!("End the maintenance {name}"), muster(words).argument(name), PATH)
         .effect(END_EFFECT)

@@ -16,7 +16,9 @@ pub(super) mod identity;
 pub(super) mod incidents;
 pub(super) mod license;
 pub(super) mod maintenance;
+pub(super) mod maintenance_schedule;
 pub(super) mod management;
+pub(super) mod new_receiver;
 pub(super) mod notifications;
 pub(super) mod overview;
 mod own_registration;
@@ -30,12 +32,12 @@ use super::text::Tone;
 const PAGE_SIZE: u32 = 50;
 
 /// A link that selects a part of a list.
-struct Tab {
-    name: &'static str,
-    url: String,
+pub(super) struct Tab {
+    pub(super) name: &'static str,
+    pub(super) url: String,
     /// Empty if it is not known.
-    count: String,
-    is_current: bool,
+    pub(super) count: String,
+    pub(super) is_current: bool,
 }
 
 /// An option of a filter.

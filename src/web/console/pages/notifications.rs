@@ -18,7 +18,7 @@ use crate::console::frame::Frame;
 use crate::console::text::{Badge, Time, Tone, count, count_of, number, sentence};
 use crate::console::visit::{Visit, url};
 
-const PATH: &str = "/console/notifications";
+pub(super) const PATH: &str = "/console/notifications";
 const ROWS_MAX: usize = 200;
 
 #[derive(Template)]
@@ -48,7 +48,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut rows: Vec<Row> = receivers.iter().map(|status| Row::new(visit, status)).collect();
     rows.truncate(ROWS_MAX);
     Ok(visit.show(&Notifications {
-        frame: visit.frame("Notifications", muster("receiver list")),
+        frame: visit.frame("Receivers", muster("receiver list")),
         summary: if rows.len() < receivers.len() {
             format!("{ROWS_MAX} of {total}")
         } else {
@@ -104,7 +104,7 @@ fn state_and_error(status: &ReceiverStatus) -> (Badge, &str) {
     }
 }
 
-fn kind_name(kind: Kind) -> &'static str {
+pub(super) fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Alertmanager => "Alertmanager",
         Kind::Webhook => "Webhook",
@@ -120,13 +120,15 @@ fn kind_name(kind: Kind) -> &'static str {
 /// What the receiver gets.
 fn scope(receiver: &NotificationReceiver) -> String {
     let mut parts = vec![match receiver.min_severity.as_str() {
-        _ if receiver.kind() == Kind::Watchdog => "Signs of life",
+        _ if receiver.kind() == Kind::Watchdog => "A regular signal that Muster is running",
         "critical" => "Critical incidents",
         "warning" => "Warnings and critical incidents",
         _ => "All incidents",
     }];
     let regions = receiver.regions.join(", ");
-    for (word, value) in [("in", regions.as_str()), ("with", receiver.selector.as_str())] {
+    for (word, value) in
+        [("in", regions.as_str()), ("of clusters whose labels match", receiver.selector.as_str())]
+    {
         if !value.is_empty() {
             parts.extend([word, value]);
         }

@@ -5,13 +5,14 @@ use muster_proto::v1::{
     EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest, ListIncidentsRequest,
     ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
+use muster_views::fleet::subtract_own_registration;
 use tonic::{Response, Status};
 
 use super::events::{self, EventList};
 use super::first_steps::FirstSteps;
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentList, critical};
-use super::own_registration::{self, is_own};
+use super::own_registration::is_own;
 use super::verdict::Verdict;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -42,7 +43,11 @@ struct Overview<'a> {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
-    own_registration::subtract(visit, &mut summary.total, &mut summary.counts).await;
+    subtract_own_registration(
+        summary.own_registration.as_ref(),
+        &mut summary.total,
+        &mut summary.counts,
+    );
 
     let one_of_each = ListIncidentsRequest { limit_per_alert: 1, ..Default::default() };
     let one_of_each = visit.incident().list(one_of_each).await?.into_inner().incidents;

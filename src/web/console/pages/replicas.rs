@@ -7,6 +7,7 @@ use muster_proto::v1::{
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
 use muster_views::group_health::findings::{NEWEST_DATA, is_single_point_of_failure};
+use muster_views::spellings;
 use muster_views::urgency;
 use tonic::Status;
 
@@ -99,7 +100,7 @@ fn remark(text: &str, health: &GroupHealth) -> String {
     let plain = wording::plain(text, "");
     match health.findings.iter().find(|finding| finding.text == text) {
         Some(finding) if is_single_point_of_failure(finding) || finding.kind == NEWEST_DATA => {
-            format!("{plain}. Command: {}", finding.command)
+            format!("{plain}. Command: {}", spellings::current(&finding.command))
         }
         Some(_) | None => plain,
     }
@@ -151,7 +152,7 @@ impl Row {
                 Some(Role::Leader) => "Leader",
                 Some(Role::Follower) => "Follower",
                 Some(Role::Candidate) => "Candidate",
-                Some(Role::Observer | Role::Unspecified) | None => "Voter",
+                Some(Role::Observer | Role::Unspecified) | None => "Voting replica",
             },
             place: or_dash(&place.join(" / ")),
             state: match status {
@@ -174,11 +175,11 @@ impl Failure {
         let tolerated = health.tolerated_failures();
         let further = if health.available < health.voters { "further " } else { "" };
         Failure {
-            name: format!("Any {}", count(tolerated.max(1).into(), &format!("{further}voter"))),
+            name: format!("Any {}", count(tolerated.max(1).into(), &format!("{further}replica"))),
             detail: format!(
                 "The quorum is {} of {}.",
                 health.quorum,
-                count(health.voters.into(), "voter")
+                count(health.voters.into(), "voting replica")
             ),
             outcome: outcome(tolerated > 0),
         }
@@ -190,7 +191,7 @@ impl Failure {
             detail: format!(
                 "{} of {} available.",
                 domain.available,
-                count(domain.voters.into(), "voter")
+                count(domain.voters.into(), "voting replica")
             ),
             outcome: outcome(domain.survivable),
         }
@@ -227,11 +228,14 @@ pub(in crate::console) async fn transfer(visit: &Visit) -> Outcome {
 pub(in crate::console) async fn promote(visit: &Visit) -> Outcome {
     let (Report { id, name, .. }, health) = find(visit).await?;
     Form::new(visit, &format!("Promote {name}"), muster("replica promote").argument(&id), PATH)
-        .effect(format!("{name} becomes a voter. {}", quorum_text(health.voters.saturating_add(1))))
+        .effect(format!(
+            "{name} becomes a voting replica. {}",
+            quorum_text(health.voters.saturating_add(1))
+        ))
         .run("Promote", async {
             let request = PromoteRequest { ids: vec![id.clone()], force: false };
             let promoted = MembershipClient::new(visit.channel()).promote(request).await;
-            promoted.map(|_| format!("{name} is a voter."))
+            promoted.map(|_| format!("{name} is a voting replica."))
         })
         .await
 }
@@ -262,10 +266,11 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
 /// What a change to this number of voters means.
 fn quorum_text(voters: u32) -> String {
     let quorum = voters / 2 + 1;
-    let even = " An even number of voters can require --force, which only the command has.";
+    let even =
+        " An even number of voting replicas can require --force, which only the command has.";
     format!(
         "Afterwards the group has {}: the quorum is {quorum}, and {} may fail.{}",
-        count(voters.into(), "voter"),
+        count(voters.into(), "voting replica"),
         voters.saturating_sub(quorum),
         if voters.is_multiple_of(2) { even } else { "" }
     )

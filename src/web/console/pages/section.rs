@@ -65,6 +65,8 @@ pub(super) enum Cell {
     Time(Time),
     /// A state and its reason.
     State(Badge, String),
+    /// A sentence, and names with values that a click reveals.
+    Expandable(String, Vec<(&'static str, String)>),
     /// Text and URL.
     Action(&'static str, String),
 }

@@ -7,7 +7,9 @@ use muster_proto::v1::{
 };
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
-use muster_views::group_health::findings::{has_outside_failure, is_single_point_of_failure};
+use muster_views::group_health::findings::{
+    including_outside_failures, is_cut_off, is_single_point_of_failure, quorum_text,
+};
 
 use super::incidents::next_step;
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
@@ -48,13 +50,13 @@ impl Verdict {
 
     /// `health` is `None` if the visitor may not see the replicas.
     pub(super) fn of_group(visit: &Visit, health: Option<&GroupHealth>) -> Verdict {
-        let level = health.map(GroupHealth::level);
+        let level = health.map(|health| including_outside_failures(health.clone()).level());
         let (tone, headline) = match level {
-            Some(HealthLevel::Down) => (Tone::Bad, "Muster has no quorum"),
-            _ if !visit.has_quorum => (Tone::Bad, "This replica has no quorum"),
-            Some(HealthLevel::Healthy) if health.is_some_and(has_outside_failure) => {
-                (Tone::Warn, "Muster is degraded")
+            Some(HealthLevel::Down) if health.is_some_and(is_cut_off) => {
+                (Tone::Bad, "This replica cannot reach the others")
             }
+            Some(HealthLevel::Down) => (Tone::Bad, "Muster has no quorum"),
+            None if !visit.has_quorum => (Tone::Bad, visit.quorum_problem()),
             Some(HealthLevel::Healthy) => (Tone::Good, "Muster is healthy"),
             Some(HealthLevel::Degraded) => (Tone::Warn, "Muster is degraded"),
             Some(HealthLevel::Unspecified) | None => (Tone::Good, "Muster is available"),
@@ -102,7 +104,7 @@ impl Verdict {
 
         let silenced: u64 = summary.silenced.iter().map(|part| part.clusters).sum();
         let silenced = (silenced > 0)
-            .then(|| format!("{} muted or in maintenance and not heard", number(silenced)));
+            .then(|| format!("{} silent, but muted or in maintenance", number(silenced)));
         let detail = match states.map(text).chain(silenced).collect::<Vec<_>>().as_slice() {
             [] if tone == Tone::Good => "No heartbeat is missing.".to_owned(),
             [] => format!("{} in all.", count(summary.total, "cluster")),
@@ -139,13 +141,8 @@ impl Verdict {
 }
 
 fn group_detail(health: &GroupHealth) -> String {
-    let tolerance = match health.tolerated_failures {
-        None => format!("{} are needed", health.quorum),
-        Some(0) => "none may fail".to_owned(),
-        Some(number) => format!("{number} may fail"),
-    };
     let problem = match health.problems.first() {
-        Some(problem) if health.available == health.voters => {
+        Some(problem) if health.responding == health.voters => {
             format!("Problem: {}.", wording::plain(problem, ""))
         }
         _ => {
@@ -153,7 +150,7 @@ fn group_detail(health: &GroupHealth) -> String {
             risk.map(|risk| format!("But {}.", risk.text)).unwrap_or_default()
         }
     };
-    format!("{} of {} voters available; {tolerance}. {problem}", health.available, health.voters)
+    format!("{}. {problem}", quorum_text(health, "replica"))
 }
 
 /// Counts the clusters in a state without the silenced ones. Without a `tier`, all tiers count.

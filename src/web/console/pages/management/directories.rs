@@ -12,7 +12,8 @@ use super::users::user_url;
 use super::{Page, api, facts};
 use crate::console::Outcome;
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
 use crate::console::pages::section::{Cell, Row, Section, column, optional};
 use crate::console::problem::present;
 use crate::console::text::{Badge, Tone, count};
@@ -24,11 +25,11 @@ fn directory_url(connector: &str) -> String {
 
 fn badge(directory: &Directory) -> Badge {
     match DirectoryState::of(directory) {
-        DirectoryState::Held => Badge::new(Tone::Bad, "Brake holds"),
+        DirectoryState::Held => Badge::new(Tone::Bad, "Needs approval"),
         DirectoryState::Failing => Badge::new(Tone::Warn, "Failing"),
         DirectoryState::Waiting => Badge::new(Tone::Idle, "Waiting"),
         DirectoryState::Incomplete => Badge::new(Tone::Warn, "Incomplete"),
-        DirectoryState::Followed => Badge::new(Tone::Good, "Followed"),
+        DirectoryState::Followed => Badge::new(Tone::Good, "Synchronized"),
     }
 }
 
@@ -80,7 +81,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     page.facts = facts(fields(&directory, &|time| visit.relative(Some(time)).text().to_owned()));
 
     if total(directory.held.as_ref()) > 0 {
-        let text = "The brake holds a mass removal, so these users keep their access. If it is a \
+        let text = "A mass removal is paused until you approve it, so these users keep their access. If it is a \
                     mistake, repair the directory or the connector.";
         let parameters = [("connector", id), ("held", &directory.held_version)];
         page.banner(Tone::Bad, text.to_owned());
@@ -91,7 +92,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
             &url("/console/users/approve", &parameters),
         );
         page.sections.push(held_reasons(&directory));
-        page.sections.push(removals(visit, "Held", directory.held.as_ref()));
+        page.sections.push(removals(visit, "Waiting for approval", directory.held.as_ref()));
     }
     for gap in &directory.gaps {
         let tone = if gap.is_incident { Tone::Bad } else { Tone::Warn };
@@ -160,7 +161,7 @@ pub(in crate::console) async fn approve(visit: &Visit) -> Outcome {
     let mut directory = find(visit).await?;
     let reason = visit.get("reason");
     if !reason.is_empty() && !keep_only_reason(&mut directory, reason) {
-        return Err(Status::not_found("the brake holds no removal with this reason"));
+        return Err(Status::not_found("no removal with this reason is waiting for approval"));
     }
     let id = directory.connector.as_str();
     // The version comes from the page that showed the list, so that no user is removed unseen.

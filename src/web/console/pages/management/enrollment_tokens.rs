@@ -12,7 +12,9 @@ use super::enrollment::PATH;
 use super::{Button, Instructions, Page, api, facts, may};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
+use crate::console::inputs::clusters::KnownLabels;
 use crate::console::pages::cluster_actions::parse_labels;
 use crate::console::pages::section::{Cell, Section, column, optional};
 use crate::console::text::{Time, Tone};
@@ -87,6 +89,7 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         }
     }
 
+    let known = KnownLabels::fetch(visit).await;
     let cluster = Field::new("cluster", "Cluster ID", "").hint(
         "It may be registered already. Leave it empty to allow any ID that is not registered.",
     );
@@ -102,9 +105,13 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
         .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
         .field(cluster)
-        .field(Field::new("region", "Region", ""))
-        .field(Field::new("tier", "Tier", ""))
-        .field(Field::new("labels", "Labels", "").hint("Such as team=data,env=test."))
+        .field(Field::new("region", "Region", "").suggest(known.regions()))
+        .field(Field::new("tier", "Tier", "").suggest(known.tiers()))
+        .field(
+            Field::new("labels", "Labels", "")
+                .hint("Such as team=data,env=test.")
+                .suggest(known.labels()),
+        )
         .field(Field::new("ca", "Issuer of Muster's certificate", "private").options(&AUTHORITIES))
         .run("Create the token", async { Err(failure) })
         .await

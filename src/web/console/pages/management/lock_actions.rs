@@ -9,7 +9,9 @@ use super::api;
 use super::locks::{PATH, lock_url};
 use crate::console::Outcome;
 use crate::console::command::muster;
-use crate::console::form::{Field, Form};
+use crate::console::field::Field;
+use crate::console::form::Form;
+use crate::console::inputs::principals::known_addresses;
 use crate::console::text::count;
 use crate::console::visit::{Visit, url};
 
@@ -36,6 +38,7 @@ pub(in crate::console) async fn choose(visit: &Visit) -> Outcome {
         .field(
             Field::new("user", "E-mail address", "")
                 .hint("Or a login name, in any case.")
+                .suggest(known_addresses(visit).await)
                 .required(),
         )
         .run_then("Continue", &next, async { find_user(visit).await.map(|_| String::new()) })
@@ -82,11 +85,14 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
             let reason = visit.get("reason").trim().to_owned();
             let request = LockUserRequest { user: user.to_owned(), reason };
             let done = api(visit).lock_user(request).await?.into_inner();
-            let warning = if done.known { "" } else { " Muster knows no login of this user." };
+            if !done.known && done.ended_enrollment_tokens.is_empty() {
+                // The next page warns of this, and must not also look like a success.
+                return Ok(String::new());
+            }
             let ended = ended_tokens_text(&done.ended_enrollment_tokens);
             let ended = ended.map(|text| format!(" Also, {text}.")).unwrap_or_default();
             Ok(format!(
-                "{address} is locked. At Muster, {}, {} and {} have ended.{warning}{ended}",
+                "{address} is locked. At Muster, {}, {} and {} have ended.{ended}",
                 count(done.tokens, "token"),
                 count(done.refresh_tokens, "refresh token"),
                 count(done.sessions, "session")

@@ -3,6 +3,7 @@
 use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse, LockState, LockStatus,
 };
+use muster_views::management::{is_unmatched, lock_state};
 use muster_views::urgency;
 use tonic::Status;
 
@@ -23,6 +24,8 @@ const FILTERS: &[Filter] =
 /// The API has no search for locks, and counts the clusters for each of its pages.
 const SEARCHED_PAGES_MAX: usize = 10;
 
+const UNMATCHED: Badge = Badge::new(Tone::Warn, "Check the spelling");
+pub(super) const UNMATCHED_TEXT: &str = "This lock matched nobody who has signed in through Muster. Check the spelling: if the address is mistyped, the person still has access.";
 const UNREACHABLE: Badge = Badge::new(Tone::Warn, "Unreachable");
 const PENDING: Badge = Badge::new(Tone::Info, "Pending");
 const CONFIRMED: Badge = Badge::new(Tone::Good, "Confirmed");
@@ -69,7 +72,9 @@ fn groups(status: &LockStatus) -> Vec<Group> {
             state: LockState::Confirmed,
             badge: CONFIRMED,
             clusters: status.confirmed,
-            meaning: if is_locked {
+            meaning: if status.lock.as_ref().is_some_and(is_unmatched) {
+                "They enforce the lock for exactly this address."
+            } else if is_locked {
                 "They have revoked the user's tokens."
             } else {
                 "The user can work there again."
@@ -83,9 +88,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let found = list(visit, include_unlocked).await?;
 
     let (words, text, all) = if include_unlocked {
-        ("auth list-locks --all", "Hide unlocked users", "")
+        ("user list-locks --all", "Hide unlocked users", "")
     } else {
-        ("auth list-locks", "Show unlocked users", "1")
+        ("user list-locks", "Show unlocked users", "1")
     };
     let mut page = Page::new(visit.frame("Locks", muster(words)));
     page.buttons.push(Button { text, url: url(PATH, &[("all", all)]), class: "" });
@@ -101,8 +106,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }
     if !found.next_page_token.is_empty() {
         let text = format!(
-            "This page searches only the first {} locks. For another user, use Look up a user on \
-             the page Policies.",
+            "This page searches only the first {} locks. For another user, search on the page People.",
             found.locks.len()
         );
         page.banner(Tone::Idle, text);
@@ -118,8 +122,8 @@ fn users_section(visit: &Visit, statuses: &[LockStatus]) -> Section {
         title: "Users",
         columns: vec![
             column("User"),
+            column("State"),
             column("Clusters"),
-            optional("State"),
             optional("Reason"),
             column("Action"),
         ],
@@ -161,12 +165,10 @@ fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
         || Cell::text(""),
         |group| Cell::State(group.badge, format!("{} of {all}", number(group.clusters))),
     );
-    let state = match lock.unlocked_at {
-        None => format!("Locked {}", visit.relative(lock.locked_at).text()),
-        unlocked => format!("Unlocked {}", visit.relative(unlocked).text()),
-    };
+    let state = sentence(&lock_state(&lock, |time| visit.relative(time).text().to_owned()));
+    let state = if is_unmatched(&lock) { Cell::State(UNMATCHED, state) } else { Cell::Text(state) };
     let details = Cell::Action("Details", lock_url(&lock.user));
-    vec![clusters, Cell::Text(state), Cell::text(&lock.reason), details]
+    vec![state, clusters, Cell::text(&lock.reason), details]
 }
 
 pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
@@ -179,6 +181,10 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let mut page = Page::new(visit.frame(user, muster("user describe-lock").argument(user)));
     let access = url(user_access::PATH, &[("principal", user)]);
     page.buttons.push(Button { text: "See the roles", url: access, class: "" });
+
+    if is_unmatched(&lock) {
+        page.banner(Tone::Warn, UNMATCHED_TEXT.to_owned());
+    }
 
     let exact = |time| Time::exact(time).text().to_owned();
     let mut fields = vec![

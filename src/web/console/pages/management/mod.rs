@@ -8,7 +8,9 @@ pub(in crate::console) mod lock_actions;
 pub(in crate::console) mod locks;
 pub(in crate::console) mod policies;
 pub(in crate::console) mod policy_actions;
+mod policy_form;
 pub(in crate::console) mod review;
+mod review_by_person;
 pub(in crate::console) mod user_access;
 pub(in crate::console) mod users;
 
@@ -103,11 +105,16 @@ impl<'a> Page<'a> {
 
 /// Names and values as a list of facts shows them.
 fn facts(fields: impl IntoIterator<Item = (&'static str, String)>) -> Vec<(String, String)> {
+    let plain = |name| match name {
+        "principal" => "user or group",
+        "principals" => "granted to",
+        other => other,
+    };
     let capitalized = |name: &str| {
         let mut letters = name.chars();
         letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
     };
-    fields.into_iter().map(|(name, value)| (capitalized(name), or_dash(&value))).collect()
+    fields.into_iter().map(|(name, value)| (capitalized(plain(name)), or_dash(&value))).collect()
 }
 
 /// A row that ends with a link to the cluster.

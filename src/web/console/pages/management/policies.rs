@@ -60,7 +60,7 @@ fn policies_section(visit: &Visit, statuses: &[PolicyStatus]) -> Section {
             column("Policy"),
             column("State"),
             optional("Selector"),
-            optional("Principals"),
+            optional("Granted to"),
             optional("Roles"),
             column("Action"),
         ],
@@ -86,11 +86,15 @@ fn cells(name: &str, status: &PolicyStatus) -> Vec<Cell> {
         }
         few => few.join(", "),
     };
+    let mut roles = format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project));
+    if policy.end.is_some() {
+        roles.extend([" until ", Time::minute(policy.end).text()]);
+    }
     vec![
         state(status),
         Cell::text(selector_text(&policy)),
         Cell::Text(principals),
-        Cell::Text(format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project))),
+        Cell::Text(roles),
         Cell::Action("Details", policy_url(name)),
     ]
 }

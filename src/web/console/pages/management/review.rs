@@ -6,11 +6,11 @@ use muster_proto::v1::{
     RefreshAccessRequest,
 };
 use muster_views::review::{
-    csv_line, csv_start, gap_name, incomplete_text, source_text, token_expiry,
+    csv_line, csv_start, finding_text, gap_name, incomplete_text, source_text, token_expiry,
 };
 use tonic::{Code, Status};
 
-use super::{Button, Page, api, cluster_row, listed};
+use super::{Button, Page, api, cluster_row, listed, review_by_person};
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::pages::PAGE_SIZE;
@@ -19,7 +19,7 @@ use crate::console::text::{Badge, Tone, count, or_dash, sentence};
 use crate::console::visit::{Visit, url};
 use crate::console::{Outcome, download};
 
-const PATH: &str = "/console/review";
+pub(super) const PATH: &str = "/console/review";
 const GAPS_SHOWN_MAX: usize = 20;
 
 const FILTERS: &[Filter] = &[
@@ -83,7 +83,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         api(visit).list_access(request).await?.into_inner()
     };
 
-    let link = |path, name, value| visit.url_with(path, &[("from", ""), (name, value)]);
+    let link =
+        |path, name, value| visit.url_with(path, &[("from", ""), ("skip", ""), (name, value)]);
     let (text, findings) =
         if request.findings_only { ("All roles", "") } else { ("Only findings", "1") };
     page.buttons.push(Button { text, url: link(PATH, "findings", findings), class: "" });
@@ -95,12 +96,23 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }
 
     let page_from = |token: &str| visit.url_with(PATH, &[("from", token)]);
-    page.sections.push(Section {
-        summary: summary(visit, &first),
-        first_url: (!from.is_empty()).then(|| page_from("")),
-        next_url: (!shown.next_page_token.is_empty()).then(|| page_from(&shown.next_page_token)),
-        ..roles(visit, &shown.rows)
-    });
+    let is_by_person =
+        request.principals.is_empty() && visit.get("view").is_empty() && from.is_empty();
+    let section = if is_by_person {
+        page.buttons.insert(
+            0,
+            Button { text: "List each role", url: link(PATH, "view", "roles"), class: "" },
+        );
+        review_by_person::section(&mut page, request).await?
+    } else {
+        Section {
+            first_url: (!from.is_empty()).then(|| page_from("")),
+            next_url: (!shown.next_page_token.is_empty())
+                .then(|| page_from(&shown.next_page_token)),
+            ..roles(visit, &shown.rows)
+        }
+    };
+    page.sections.push(Section { summary: summary(visit, &first), ..section });
     if first.incomplete > 0 {
         page.sections.push(gaps(&first));
     }
@@ -124,41 +136,53 @@ fn roles(visit: &Visit, rows: &[AccessRow]) -> Section {
         if !row.role.is_empty() {
             role = format!("{} on {}", row.role, row.resource);
         }
-        let expiry = token_expiry(row);
-        let activity = if row.locked_at.is_some() {
-            format!("Locked {}", visit.relative(row.locked_at).text())
-        } else if row.last_login_at.is_some() {
-            format!("Signed in {}", visit.relative(row.last_login_at).text())
-        } else if expiry.is_empty() {
-            String::new()
-        } else {
-            format!("Tokens expire: {expiry}")
-        };
-        let finding = if row.findings.is_empty() {
-            Cell::text("")
-        } else {
-            Cell::State(Badge::new(Tone::Warn, "Review"), row.findings.join(", "))
-        };
-
-        let texts = [role, row.cluster.clone(), row.through.clone(), source_text(row), activity];
+        let finding = findings_cell(row.findings.iter());
+        let texts = [
+            role,
+            row.cluster.clone(),
+            row.through.clone(),
+            source_text(row),
+            activity(visit, row),
+        ];
         let cells = texts.iter().map(|text| Cell::text(text)).chain([finding]).collect();
         Row { name: or_dash(&row.principal), cells }
     };
     Section {
         title: "Roles at Muster and the clusters",
         columns: vec![
-            column("Principal"),
+            column("Who"),
             column("Role"),
             column("Cluster"),
             optional("Through"),
-            optional("Given by"),
+            optional("Source"),
             optional("State"),
-            optional("Finding"),
+            column("Finding"),
         ],
         rows: rows.iter().map(row).collect(),
         empty: "No cluster reports such a role.".to_owned(),
         ..Section::default()
     }
+}
+
+pub(super) fn activity(visit: &Visit, row: &AccessRow) -> String {
+    let expiry = token_expiry(row);
+    if row.locked_at.is_some() {
+        format!("Locked {}", visit.relative(row.locked_at).text())
+    } else if row.last_login_at.is_some() {
+        format!("Signed in {}", visit.relative(row.last_login_at).text())
+    } else if expiry.is_empty() {
+        String::new()
+    } else {
+        format!("Tokens expire: {expiry}")
+    }
+}
+
+pub(super) fn findings_cell<'a>(names: impl Iterator<Item = &'a String>) -> Cell {
+    let texts: Vec<&str> = names.map(|name| finding_text(name)).collect();
+    if texts.is_empty() {
+        return Cell::text("");
+    }
+    Cell::State(Badge::new(Tone::Warn, "Review"), sentence(&texts.join("; ")))
 }
 
 fn gaps(first: &ListAccessResponse) -> Section {
@@ -170,7 +194,7 @@ fn gaps(first: &ListAccessResponse) -> Section {
     };
     let rows: Vec<Row> = first.gaps.iter().take(GAPS_SHOWN_MAX).map(row).collect();
     Section {
-        title: "Clusters that the report lacks",
+        title: "Clusters that are missing from the report",
         columns: vec![column("Cluster"), column("Reason"), column("Action")],
         summary: listed(rows.len(), first.incomplete),
         rows,

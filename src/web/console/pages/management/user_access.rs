@@ -6,17 +6,18 @@ use muster_proto::v1::{
     AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
 };
 use muster_state::auth::principal::USER_PREFIX;
-use muster_views::management::{end_text, resource_text};
+use muster_views::management::resource_text;
+use muster_views::users::principal_of;
 use tonic::Code;
 
 use super::lock_actions::LOCK_PATH;
 use super::locks::lock_url;
-use super::policies::policy_url;
-use super::{Button, NOT_MANAGED, Page, api, facts, review, sample_text};
+use super::policies::{EDIT_PATH, policy_url};
+use super::{Button, NOT_MANAGED, Page, api, facts, may, review, sample_text, users};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
-use crate::console::text::{Tone, cluster_url, or_dash, sentence};
+use crate::console::text::{Time, Tone, cluster_url, or_dash, sentence};
 use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies/access";
@@ -28,6 +29,14 @@ const FILTERS: &[Filter] = &[
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let principal = visit.get("principal").trim();
     let cluster = visit.get("cluster").trim();
+    let is_user = principal_of(principal).starts_with(USER_PREFIX);
+    if is_user && cluster.is_empty() && may(visit, "DescribeUser") {
+        // For an unknown address, the rest of this page still shows the roles of all users.
+        if let Ok(person) = users::person_page(visit, principal).await {
+            return Ok(visit.show(&Page { filters: FILTERS, ..person }));
+        }
+    }
+
     let command = muster("access describe")
         .flag("--cluster", cluster)
         .argument(if principal.is_empty() { "USER" } else { principal });
@@ -57,6 +66,12 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
     let visit = page.frame.visit;
     let principal = &access.principal;
+    page.offer(
+        "SetPolicy",
+        "primary",
+        "Grant a role",
+        &url(EDIT_PATH, &[("principal", principal)]),
+    );
     let mut fields = vec![("principal", principal.clone())];
     if principal.starts_with(USER_PREFIX) {
         let groups = match access.groups_seen_at {
@@ -96,7 +111,11 @@ pub(super) fn add_roles(page: &mut Page<'_>, access: &GetAccessResponse) {
 fn roles(grant: &AccessGrant) -> String {
     let Some(policy) = &grant.policy else { return String::new() };
     let roles = format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project));
-    if policy.end.is_none() { roles } else { format!("{roles} until {}", end_text(policy)) }
+    if policy.end.is_none() {
+        roles
+    } else {
+        format!("{roles} until {}", Time::minute(policy.end).text())
+    }
 }
 
 fn policy_name(grant: &AccessGrant) -> &str {
@@ -115,7 +134,7 @@ fn leftovers(leftovers: &[LeftoverRole]) -> Section {
     };
     Section {
         title: "Roles left behind",
-        columns: vec![column("Role"), column("Through"), column("In"), optional("Reason")],
+        columns: vec![column("Role"), column("Through"), column("In"), column("Reason")],
         rows: leftovers.iter().map(row).collect(),
         summary: "These clusters still have roles that no policy grants any more.".to_owned(),
         ..Section::default()
@@ -137,7 +156,7 @@ fn reasons(grants: &[AccessGrant]) -> Section {
         columns: vec![
             column("Policy"),
             column("Through"),
-            optional("Roles"),
+            column("Roles"),
             optional("In"),
             column("Action"),
         ],

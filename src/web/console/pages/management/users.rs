@@ -1,15 +1,21 @@
 //! The people who have logged in, and what each of them can reach.
 
-use muster_proto::v1::{DescribeUserRequest, ListUsersRequest, UserAccount};
+use std::collections::BTreeSet;
+
+use muster_proto::v1::{DescribeUserRequest, DescribeUserResponse, ListUsersRequest, UserAccount};
 use muster_state::auth::principal::USER_PREFIX;
-use muster_views::users::{account_name, fields};
+use muster_views::management::is_unmatched;
+use muster_views::users::{AccountState, account_name, fields};
+use tonic::Status;
 
 use super::lock_actions::LOCK_PATH;
-use super::locks::lock_url;
+use super::locks::{UNMATCHED_TEXT, lock_url};
+use super::policies::EDIT_PATH;
 use super::{Button, Page, api, directories, facts, review, user_access};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::console::pages::{access, identity};
 use crate::console::text::{Badge, Tone, or_dash};
 use crate::console::visit::{Visit, url};
 
@@ -21,12 +27,11 @@ pub(super) fn user_url(user: &str) -> String {
 }
 
 fn state(account: &UserAccount) -> Cell {
-    let badge = if !account.lock.is_empty() {
-        Badge::new(Tone::Warn, "Locked")
-    } else if account.connector_deleted {
-        Badge::new(Tone::Idle, "Connector deleted")
-    } else {
-        Badge::new(Tone::Good, "Active")
+    let badge = match AccountState::of(account) {
+        AccountState::Locked => Badge::new(Tone::Warn, "Locked"),
+        AccountState::ConnectorDeleted => Badge::new(Tone::Idle, "Connector deleted"),
+        AccountState::RemovalPending => Badge::new(Tone::Warn, "Removal pending"),
+        AccountState::Active => Badge::new(Tone::Good, "Active"),
     };
     Cell::State(badge, String::new())
 }
@@ -49,6 +54,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             name: or_dash(&account.address),
             cells: vec![
                 state(account),
+                Cell::text(&account.groups.join(", ")),
                 Cell::Text(account.connector.clone()),
                 Cell::Time(visit.relative(account.last_login_at)),
                 Cell::Action("Details", user_url(&user)),
@@ -57,13 +63,17 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     };
     let page_from = |token: &str| url("/console/users", &[("text", text), ("from", token)]);
     let mut page =
-        Page { filters: FILTERS, ..Page::new(visit.frame("Users", muster("user list"))) };
+        Page { filters: FILTERS, ..Page::new(visit.frame("People", muster("user list"))) };
+    let look_up = url(user_access::PATH, &[("principal", text)]);
+    page.buttons.push(Button { text: "Look up any address", url: look_up, class: "" });
+    page.offer("LockUser", "", "Lock a user", "/console/locks/new");
     page.sections.extend(directories::overview(visit).await);
     page.sections.push(Section {
         title: "Accounts",
         columns: vec![
             column("Address"),
             column("State"),
+            optional("Groups"),
             optional("Connector"),
             optional("Last login"),
             column("Action"),
@@ -78,24 +88,22 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 }
 
 pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
-    let name = visit.get("user").trim();
+    Ok(visit.show(&person_page(visit, visit.get("user").trim()).await?))
+}
+
+/// Everything about one person: groups, roles, sessions and lock, with the actions for these.
+pub(super) async fn person_page<'a>(visit: &'a Visit, name: &str) -> Result<Page<'a>, Status> {
     let user =
         api(visit).describe_user(DescribeUserRequest { user: name.to_owned() }).await?.into_inner();
     let principal = user.access.first().map_or(name, |access| &access.principal);
     let command = muster("user describe").argument(principal);
     let mut page = Page::new(visit.frame(principal.trim_start_matches(USER_PREFIX), command));
 
-    if let Some(lock) = &user.lock {
-        page.banner(
-            Tone::Warn,
-            "The user is locked. The roles apply again after an unlock.".to_owned(),
-        );
-        page.buttons.push(Button { text: "See the lock", url: lock_url(&lock.user), class: "" });
-    } else if !user.access.is_empty() {
-        page.offer("LockUser", "danger", "Lock the user", &url(LOCK_PATH, &[("user", principal)]));
-    }
-    page.facts = facts(fields(&user, &|time| visit.relative(Some(time)).text().to_owned()));
-    page.sections.push(accounts(visit, &user.accounts));
+    offer_actions(&mut page, &user, principal);
+    let groups: BTreeSet<&str> =
+        user.access.iter().flat_map(|it| &it.groups).map(String::as_str).collect();
+    page.facts = facts([("groups", Vec::from_iter(groups).join(", "))]);
+    page.facts.extend(facts(fields(&user, &|time| visit.relative(Some(time)).text().to_owned())));
 
     if let Some((newest, earlier)) = user.access.split_first() {
         // Tokens of an earlier address keep the roles that only that address has.
@@ -109,7 +117,46 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
         let principals = user.access.iter().map(|it| it.principal.clone()).collect();
         page.sections.push(review::section(visit, principals).await?);
     }
-    Ok(visit.show(&page))
+    page.sections.push(identity::sessions(visit, principal.to_owned()).await?);
+    page.sections.push(accounts(visit, &user.accounts));
+    Ok(page)
+}
+
+fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &str) {
+    if let Some(lock) = &user.lock {
+        let text = if is_unmatched(lock) {
+            UNMATCHED_TEXT
+        } else {
+            "The user is locked. The roles apply again after an unlock."
+        };
+        page.banner(Tone::Warn, text.to_owned());
+        page.buttons.push(Button { text: "See the lock", url: lock_url(&lock.user), class: "" });
+        page.offer(
+            "UnlockUser",
+            "",
+            "Unlock",
+            &url("/console/locks/unlock", &[("user", &lock.user)]),
+        );
+        return;
+    }
+    // An account whose address now belongs to another person has no access to change.
+    if user.access.is_empty() {
+        return;
+    }
+
+    page.offer(
+        "SetPolicy",
+        "primary",
+        "Grant a role",
+        &url(EDIT_PATH, &[("principal", principal)]),
+    );
+    if page.frame.visit.may(access::EXTRACT_TOKENS) {
+        let roles = url(access::ROLES_PATH, &[("principal", principal)]);
+        page.buttons.push(Button { text: "Set roles at Muster", url: roles, class: "" });
+        let sign_out = url("/console/identity/end-sessions", &[("user", principal)]);
+        page.buttons.push(Button { text: "End sessions", url: sign_out, class: "" });
+    }
+    page.offer("LockUser", "danger", "Lock the user", &url(LOCK_PATH, &[("user", principal)]));
 }
 
 fn accounts(visit: &Visit, accounts: &[UserAccount]) -> Section {

@@ -1,0 +1,53 @@
+//! Times in forms. All times of a form are in the zone of its field `zone`.
+
+use muster_base::calendar::{Direction, TimeContext, TimeInput, Zone};
+use muster_views::fleet::rfc3339;
+use prost_types::Timestamp;
+use tonic::Status;
+
+use crate::console::field::Field;
+use crate::console::visit::Visit;
+
+/// Without a `chosen` zone, the script selects that of the browser.
+pub(in crate::console) fn zone_field(chosen: Option<Zone>) -> Field {
+    let options: Vec<_> = Zone::names().map(|name| (name, name)).collect();
+    Field::new("zone", "Time zone", chosen.map_or("", Zone::name)).options(&options)
+}
+
+pub(in crate::console) fn entered_zone(visit: &Visit) -> Result<Zone, Status> {
+    let zone = visit.get("zone").parse();
+    zone.map_err(|reason| Status::invalid_argument(format!("the time zone is invalid: {reason}")))
+}
+
+/// The future time in a field; none if the field is empty. `resolve` decides whether a day stands for
+/// its start or its end.
+pub(in crate::console) fn entered_time(
+    visit: &Visit,
+    field: &str,
+    resolve: fn(TimeInput, TimeContext) -> Timestamp,
+) -> Result<Option<Timestamp>, Status> {
+    let text = visit.get(field).trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let input =
+        text.parse().map_err(|syntax| Status::invalid_argument(format!("the {field} {syntax}")))?;
+
+    let zone = entered_zone(visit)?;
+    let now = visit.server.now().to_proto().unwrap_or_default();
+    let context =
+        TimeContext { now, direction: Direction::Future, local_zone: zone, date_zone: zone };
+    let seconds = resolve(input, context).seconds;
+    if seconds <= now.seconds {
+        let time = zone.describe(seconds);
+        return Err(Status::invalid_argument(format!("the {field} is in the past: {time}")));
+    }
+    Ok(Some(Timestamp { seconds, nanos: 0 }))
+}
+
+/// The value of a date picker, such as `2030-01-31T18:00`.
+pub(in crate::console) fn picker_value(time: Option<Timestamp>, zone: Zone) -> String {
+    let local = time.and_then(|time| zone.local(time.seconds));
+    let text = rfc3339(local.map(|seconds| Timestamp { seconds, nanos: 0 }));
+    text.strip_suffix(":00Z").unwrap_or(text.trim_end_matches('Z')).to_owned()
+}

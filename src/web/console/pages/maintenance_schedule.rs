@@ -1,0 +1,90 @@
+//! The form for a recurring maintenance.
+
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{MaintenanceWindow, StartMaintenanceRequest, StartMaintenanceResponse};
+use tonic::Status;
+
+use super::maintenance::{DURATIONS, PATH};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::field::Field;
+use crate::console::form::Form;
+use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
+use crate::console::inputs::times::{entered_zone, zone_field};
+use crate::console::text::count;
+use crate::console::visit::Visit;
+
+const DAYS: [(&str, &str); 7] = [
+    ("MON", "Monday"),
+    ("TUE", "Tuesday"),
+    ("WED", "Wednesday"),
+    ("THU", "Thursday"),
+    ("FRI", "Friday"),
+    ("SAT", "Saturday"),
+    ("SUN", "Sunday"),
+];
+/// The values are suffixes of a weekday in a cron expression.
+const WEEKS: [(&str, &str); 5] = [
+    ("", "Every week"),
+    ("#1", "On the first such day of each month"),
+    ("#2", "On the second such day of each month"),
+    ("#3", "On the third such day of each month"),
+    ("#4", "On the fourth such day of each month"),
+];
+
+pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
+    let command = muster("silence create --for 2h --selector SELECTOR")
+        .flag("--schedule", "0 2 * * SAT")
+        .argument("NAME");
+    let name = Field::new("name", "Name", "")
+        .hint("Such as patch-day. A maintenance with the same name is replaced.");
+    let days = DAYS.map(|(value, text)| (value.to_owned(), text.to_owned()));
+
+    let request = entered(visit);
+    Form::new(visit, "Schedule recurring maintenance", command, PATH)
+        .effect("During each occurrence, receivers are not notified of problems of these clusters.")
+        .field(name.required())
+        .field(scope_field("selector"))
+        .fields(KnownLabels::fetch(visit).await.selector_fields(""))
+        .field(Field::new("days", "Days", "").tags(days.into()).required())
+        .field(Field::new("week", "Repeat", "").options(&WEEKS))
+        .field(Field::new("time", "Start", "02:00").time_of_day().required())
+        .field(zone_field(None))
+        .field(Field::new("seconds", "Duration", "7200").options(&DURATIONS).required())
+        .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
+        .planned(request.clone().map(Step::StartMaintenance))
+        .run("Schedule maintenance", async {
+            notice(visit, visit.fleet().start_maintenance(request?).await?.into_inner())
+        })
+        .await
+}
+
+fn entered(visit: &Visit) -> Result<StartMaintenanceRequest, Status> {
+    check_scope(visit)?;
+    let time = visit.get("time").split_once(':');
+    let time =
+        time.and_then(|(hour, minute)| hour.parse::<u8>().ok().zip(minute.parse::<u8>().ok()));
+    let (hour, minute) =
+        time.ok_or_else(|| Status::invalid_argument("the start must be like 02:00"))?;
+    let seconds =
+        visit.get("seconds").parse().map_err(|_| Status::invalid_argument("choose a duration"))?;
+    let days: Vec<_> = visit.all("days").into_iter().map(|day| day + visit.get("week")).collect();
+
+    let window = MaintenanceWindow {
+        name: visit.get("name").trim().to_owned(),
+        selector: entered_selector(visit),
+        reason: visit.get("reason").trim().to_owned(),
+        schedule: format!("{minute} {hour} * * {}", days.join(",")),
+        time_zone: entered_zone(visit)?.name().to_owned(),
+        duration: Some(prost_types::Duration { seconds, nanos: 0 }),
+        ..MaintenanceWindow::default()
+    };
+    Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None })
+}
+
+fn notice(visit: &Visit, started: StartMaintenanceResponse) -> Result<String, Status> {
+    let MaintenanceWindow { name, next_start, .. } = started.window.unwrap_or_default();
+    let next = entered_zone(visit)?.describe(next_start.unwrap_or_default().seconds);
+    let clusters = count(started.clusters, "cluster");
+    Ok(format!("The maintenance {name} is scheduled for {clusters}. It next starts on {next}."))
+}

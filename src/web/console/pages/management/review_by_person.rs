@@ -1,0 +1,130 @@
+//! The access review with one row for each user, group or robot.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_proto::v1::{AccessRow, ListAccessRequest};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_views::review::MUSTER;
+use tonic::Status;
+
+use super::review::{PATH, activity, findings_cell};
+use super::{Page, api, user_access};
+use crate::console::pages::section::{Cell, Row, Section, column, optional, page_size};
+use crate::console::text::{Time, Tone, count_of};
+use crate::console::visit::{Visit, url};
+
+/// Limits the time of a request. Each page has up to 10,000 roles.
+const PAGES_MAX: usize = 30;
+
+#[derive(Default)]
+struct Holder {
+    /// The clusters of each kind of grant.
+    grants: BTreeMap<Grant, BTreeSet<String>>,
+    findings: BTreeSet<String>,
+    activity: String,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Grant {
+    role: String,
+    is_at_muster: bool,
+    /// Such as ` on some repos`; empty for a whole cluster.
+    scope: &'static str,
+    /// Empty if the role is permanent.
+    end: String,
+}
+
+pub(super) async fn section(
+    page: &mut Page<'_>,
+    request: ListAccessRequest,
+) -> Result<Section, Status> {
+    let visit = page.frame.visit;
+    let mut request = ListAccessRequest { page_size: 0, ..request };
+    let mut holders: BTreeMap<String, Holder> = BTreeMap::new();
+    for _ in 0..PAGES_MAX {
+        let found = api(visit).list_access(request.clone()).await?.into_inner();
+        for row in found.rows {
+            holders.entry(row.principal.clone()).or_default().add(visit, row);
+        }
+        request.page_token = found.next_page_token;
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    if !request.page_token.is_empty() {
+        let text = "There are too many roles, so this summary covers only the first clusters. \
+                    Narrow the search, or download the complete CSV file.";
+        page.banner(Tone::Warn, text.to_owned());
+    }
+
+    let mut holders = Vec::from_iter(holders);
+    holders
+        .sort_by_key(|(name, holder)| (holder.findings.is_empty(), !name.starts_with(USER_PREFIX)));
+    let start: usize = visit.get("skip").parse().unwrap_or(0);
+    let end = start.saturating_add(page_size());
+    let page_url = |skip: &str| visit.url_with(PATH, &[("skip", skip)]);
+    Ok(Section {
+        title: "Who has access",
+        columns: vec![
+            column("Who"),
+            column("Roles"),
+            optional("State"),
+            column("Finding"),
+            column("Action"),
+        ],
+        rows: holders.iter().take(end).skip(start).map(|(name, holder)| holder.row(name)).collect(),
+        empty: "No cluster reports such a role.".to_owned(),
+        first_url: (start > 0).then(|| page_url("")),
+        next_url: (end < holders.len()).then(|| page_url(&end.to_string())),
+        ..Section::default()
+    })
+}
+
+impl Holder {
+    fn add(&mut self, visit: &Visit, row: AccessRow) {
+        if self.activity.is_empty() || row.tokens_without_expiry > 0 {
+            self.activity = activity(visit, &row);
+        }
+        self.findings.extend(row.findings);
+
+        let scope = match row.resource.split_once(' ') {
+            Some(("repo", _)) => " on some repos",
+            Some(_) => " on some projects",
+            None => "",
+        };
+        let grant = Grant {
+            role: if row.role.is_empty() { "no role".to_owned() } else { row.role },
+            is_at_muster: row.cluster == MUSTER,
+            scope,
+            end: Time::minute(row.ends_at).text().to_owned(),
+        };
+        self.grants.entry(grant).or_default().insert(row.cluster);
+    }
+
+    fn row(&self, name: &str) -> Row {
+        let roles: Vec<String> = self.grants.iter().map(|(grant, ids)| grant.text(ids)).collect();
+        let details = if name.starts_with(USER_PREFIX) { user_access::PATH } else { PATH };
+        Row {
+            name: name.to_owned(),
+            cells: vec![
+                Cell::Text(roles.join("; ")),
+                Cell::text(&self.activity),
+                findings_cell(self.findings.iter()),
+                Cell::Action("Details", url(details, &[("principal", name)])),
+            ],
+        }
+    }
+}
+
+impl Grant {
+    fn text(&self, clusters: &BTreeSet<String>) -> String {
+        let Grant { role, scope, end, .. } = self;
+        let place = match Vec::from_iter(clusters).as_slice() {
+            _ if self.is_at_muster => "at Muster".to_owned(),
+            [only] => format!("in {only}"),
+            all => format!("in {}", count_of(all, "cluster")),
+        };
+        let until = if end.is_empty() { "" } else { " until " };
+        format!("{role}{scope} {place}{until}{end}")
+    }
+}
