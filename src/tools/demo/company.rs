@@ -1,4 +1,4 @@
-//! A stand-in for a company's identity provider. It signs two users in with OAuth 2 and without a
+//! A stand-in for a company's identity provider. It signs a few users in with OAuth 2 and without a
 //! password, and tells Muster through SCIM who works there.
 
 use muster_base::secrets::entropy;
@@ -12,8 +12,9 @@ use super::browser::{Browser, parameter};
 use super::local_http::{LocalServer, Request, Response};
 
 pub(super) const CONNECTOR: &str = "company";
-/// The group of both users.
 pub(super) const RESEARCH: &str = "research";
+const FINANCE: &str = "finance";
+const PLATFORM: &str = "platform";
 /// Names the user who is signed in at the provider.
 const SESSION_COOKIE: &str = "company_user";
 
@@ -23,6 +24,8 @@ pub(super) enum Employee {
     Ada,
     /// Stays. A real browser is signed in as this user.
     Grace,
+    Alan,
+    Joan,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,12 +35,23 @@ pub(super) enum Employment {
 }
 
 impl Employee {
-    pub(super) const ALL: [Employee; 2] = [Employee::Ada, Employee::Grace];
+    pub(super) const ALL: [Employee; 4] =
+        [Employee::Ada, Employee::Grace, Employee::Alan, Employee::Joan];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Employee::Ada => "ada",
             Employee::Grace => "grace",
+            Employee::Alan => "alan",
+            Employee::Joan => "joan",
+        }
+    }
+
+    pub(super) fn group(self) -> &'static str {
+        match self {
+            Employee::Ada | Employee::Grace => RESEARCH,
+            Employee::Alan => PLATFORM,
+            Employee::Joan => FINANCE,
         }
     }
 
@@ -109,18 +123,25 @@ impl Company {
         self.send("Users", &format!("userName eq \"{email}\""), user).await
     }
 
-    /// Provisions all employees, and their group.
+    /// Provisions all employees, and their groups.
     pub(super) async fn provision_all(&self) -> Result<(), Failure> {
+        for name in [RESEARCH, FINANCE, PLATFORM] {
+            self.provision_group(name).await?;
+        }
+        Ok(())
+    }
+
+    async fn provision_group(&self, name: &str) -> Result<(), Failure> {
         let mut members = Vec::new();
-        for employee in Employee::ALL {
+        for employee in Employee::ALL.into_iter().filter(|it| it.group() == name) {
             members.push(json!({"value": self.provision(employee, Employment::Active).await?}));
         }
         let group = json!({
             "schemas": ["urn:ietf:params:scim:schemas:core:2.0:Group"],
-            "displayName": RESEARCH,
+            "displayName": name,
             "members": members,
         });
-        self.send("Groups", &format!("displayName eq \"{RESEARCH}\""), group).await.map(drop)
+        self.send("Groups", &format!("displayName eq \"{name}\""), group).await.map(drop)
     }
 
     /// Replaces the resource that `filter` finds, or else creates it. Returns its ID.
@@ -175,6 +196,6 @@ fn user_info(request: &Request) -> Option<Response> {
         "preferred_username": employee.name(),
         "email": employee.email(),
         "email_verified": true,
-        "groups": [RESEARCH],
+        "groups": [employee.group()],
     })))
 }

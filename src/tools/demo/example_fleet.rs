@@ -1,112 +1,94 @@
-//! Clusters with names, attributes and problems as in a company, for a look at the console.
+//! The clusters, policies and receiver of the demo's company.
 
-use std::time::Duration;
-
-use futures::future::{join_all, try_join_all};
-use muster_base::runtime::clock;
-use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_cli::output::Failure;
-use muster_pachyderm::license_v2::api_client::ApiClient;
-use muster_pachyderm::license_v2::{AddClusterRequest, HeartbeatRequest};
-use muster_proto::v1::management_client::ManagementClient;
-use muster_proto::v1::{
-    AccessPolicy, ClusterFilter, NotificationReceiver, NotificationReceiverKind,
-    SetAttributesRequest, SetPolicyRequest, SetReceiverRequest,
-};
-use prost_types::Timestamp;
-use tokio::time::sleep;
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_pachyderm::license_v2::{DeleteClusterRequest, ListClustersRequest};
+use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, SetReceiverRequest};
 
-use super::company::RESEARCH;
 use super::inbox::Inbox;
 use super::replicas::{REGIONS, Replicas, RootChannel};
 use super::setup::retry_on_replicas;
-use super::simulated_clusters::ID_NOT_UNIQUE;
 
 /// The receivers of the demo's incident ignore clusters with this label.
 pub(super) const TEAM: &str = "team";
-const MAINTENANCE_SECONDS: i64 = 4 * 60 * 60;
 
-/// The name, team, tier and version of workloads that have a cluster in each region.
-const WORKLOADS: [[&str; 4]; 10] = [
-    ["payroll", "finance", "production", "2.11.6"],
-    ["billing", "finance", "production", "2.11.6"],
-    ["fraud", "risk", "production", "2.12.2"],
-    ["search", "discovery", "production", "2.12.2"],
-    ["ranking", "discovery", "staging", "2.12.2"],
-    ["ingest", "platform", "production", "2.11.6"],
-    ["warehouse", "platform", "production", "2.10.8"],
-    ["forecast", "research", "staging", "2.11.6"],
-    ["imaging", "research", "staging", "2.10.8"],
-    ["sandbox", "research", "development", "2.12.2"],
+#[derive(Clone, Copy)]
+pub(super) struct ExampleCluster {
+    /// Ends with the region.
+    pub(super) id: &'static str,
+    pub(super) team: &'static str,
+    pub(super) tier: &'static str,
+}
+
+impl ExampleCluster {
+    pub(super) fn region(self) -> &'static str {
+        self.id.rsplit('-').next().unwrap_or_default()
+    }
+}
+
+const fn production(id: &'static str, team: &'static str) -> ExampleCluster {
+    ExampleCluster { id, team, tier: "production" }
+}
+
+const fn staging(id: &'static str, team: &'static str) -> ExampleCluster {
+    ExampleCluster { id, team, tier: "staging" }
+}
+
+/// The cluster whose object store fails.
+pub(super) const FAILING: &str = "payroll-eu";
+
+/// The demo shows the enrollment of these.
+pub(super) const LAB: [ExampleCluster; 2] = [staging("lab-eu", "lab"), staging("lab-us", "lab")];
+
+/// These enroll in the background.
+pub(super) const OTHERS: [ExampleCluster; 10] = [
+    production(FAILING, "finance"),
+    production("payroll-us", "finance"),
+    production("billing-ap", "finance"),
+    production("search-eu", "discovery"),
+    production("search-us", "discovery"),
+    production("search-ap", "discovery"),
+    production("warehouse-eu", "platform"),
+    staging("ranking-us", "discovery"),
+    staging("forecast-ap", "finance"),
+    staging("ingest-ap", "platform"),
 ];
-pub(super) const CLUSTERS: usize = WORKLOADS.len() * REGIONS.len();
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Behavior {
-    Healthy,
-    /// Is MISSING before each heartbeat.
-    Flapping,
-    /// Stops after its first heartbeat.
-    Lost,
-    InMaintenance,
-    /// Never sends a heartbeat.
-    Pending,
-}
+/// What the administrator has set up.
+pub(super) const COMMANDS: [&str; 3] = [
+    "policy create lab-research --selector team=lab --group research --role repoReader --yes",
+    "policy create finance --selector team=finance --group finance --role repoWriter --yes",
+    "silence create upgrade warehouse-eu --for 4h --yes",
+];
 
-struct Cluster {
-    id: String,
-    region: &'static str,
-    team: &'static str,
-    tier: &'static str,
-    version: &'static str,
-    behavior: Behavior,
-    interval: Duration,
-}
+/// The demo of release 0.6.0 leaves a cluster without an agent for each of these in each region.
+const EARLIER_WORKLOADS: &str =
+    "payroll billing fraud search ranking ingest warehouse forecast imaging sandbox";
 
-pub(super) struct ExampleFleet {
-    secret: String,
-    apis: Vec<ApiClient<RootChannel>>,
-    /// Stands for the chat of the operators.
-    _inbox: Inbox,
-}
-
-impl ExampleFleet {
-    /// Registers the clusters, unless an earlier run has, and sets their attributes.
-    pub(super) async fn register(replicas: &Replicas, secret: &str) -> Result<Self, Failure> {
-        let clusters = clusters();
-        try_join_all(clusters.iter().map(|cluster| cluster.register(replicas, secret))).await?;
-        add_policy(replicas).await?;
-        Ok(ExampleFleet {
-            _inbox: add_receiver(replicas).await?,
-            secret: secret.to_owned(),
-            apis: replicas.licenses(),
+/// Whether only the demo of an earlier release has this cluster.
+pub(super) fn is_obsolete(id: &str) -> bool {
+    OTHERS.iter().all(|cluster| cluster.id != id)
+        && id.split_once('-').is_some_and(|(name, region)| {
+            REGIONS.contains(&region) && EARLIER_WORKLOADS.split(' ').any(|it| it == name)
         })
-    }
-
-    /// Sends heartbeats until the future is dropped.
-    pub(super) async fn send_heartbeats(&self) {
-        let clusters = clusters();
-        join_all(clusters.iter().map(|cluster| cluster.send_heartbeats(self))).await;
-    }
 }
 
-async fn add_policy(replicas: &Replicas) -> Result<(), Failure> {
-    let policy = AccessPolicy {
-        name: "lab-research".to_owned(),
-        selector: format!("{TEAM}=lab"),
-        principals: vec![format!("group:{RESEARCH}")],
-        roles: vec!["repoReader".to_owned()],
-        ..AccessPolicy::default()
-    };
-    let request = SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false };
-    let apis: Vec<_> = replicas.channels().map(ManagementClient::new).collect();
-    retry_on_replicas("add a policy", None, apis, async |mut api| {
-        api.set_policy(request.clone()).await.map(drop)
+pub(super) async fn delete_clusters(
+    apis: Vec<LicenseClient<RootChannel>>,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    retry_on_replicas("delete clusters", None, apis, async |mut api| {
+        let clusters = api.list_clusters(ListClustersRequest {}).await?.into_inner().clusters;
+        for cluster in clusters.into_iter().filter(|cluster| is_selected(&cluster.id)) {
+            api.delete_cluster(DeleteClusterRequest { id: cluster.id }).await?;
+        }
+        Ok(())
     })
     .await
 }
 
-async fn add_receiver(replicas: &Replicas) -> Result<Inbox, Failure> {
+/// The result stands for the chat of the operators, until it is dropped.
+pub(super) async fn add_receiver(replicas: &Replicas) -> Result<Inbox, Failure> {
     let inbox = Inbox::start()
         .await
         .map_err(|error| Failure::new("cannot listen for notifications").caused_by(&error))?;
@@ -123,87 +105,4 @@ async fn add_receiver(replicas: &Replicas) -> Result<Inbox, Failure> {
     })
     .await?;
     Ok(inbox)
-}
-
-fn clusters() -> Vec<Cluster> {
-    let mut clusters = Vec::new();
-    for [name, team, tier, version] in WORKLOADS {
-        for region in REGIONS {
-            let id = format!("{name}-{region}");
-            let (behavior, seconds) = match id.as_str() {
-                "payroll-eu" | "imaging-ap" => (Behavior::Lost, 3),
-                "ingest-ap" => (Behavior::Flapping, 12),
-                "warehouse-eu" => (Behavior::InMaintenance, 10),
-                "sandbox-ap" => (Behavior::Pending, 3600),
-                _ => (Behavior::Healthy, 10),
-            };
-            let interval = Duration::from_secs(seconds);
-            clusters.push(Cluster { id, region, team, tier, version, behavior, interval });
-        }
-    }
-    clusters
-}
-
-impl Cluster {
-    async fn register(&self, replicas: &Replicas, secret: &str) -> Result<(), Failure> {
-        let what = format!("register {}", self.id);
-        let request = AddClusterRequest {
-            id: self.id.clone(),
-            address: format!("grpc://{}.example:30650", self.id),
-            secret: secret.to_owned(),
-            ..AddClusterRequest::default()
-        };
-        retry_on_replicas(&what, Some(ID_NOT_UNIQUE), replicas.licenses(), async |mut api| {
-            api.add_cluster(request.clone()).await.map(drop)
-        })
-        .await?;
-
-        let request = self.attributes_request();
-        retry_on_replicas(&what, None, replicas.fleets(), async |mut api| {
-            api.set_attributes(request.clone()).await.map(drop)
-        })
-        .await
-    }
-
-    fn attributes_request(&self) -> SetAttributesRequest {
-        let mut request = SetAttributesRequest {
-            filter: Some(ClusterFilter { ids: vec![self.id.clone()], ..ClusterFilter::default() }),
-            region: Some(self.region.to_owned()),
-            tier: Some(self.tier.to_owned()),
-            set_labels: [(TEAM.to_owned(), self.team.to_owned())].into(),
-            interval: self.interval.try_into().ok(),
-            ..SetAttributesRequest::default()
-        };
-        if self.behavior == Behavior::InMaintenance {
-            let seconds = clock::to_message(SystemClock.now()).seconds + MAINTENANCE_SECONDS;
-            request.maintenance_until = Some(Timestamp { seconds, nanos: 0 });
-            "Upgrade to 2.11".clone_into(&mut request.maintenance_reason);
-        }
-        request
-    }
-
-    async fn send_heartbeats(&self, fleet: &ExampleFleet) {
-        let pause = match self.behavior {
-            Behavior::Healthy | Behavior::InMaintenance => Some(self.interval),
-            Behavior::Flapping => Some(self.interval.mul_f64(3.1)),
-            Behavior::Lost => None,
-            Behavior::Pending => return,
-        };
-        let request = HeartbeatRequest {
-            id: self.id.clone(),
-            secret: fleet.secret.clone(),
-            version: self.version.to_owned(),
-            auth_enabled: true,
-            client_id: self.id.clone(),
-        };
-        loop {
-            let sent = retry_on_replicas("send", None, fleet.apis.clone(), async |mut api| {
-                api.heartbeat(request.clone()).await.map(drop)
-            });
-            // The user may have deleted the cluster.
-            drop(sent.await);
-            let Some(pause) = pause else { return };
-            sleep(pause).await;
-        }
-    }
 }

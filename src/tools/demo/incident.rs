@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// For how long a delivery may keep failing. The replicas retry it several times meanwhile.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The text of the IDs of simulated clusters.
-const IDS: &str = "demo-";
+pub(super) const IDS: &str = "demo-";
 const NOTE: &str = "restarting pachd";
 /// The events of a loss. The load of the failover test can cause others.
 const SHOWN_EVENTS: [&str; 3] = ["ClusterLate", "ClusterMissing", "ClusterLost"];

@@ -21,22 +21,23 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::company::{CONNECTOR, Company, Employee, Employment, RESEARCH};
-use super::example_fleet::TEAM;
+use super::example_fleet::{COMMANDS, ExampleCluster, FAILING, LAB, TEAM};
 use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::stand_in::StandIn;
 use super::story::{Chapter, Verbosity};
 use super::{RETRY_PAUSE, storage_failure, write_config, write_secret};
 
-const REGIONS: [&str; 2] = ["eu", "us"];
 const LEAVER: Employee = Employee::Ada;
-/// Enough for two enrollments on an overloaded machine.
+/// Enough for all enrollments on an overloaded machine.
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The provider, the clusters and their agents run until this value is dropped.
 pub(super) struct ManagementDemo {
     company: Company,
+    /// The clusters of the story.
     clusters: Vec<ManagedCluster>,
+    other_clusters: Vec<ManagedCluster>,
     /// The working directory of the commands. New in each run, as the stand-ins are.
     folder: TempDir,
     /// The configuration of the administrator's commands.
@@ -62,6 +63,10 @@ fn io_failure(error: &io::Error) -> Failure {
     failure().caused_by(error)
 }
 
+async fn in_time(steps: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    timeout(TIMEOUT, steps).await.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))
+}
+
 impl ManagementDemo {
     pub(super) async fn new(replicas: &Replicas, data: &Path) -> Result<ManagementDemo, Failure> {
         let cannot = |error: io::Error| storage_failure(data, &error);
@@ -71,6 +76,7 @@ impl ManagementDemo {
         Ok(ManagementDemo {
             company: Company::start(&replicas.issuer()).await?,
             clusters: Vec::new(),
+            other_clusters: Vec::new(),
             config: write_config(folder.path(), replicas).map_err(cannot)?,
             folder,
             addresses: replicas.addresses().collect::<Vec<_>>().join(","),
@@ -80,18 +86,47 @@ impl ManagementDemo {
         })
     }
 
+    /// Sets up the login, and enrolls clusters that are no part of the story. Prints nothing.
+    pub(super) async fn prepare(&mut self, examples: &[ExampleCluster]) -> Result<(), Failure> {
+        in_time(Box::pin(async {
+            self.set_up_login().await?;
+            if examples.is_empty() { Ok(()) } else { self.populate(examples).await }
+        }))
+        .await
+    }
+
+    async fn populate(&mut self, examples: &[ExampleCluster]) -> Result<(), Failure> {
+        for example in examples {
+            let cluster = self.enroll(*example, None).await?;
+            if cluster.id == FAILING {
+                cluster.pachd.fail_storage_after_first_write();
+            }
+            self.other_clusters.push(cluster);
+        }
+
+        for (cluster, example) in self.other_clusters.iter().zip(examples) {
+            self.wait_for_agent(&cluster.id).await?;
+            for employee in Employee::ALL.into_iter().filter(|it| it.group() == example.team) {
+                cluster.pachd.sign_in(&mut employee.browser()?).await?;
+            }
+        }
+        for line in COMMANDS {
+            self.succeed(line).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn run(&mut self, verbosity: Verbosity) -> Result<(), Failure> {
-        let shown = timeout(TIMEOUT, Box::pin(self.show(verbosity))).await;
-        shown.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))
+        in_time(Box::pin(self.show(verbosity))).await
     }
 
     async fn show(&mut self, verbosity: Verbosity) -> Result<(), Failure> {
-        self.set_up_login().await?;
         let heading = "A user leaves (with stand-ins for pachd and the identity provider)";
         let chapter = Chapter::begin(verbosity, heading);
 
-        for region in REGIONS {
-            self.enroll(region, &chapter).await?;
+        for example in LAB {
+            let cluster = self.enroll(example, Some(&chapter)).await?;
+            self.clusters.push(cluster);
         }
         for cluster in &self.clusters {
             self.wait_for_agent(&cluster.id).await?;
@@ -106,7 +141,7 @@ impl ManagementDemo {
         for cluster in &self.clusters {
             cluster.pachd.work_as(&LEAVER.email());
         }
-        self.succeed(&format!("access list --refresh --cluster {}", ids.join(","))).await?;
+        self.succeed("access list --refresh --managed").await?;
 
         self.company.provision(LEAVER, Employment::Ended).await?;
         chapter.step("the identity provider deactivates her, and tells Muster through SCIM");
@@ -142,30 +177,39 @@ impl ManagementDemo {
         .await?;
         self.company.provision_all().await?;
 
-        // The user of the demo may have locked her by hand.
+        // The user of the demo may have locked them by hand.
         retry_on_replicas("end an earlier lock", None, self.channels.clone(), async |channel| {
-            let request = UnlockUserRequest { user: LEAVER.email() };
-            ManagementClient::new(channel).unlock_user(request).await.map(drop)
+            let mut api = ManagementClient::new(channel);
+            for employee in Employee::ALL {
+                api.unlock_user(UnlockUserRequest { user: employee.email() }).await?;
+            }
+            Ok(())
         })
         .await
     }
 
-    async fn enroll(&mut self, region: &str, chapter: &Chapter) -> Result<(), Failure> {
-        let id = format!("lab-{region}");
+    async fn enroll(
+        &self,
+        example: ExampleCluster,
+        chapter: Option<&Chapter>,
+    ) -> Result<ManagedCluster, Failure> {
+        let ExampleCluster { id, team, tier } = example;
+        let region = example.region();
         let pachd = StandIn::start(format!("stand-in-{id}")).await.map_err(|it| io_failure(&it))?;
         // The stand-in of an earlier run is gone, and its agent would be waited for.
         drop(self.succeed(&format!("cluster delete {id} --yes")).await);
 
         let create = format!(
-            "cluster enrollment-token create --cluster {id} --reusable --region {region} --label {TEAM}=lab"
+            "cluster enrollment-token create --cluster {id} --reusable --region {region} --tier {tier} --label {TEAM}={team}"
         );
         let token = self.succeed(&create).await?;
-        chapter.detail(&format!("an administrator runs: muster {create}"), []);
 
+        // The short interval opens the incident before the story ends.
+        let interval = if id == FAILING { "2s" } else { "10s" };
         let agent = format!(
             "agent --id {id} --enterprise-server {} --cluster {address} --url grpc://{address} \
              --enrollment-token-file {id}.token --root-token-file {id}.root-token \
-             --record {id}.json --listen 127.0.0.1:0",
+             --record {id}.json --listen 127.0.0.1:0 --interval {interval}",
             self.addresses,
             address = pachd.address,
         );
@@ -177,9 +221,11 @@ impl ManagementDemo {
             self.muster(&agent)?.stdout(log.try_clone()?).stderr(log).spawn()
         };
         let child = start().map_err(|error| io_failure(&error))?;
-        chapter.detail(&format!("the cluster's owner runs: muster {agent}"), []);
-        self.clusters.push(ManagedCluster { id, pachd, _agent: child });
-        Ok(())
+        if let Some(chapter) = chapter {
+            chapter.detail(&format!("an administrator runs: muster {create}"), []);
+            chapter.detail(&format!("the cluster's owner runs: muster {agent}"), []);
+        }
+        Ok(ManagedCluster { id: id.to_owned(), pachd, _agent: child })
     }
 
     /// Waits until the agent has applied all locks. A lock of an earlier run would otherwise revoke

@@ -38,7 +38,6 @@ mod simulated_clusters;
 mod stand_in;
 mod story;
 
-use example_fleet::ExampleFleet;
 use incident::Clients;
 use management::ManagementDemo;
 use receivers::NotifyFlags;
@@ -48,6 +47,7 @@ use story::Verbosity;
 
 /// More than the 30 days before the expiry at which an incident opens.
 const LICENSE_DAYS: i64 = 60;
+const MEMBERS_DEFAULT: u16 = 8;
 const LICENSE_BITS: usize = 2048;
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -62,9 +62,10 @@ pub(crate) struct Demo {
     /// Directory for the data, which the next run reuses. Default: a temporary directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Number of simulated clusters, in addition to the example fleet, which `--once` does not have.
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
-    members: u16,
+    /// Number of simulated clusters without an agent, in addition to the managed example fleet. By
+    /// default there are 8, which are deleted after the failover and the incident.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    members: Option<u16>,
     /// Print all details, and exit at the end. The exit code is 0 only if every step has worked, and no
     /// acknowledged write was lost.
     #[arg(long)]
@@ -148,20 +149,33 @@ impl Demo {
         }
 
         fleet.start_heartbeats(INTERVAL);
-        let examples = ExampleFleet::register(replicas, fleet.secret()).await?;
+        let licenses = replicas.licenses();
+        example_fleet::delete_clusters(licenses.clone(), example_fleet::is_obsolete).await?;
+        let _inbox = example_fleet::add_receiver(replicas).await?;
         let instructions = self.instructions(folder, replicas, verbosity).await?;
         let clients = Clients::of(replicas);
         let mut management = ManagementDemo::new(replicas, folder).await?;
 
         // The rest of the demo is still worth a look after a step has failed.
         let report = |failure: Failure| output::write_stderr_line(&failure.summary());
-        let steps = async {
-            incident::run(&clients, fleet, &self.notify, verbosity).await.unwrap_or_else(report);
+        let show = async {
+            // The incident mostly waits, so the example fleet enrolls meanwhile.
+            let (incident, enrolled) = tokio::join!(
+                incident::run(&clients, fleet, &self.notify, verbosity),
+                management.prepare(&example_fleet::OTHERS),
+            );
+            incident.unwrap_or_else(report);
+            enrolled.unwrap_or_else(report);
+
+            // Clusters without an agent would make every lock and every access review incomplete.
+            if self.members.is_none() {
+                fleet.stop().await;
+                let deleted =
+                    example_fleet::delete_clusters(licenses, |id| id.starts_with(incident::IDS));
+                deleted.await.unwrap_or_else(report);
+            }
             management.run(verbosity).await.unwrap_or_else(report);
             output::data(&instructions).unwrap_or_else(report);
-        };
-        let show = async {
-            tokio::join!(steps, examples.send_heartbeats());
             std::future::pending().await
         };
         tokio::select! {
@@ -181,7 +195,7 @@ impl Demo {
         setup::set_up(&replicas, &secrets, until).await?;
         let run = entropy::uuid();
         let mut fleet = SimulatedClusters::new(run, secrets.fleet_secret, replicas.licenses());
-        fleet.register(self.members.into()).await?;
+        fleet.register(self.members.unwrap_or(MEMBERS_DEFAULT).into()).await?;
         Ok((replicas, fleet, until.date().format(&Iso8601::DATE).unwrap_or_default()))
     }
 
@@ -205,17 +219,17 @@ impl Demo {
              {link}\n\
              \nThree things to try in another terminal:\n  \
              export PACH_CONFIG={config}\n  \
-             muster status                     # which example clusters are in trouble?\n  \
-             muster cluster describe payroll-eu  # what has happened to this one?\n  \
-             muster user describe ada          # why is she locked out?\n"
+             muster status                       # which cluster is in trouble?\n  \
+             muster cluster describe payroll-eu  # what has happened to it?\n  \
+             muster user describe ada            # why is she locked out?\n"
         ))
     }
 
     fn details(&self, folder: &Path, replicas: &Replicas) -> String {
         let mut lines = vec![format!(
-            "\nThe clusters demo-N send a heartbeat every {} s. An example fleet has {} more in three regions.",
-            INTERVAL.as_secs(),
-            example_fleet::CLUSTERS
+            "\nThe example fleet has {} managed clusters in three regions. The object store of {} fails.",
+            example_fleet::LAB.len() + example_fleet::OTHERS.len(),
+            example_fleet::FAILING,
         )];
         let addresses = replicas.addresses().zip(replicas.ops_addresses());
         for (name, (api, ops)) in replicas.names().zip(addresses) {
@@ -278,7 +292,9 @@ async fn run_once(
 
     fleet.start_heartbeats(INTERVAL);
     incident::run(&Clients::of(replicas), fleet, notify, verbosity).await?;
-    ManagementDemo::new(replicas, folder).await?.run(verbosity).await
+    let mut management = ManagementDemo::new(replicas, folder).await?;
+    management.prepare(&[]).await?;
+    management.run(verbosity).await
 }
 
 /// The keys and tokens in the data directory, which the next run reuses.

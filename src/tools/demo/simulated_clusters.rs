@@ -122,10 +122,6 @@ impl SimulatedClusters {
         }
     }
 
-    pub(super) fn secret(&self) -> &str {
-        &self.secret
-    }
-
     pub(super) fn first_id(&self) -> Option<String> {
         self.clusters.first().map(|cluster| lock(cluster).id.clone())
     }

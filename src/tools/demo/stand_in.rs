@@ -68,6 +68,10 @@ struct State {
     /// By the name of a project or repo; the empty name is the cluster.
     bindings: BTreeMap<String, RoleBinding>,
     login: OidcConfig,
+    /// The groups of each user, as of the last login.
+    groups: BTreeMap<String, Vec<String>>,
+    /// How many more files the object store accepts; none if it never fails.
+    writes_left: Option<u32>,
 }
 
 impl StandIn {
@@ -122,7 +126,18 @@ impl StandIn {
             browser.call(reqwest::Method::GET, &format!("{issuer}/userinfo"), token, None).await?;
         let email = user.get("email").and_then(Value::as_str);
         let email = email.ok_or_else(|| Failure::new("the provider names no e-mail address"))?;
-        Ok(Some(self.state.lock().issue(&format!("user:{email}"))))
+        let groups = user.get("groups").and_then(Value::as_array).into_iter().flatten();
+        let groups = groups.filter_map(Value::as_str).map(|name| format!("group:{name}"));
+
+        let principal = format!("user:{email}");
+        let mut state = self.state.lock();
+        state.groups.insert(principal.clone(), groups.collect());
+        Ok(Some(state.issue(&principal)))
+    }
+
+    /// The cluster is healthy at first, so that its history shows the start of the outage.
+    pub(super) fn fail_storage_after_first_write(&self) {
+        self.state.lock().writes_left = Some(1);
     }
 
     /// What people do at a cluster without telling Muster: a user owns the repo, and has made a robot
@@ -169,6 +184,14 @@ impl State {
             return Err(Status::permission_denied(format!("this needs the role {ADMIN}")));
         }
         Ok(self)
+    }
+
+    fn write_file(&mut self) -> Result<(), Status> {
+        if let Some(left) = &mut self.writes_left {
+            let error = || Status::unknown("cannot write blob: the access key is revoked");
+            *left = left.checked_sub(1).ok_or_else(error)?;
+        }
+        Ok(())
     }
 
     fn binding(&mut self, resource: Option<auth::Resource>) -> &mut RoleBinding {
@@ -223,12 +246,26 @@ fn route(call: Call) -> Reply {
             let token = state.as_admin(token)?.issue(&format!("robot:{}", request.robot));
             Ok(auth::GetRobotTokenResponse { token })
         }),
-        // Its groups have no members.
         "GetUsers" => call.to(|state, token, request: auth::GetUsersRequest| {
-            let owners = state.as_admin(token)?.tokens.values();
-            let users = owners.filter(|it| it.starts_with("user:") && request.group.is_empty());
-            Ok(auth::GetUsersResponse { usernames: users.cloned().collect() })
+            let users = state.as_admin(token)?.groups.iter();
+            let members = users
+                .filter(|(_, groups)| request.group.is_empty() || groups.contains(&request.group));
+            Ok(auth::GetUsersResponse {
+                usernames: members.map(|(user, _)| user.clone()).collect(),
+            })
         }),
+        "GetGroupsForPrincipal" => {
+            call.to(|state, token, request: auth::GetGroupsForPrincipalRequest| {
+                let groups = state.as_admin(token)?.groups.get(&request.principal).cloned();
+                Ok(auth::GetGroupsResponse { groups: groups.unwrap_or_default() })
+            })
+        }
+        "SetGroupsForUser" => call.to(|state, token, request: auth::SetGroupsForUserRequest| {
+            state.as_admin(token)?.groups.insert(request.username, request.groups);
+            Ok(())
+        }),
+        "GetOIDCLogin" => call.to(|_, _, ()| Ok(())),
+        "CreateFileSet" => call.to(|state, _, ()| state.write_file()),
         "ExtractAuthTokens" => call.to(|state, token, ()| {
             let owners = state.as_admin(token)?.tokens.values();
             let robots = owners.filter(|owner| owner.starts_with("robot:")).cloned();
@@ -240,9 +277,7 @@ fn route(call: Call) -> Reply {
             let project = Some(Project { name: PROJECT.to_owned() });
             Ok(RepoInfo { repo: Some(Repo { name: REPO.to_owned(), project }) })
         }),
-        "ActivateAuth" | "GetGroupsForPrincipal" | "SetGroupsForUser" => {
-            call.to(|state, token, ()| state.as_admin(token).map(drop))
-        }
+        "ActivateAuth" => call.to(|state, token, ()| state.as_admin(token).map(drop)),
         "RevokeAuthTokensForUser" => {
             call.to(|state, token, request: auth::RevokeAuthTokensForUserRequest| {
                 state.as_admin(token)?.tokens.retain(|_, owner| *owner != request.username);

@@ -144,12 +144,21 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
 
     let link = lines().find(|line| line.starts_with("http://127.0.0.1:")).unwrap();
     assert!(link.contains("/console/sign-in/link?code="), "{link}");
-    assert!(run("muster fleet list --state pending").contains("sandbox-ap"));
+    assert_eq!(run("muster cluster list --managed -o name").lines().count(), 12);
     wait::until("a lost cluster of the example fleet", || {
         run("muster fleet list --state lost -l region=eu,team=finance")
             .contains("payroll-eu")
             .then_some(())
     });
+
+    assert!(run("muster cluster describe payroll-eu").contains("object store"));
+    run(
+        "muster policy create guest -l tier=staging --user bo@example.com --role repoReader --for 1h -y",
+    );
+    wait::until("the role in the review", || {
+        run("muster access list --refresh").contains("bo@example.com").then_some(())
+    });
+    assert!(run("muster user lock joan@example.com").contains("12 confirmed"));
 
     let failure = "the receiver of --notify did not accept a notification: HTTP status 403";
     assert!(shown.contains(failure), "{shown}");
