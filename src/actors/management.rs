@@ -135,7 +135,7 @@ impl Handler<RemoveEnded> for ManagementActor {
             }
             let call = own_call(Internal::AuthServer);
             if let Err(error) = server.proposer().execute(call, EndPolicies {}).await {
-                tracing::warn!(?ended, %error, "cannot remove the policies that have ended, will retry");
+                tracing::warn!(?ended, %error, "cannot remove expired policies, will retry");
             }
         })
     }

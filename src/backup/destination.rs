@@ -8,8 +8,8 @@ use object_store::path::Path as ObjectPath;
 
 use super::cloud::Cloud;
 
-const FORMS: &str = "must be a folder or s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
-                     az://CONTAINER/PREFIX; environment variables name the server";
+const FORMS: &str = "must be a directory or s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX; \
+     environment variables name the server";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
@@ -49,7 +49,7 @@ fn folder(text: &str) -> Result<PathBuf, &'static str> {
     }
     let path = PathBuf::from(text);
     let Ok(below) = path.strip_prefix("~") else { return Ok(path) };
-    let home = env::home_dir().ok_or("starts with ~, but there is no home folder")?;
+    let home = env::home_dir().ok_or("starts with ~, but there is no home directory")?;
     Ok(home.join(below))
 }
 

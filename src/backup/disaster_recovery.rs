@@ -52,7 +52,7 @@ pub enum RecoveryError {
     NotMostRecent(PathBuf),
     #[error("{} belongs to another group than {}", .0.display(), .1.display())]
     OtherGroup(PathBuf, PathBuf),
-    #[error("none of the folders belongs to {0}")]
+    #[error("none of the data directories belongs to {0}")]
     UnknownReplica(String),
 }
 

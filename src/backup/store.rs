@@ -98,7 +98,7 @@ impl BackupStore {
     pub fn open(destination: &Destination) -> Result<BackupStore, BackupError> {
         let objects: Arc<dyn ObjectStore> = match destination {
             Destination::Folder(folder) => {
-                folder.read_dir().map_err(BackupError::io("read the folder"))?;
+                folder.read_dir().map_err(BackupError::io("read the directory"))?;
                 Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
             }
             Destination::Bucket { cloud, bucket, prefix } => {
@@ -115,7 +115,7 @@ impl BackupStore {
     pub fn create(destination: &Destination) -> Result<BackupStore, BackupError> {
         if let Destination::Folder(folder) = destination {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-            created.map_err(BackupError::io("create the folder"))?;
+            created.map_err(BackupError::io("create the directory"))?;
         }
         BackupStore::open(destination)
     }
@@ -143,7 +143,7 @@ impl BackupStore {
     pub async fn list(&self) -> Result<Vec<StoredBackup>, BackupError> {
         let mut backups = if let Destination::Folder(folder) = &self.destination {
             let folder = folder.clone();
-            blocking(move || list_folder(&folder).map_err(BackupError::io("read the folder")))
+            blocking(move || list_folder(&folder).map_err(BackupError::io("read the directory")))
                 .await?
         } else {
             let objects = self.objects.list_with_delimiter(None).await?.objects;

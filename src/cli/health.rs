@@ -70,7 +70,7 @@ impl CheckHealth {
             ProbeResult::Passed(body) => output::data(&escape(&body)),
             ProbeResult::Failed(body) => Err(failed().cause(body)),
             ProbeResult::NoReplica => Err(failed()
-                .cause("the response is not that of a replica")
+                .cause("the response is not from a Muster replica")
                 .hint("set --ops-listen to the value that muster serve has")),
         }
     }

@@ -85,7 +85,7 @@ impl JobOptions {
             return Ok(token.trim().to_owned());
         }
         let Some((url, bearer)) = &environment.github_token_request else {
-            return Err(Failure::new("this job has no token of its platform")
+            return Err(Failure::new("no token from this job's CI platform was found")
                 .hint("in GitHub Actions, give it the permission id-token: write")
                 .hint("elsewhere, set MUSTER_JOB_TOKEN or add --job-token-file FILE"));
         };

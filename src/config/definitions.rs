@@ -303,20 +303,21 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "setup-file",
         "FILE",
         "",
-        "TOML file with Pachyderm's variables, such as `LICENSE_KEY`, as `muster init` writes it. They \
-         apply only to a group without clusters and a login, and commands can change them later.",
+        "TOML file with Pachyderm's variables, such as `LICENSE_KEY`, as `muster init` writes it. \
+         They apply only while the group has no clusters and no login configuration, and commands \
+         can change them later.",
     ),
     single(
         "new-issuer",
         "URL",
         "",
-        "Issuer that `IDP_CONFIG` may set although clusters use another one. Agents then move the logins \
-         of their clusters.",
+        "New issuer URL that `IDP_CONFIG` is allowed to set while clusters still use the previous \
+         one. Agents then switch their clusters to the new issuer.",
     ),
     switch(
         "notify-root-token",
-        "Notification about the root token. Its use or replacement opens one warning, which ends after \
-         15 minutes without further use.",
+        "Whether to alert when the root token is used or replaced. This opens one warning \
+         incident, which is resolved after 15 minutes without further use.",
     ),
     switch(
         "allow-mock-connectors",
@@ -333,8 +334,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "sso-lifetime",
         "DURATION",
         "8h",
-        "How long a sign-in at the built-in identity provider serves further applications in the \
-         same browser. At most 30d; 0s turns single sign-on off.",
+        "Lifetime of a single sign-on session, during which a browser can open other applications \
+         without signing in again. At most 30d; 0s turns single sign-on off.",
     ),
     single("brand-name", "TEXT", "", "Name of the company on the sign-in pages."),
     single(
@@ -371,7 +372,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
     list(
         "own-address",
         "ADDRESS",
-        "Further address at which clients reach this server, and which it recognizes as its own.",
+        "Additional address at which clients reach this server, and which it recognizes as its \
+         own.",
     ),
     list(
         "license-public-key",
@@ -405,8 +407,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "snapshot-entries",
         "COUNT",
         "10000",
-        "Number of log entries after which the replica writes a snapshot. A large state waits \
-         until the log has grown by half of the last snapshot's size.",
+        "Number of log entries after which the replica writes a snapshot. If the state is large, \
+         the snapshot is delayed until the log has grown by half of the last snapshot's size.",
     ),
     single(
         "snapshot-bytes",

@@ -31,7 +31,7 @@ pub enum DeviceError {
     Client(String),
     #[error("the sign-in was cancelled or denied")]
     Denied,
-    #[error("nobody has signed in before the code expired")]
+    #[error("the device code expired before the sign-in was completed")]
     Expired,
     #[error("the identity provider rejected the request: {0}")]
     Rejected(String),

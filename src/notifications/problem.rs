@@ -24,8 +24,8 @@ pub struct Problem {
 const CHECK_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster.";
 const CHECK_SILENT_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster. \
     Runbook: \"A cluster without an agent is silent\".";
-const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Check the component in \
-    the problem that the agent reports. Runbook: \"A cluster is down\".";
+const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Check the component that the agent \
+     reports as failing. Runbook: \"A cluster is down\".";
 const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
     pachd may still be serving users. Runbooks: \"An agent is silent\" and \"A node is dead\".";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
@@ -34,7 +34,7 @@ const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identi
 const RENEW_ALL: &str = "Renew the certificates with muster tls renew, or with create-secrets \
     --renew for the Helm chart, and install the new files. muster status lists them.";
 const RENEW_PUBLIC_CERTIFICATE: &str =
-    "Install a new certificate where TLS ends, such as at the proxy or the load balancer.";
+    "Install a new certificate where TLS is terminated, such as at the proxy or the load balancer.";
 const RENEW_LICENSE: &str = "Activate a new license with muster license activate.";
 const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
@@ -45,19 +45,22 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
-    (Kind::ClusterUnobserved, "MusterClusterUnobserved", "unobserved", "Check the cluster by other means, and repair the replicas that it uses."),
+    (Kind::ClusterUnobserved, "MusterClusterUnobserved", "unobserved", "Check the cluster directly, and repair the Muster replicas that it connects to."),
     (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Check the network of the cluster, and whether its expected interval is correct."),
-    (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If it is not restarted, set the interval with muster fleet set."),
+    (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If pachd is not restarting repeatedly, set the expected heartbeat \
+         interval with muster fleet set --interval."),
     (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
-    (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Repair the condition that muster fleet describe shows as failed."),
+    (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Run muster fleet describe, and fix the condition that it shows as failed."),
     (Kind::ClusterProbeWarning, "MusterClusterProbeWarning", "probe warning", "Open the URL of the cluster as a user would, and renew its certificate or repair its proxy."),
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
     (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails. If its node has failed, follow the runbook \"A node is dead\"."),
     (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond. If their nodes have failed, follow the runbook \"A node is dead\"."),
-    (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Apply the remedy that the problem names, then check muster replica list."),
-    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider. If it follows an LDAP directory, leavers keep their access meanwhile."),
+    (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Follow the advice in the problem description, then check muster replica list."),
+    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity \
+         provider. If it has followDirectory set, users removed from LDAP keep their access until \
+         it is repaired."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
     (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
@@ -65,8 +68,10 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Renew it with muster tls renew, or with create-secrets --renew for the Helm chart, and install the new files. The replica reloads it."),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
-    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, repeat the lost locks and changes, then run muster restore confirm."),
-    (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Read the error in muster notification list, correct it, and run muster notification retry."),
+    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, reapply the user locks and other changes that the restore \
+         lost, then run muster restore confirm."),
+    (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Run muster notification list to see the error, fix its cause, then run muster \
+         notification retry."),
 ];
 
 impl Problem {
@@ -172,7 +177,7 @@ mod tests {
     fn the_advice_fits_the_cause() {
         for (kind, subject, reason, advice) in [
             (Kind::ClusterLost, "a", "", "that it reaches Muster"),
-            (Kind::ClusterLost, "a", "connection refused", "the problem that the agent reports"),
+            (Kind::ClusterLost, "a", "connection refused", "the agent reports as failing"),
             (Kind::ClusterMissing, "a", LOCKED_OUT, "Register the cluster again"),
             (Kind::CertificateExpiring, "a", "", "The replica reloads it"),
             (Kind::CertificateExpiring, "", "", "muster idp update-connector"),

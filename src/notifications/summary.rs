@@ -80,7 +80,7 @@ impl Summary {
             Kind::LicenseExpiring => ("The license expires soon".to_owned(), part(License)),
             Kind::LicenseExpired => ("The license has expired".to_owned(), part(License)),
             Kind::ServerUnregistered => ("Muster refuses all users except administrators".to_owned(), part(License)),
-            Kind::QuotaNear => ("The license allows few further clusters".to_owned(), part(License)),
+            Kind::QuotaNear => ("The license's cluster limit is almost reached".to_owned(), part(License)),
             Kind::CertificateExpiring => match CertificateOwner::of(event) {
                 CertificateOwner::Replica => (format!("A certificate of replica {subject} must be renewed"), part(Replica)),
                 CertificateOwner::Installation => ("The certificates of the installation must be renewed".to_owned(), part(Replica)),
@@ -89,7 +89,7 @@ impl Summary {
             },
             Kind::BackupFailed => ("Backups cannot be written".to_owned(), part(Backups)),
             Kind::AuditSinkFailed => (format!("Replica {subject} cannot write its audit file"), part(Replica)),
-            Kind::RestoreQuarantined => ("A restore waits for its confirmation".to_owned(), part(Backups)),
+            Kind::RestoreQuarantined => ("A restore is waiting for confirmation".to_owned(), part(Backups)),
             Kind::ReceiverFailing => (format!("The receiver {subject} misses notifications"), named(Receiver)),
             // A newer release has recorded it.
             _ => ("Muster has a problem".to_owned(), part(Replica)),

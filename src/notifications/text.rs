@@ -143,7 +143,7 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
     let number = if incident.id == 0 { String::new() } else { format!(" {}", incident.id) };
     lines.push(format!("Incident{number} ({severity}) since {since}{last_heartbeat}"));
     if incident.merged > 0 {
-        lines.push(format!("Earlier incidents like it that were not sent: {}", incident.merged));
+        lines.push(format!("Similar earlier incidents that were not sent: {}", incident.merged));
     }
 
     // A notice of the acknowledgement itself already reports it in the first line.
@@ -448,7 +448,7 @@ mod tests {
             let notice = Notice::Update(Arc::clone(&incident), at);
             let text = lines(&notice, None).join("\n");
             assert_eq!(text.matches(&format!("by user:bob: {note}")).count(), 1, "{text}");
-            assert!(text.contains("Earlier incidents like it that were not sent: 3"), "{text}");
+            assert!(text.contains("Similar earlier incidents that were not sent: 3"), "{text}");
             assert_eq!(overview(&[notice]), title);
         }
     }

@@ -99,7 +99,8 @@ fn not_done_status(reason: NotDone) -> Status {
         ),
         NotDone::DiskFull => Status::resource_exhausted(
             "the disk is almost full, nothing was done: free disk space on the replicas that \
-             `muster replica list` reports; heartbeats and deletions are accepted longest",
+             `muster replica list` reports; heartbeats and deletions are the last requests to be \
+             rejected",
         ),
         NotDone::TooLarge => {
             Status::resource_exhausted("the request is too large, nothing was done")
@@ -152,7 +153,7 @@ fn rejection_status(rejection: &Rejection) -> Status {
         RejectionKind::ReceiverNameTaken => (
             Code::AlreadyExists,
             format!(
-                "there is a notification receiver {} already: replace it, or use another name",
+                "a notification receiver named {} already exists: replace it, or use another name",
                 go_quoted(name_without_spaces(subject))
             ),
         ),
@@ -191,7 +192,8 @@ fn rejection_status(rejection: &Rejection) -> Status {
         ),
         RejectionKind::RemovalsChanged => (
             Code::FailedPrecondition,
-            "the held removals have changed since you saw them: look at them again".to_owned(),
+            "the held removals have changed since you saw them: review them again with `muster \
+             directory describe`".to_owned(),
         ),
         RejectionKind::ScimResourceChanged => {
             (Code::Aborted, "another request has changed this user or group".to_owned())

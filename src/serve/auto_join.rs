@@ -108,7 +108,8 @@ async fn wait(
                     let is_serving = joiner.is_serving().await?;
                     if !is_serving && !has_explained {
                         has_explained = true;
-                        tracing::info!(address = %configured, "no group answers at --auto-join: to join one, it must lead to a member");
+                        tracing::info!(address = %configured, "no group answers at --auto-join: set it to the address of a running \
+                             member");
                     }
                     is_serving.then(|| configured.clone())
                 }
@@ -300,9 +301,10 @@ async fn connect(
 
 fn describe(error: &Status) -> String {
     if error.code() == Code::PermissionDenied {
-        "the member has another --auto-join-token-file, or none".to_owned()
+        "the contacted member has a different --auto-join-token-file, or none".to_owned()
     } else if matches!(error.code(), Code::Cancelled | Code::DeadlineExceeded) {
-        "no response: --auto-join must lead to a running member of a group with a leader".to_owned()
+        "no response: --auto-join must point to a running member of a group with a leader"
+            .to_owned()
     } else {
         format!("{:?}: {}", error.code(), error.message())
     }

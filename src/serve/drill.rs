@@ -30,6 +30,6 @@ pub(super) fn check_and_mark(config: &Config, folder: &DataFolder) -> Result<(),
 pub(super) fn notice() -> Problem {
     Problem::new(
         ProblemKind::Drill,
-        "this is a drill: it notifies nobody, writes no backup and accepts no cluster",
+        "running in drill mode: notifications, backups and cluster connections are disabled",
     )
 }

@@ -32,7 +32,7 @@ pub(crate) enum ServeError {
     },
     #[error("cannot write the audit log to {} (audit-file)", path.display())]
     Audit { path: PathBuf, source: SinkError },
-    #[error("cannot create the data folder {}", path.display())]
+    #[error("cannot create the data directory {}", path.display())]
     Data { path: PathBuf, source: std::io::Error },
     #[error("invalid license key {} (license-public-key)", path.display())]
     Key { path: PathBuf, source: KeyError },
@@ -62,9 +62,11 @@ pub(crate) enum ServeError {
     /// Writing the data of a new group failed.
     #[error(transparent)]
     NewGroup(#[from] OfflineError),
-    #[error("this data is that of a drill: set --drill, or delete {} to let the copy notify and write backups", .0.display())]
+    #[error("this data directory belongs to a recovery drill: set --drill, or delete {} to enable \
+         notifications and backups on this copy", .0.display())]
     DataOfDrill(PathBuf),
-    #[error("a replica has used {} before, so it is no copy for a drill: restore into an empty folder", .0.display())]
+    #[error("a replica has used {} before, so it cannot be used for a drill: restore a backup into an \
+         empty directory", .0.display())]
     DrillOnRealData(PathBuf),
     #[error("join request rejected: {0}")]
     JoinRejected(String),
@@ -100,7 +102,7 @@ impl ServeError {
         let is_own_data = !matches!(self, ServeError::Restore(_));
         (has_lost_disk || (is_own_data && self.exit_code() == 71)).then_some(
             "muster replica token at another replica, then start this one with an empty --data \
-             folder, --join ADDRESS and --join-token-file FILE",
+             directory, --join ADDRESS and --join-token-file FILE",
         )
     }
 

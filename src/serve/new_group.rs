@@ -153,8 +153,8 @@ impl<'a> FirstStart<'a> {
         };
         tracing::warn!(
             reason,
-            "creating an empty group, and cannot check for backups: to restore one, start again with \
-             an empty data folder and --restore"
+            "creating an empty group, and cannot check for backups: to restore one, start again \
+             with an empty data directory and --restore"
         );
         false
     }
@@ -255,7 +255,7 @@ impl<'a> FirstStart<'a> {
         if matches!(self.config.restore, Some(RestoreChoice::Latest | RestoreChoice::Named(_))) {
             tracing::warn!(
                 "ignoring --restore, an earlier start has begun to create a group: to restore, \
-                 empty the data folders of all replicas"
+                 empty the data directories of all replicas"
             );
         }
         let is_origin_alone = is_alone && self.config.auto_join.is_some();

@@ -114,7 +114,7 @@ pub(super) async fn require_no_backups(config: &Config) -> Result<(), RestoreErr
     for location in locations(config) {
         if may_be_unmounted(config, location) {
             let reason =
-                "the folder does not exist: mount it, or create it if there are no backups";
+                "the directory does not exist: mount it, or create it if there are no backups";
             let location = location.to_string();
             return Err(RestoreError::List { location, reason: reason.to_owned() });
         }
@@ -187,7 +187,8 @@ pub(super) async fn load(
     if undecryptable > 0 {
         tracing::warn!(
             secrets = undecryptable,
-            "some secrets of the backup have another data key: add it as --previous-data-key-file"
+            "some secrets of the backup are encrypted with another data key: add it as \
+             --previous-data-key-file"
         );
     }
     if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {

@@ -246,7 +246,7 @@ pub(super) async fn start_or_join_group(
     let config = start.config;
     let wants_restore = config.restore.is_some_and(|it| it != RestoreChoice::Nothing);
     if folder.identity().is_some() && wants_restore {
-        tracing::info!("ignoring --restore, the data folder already belongs to a group");
+        tracing::info!("ignoring --restore, the data directory already belongs to a group");
     }
     if let Some(started) = bootstrap::joined(folder) {
         let identity = &started.identity;

@@ -128,7 +128,7 @@ impl ServiceState {
     fn report(&mut self) {
         let has_waited = self.phase_since.elapsed() >= PEER_WAIT;
         let (mut status, is_started) = match &self.phase {
-            Phase::Loading => ("loading the data folder".to_owned(), false),
+            Phase::Loading => ("loading the data directory".to_owned(), false),
             Phase::WaitingForPeers(ops) => (first_start_text(&ops.start_status()), has_waited),
             Phase::Excluded(reason) => (format!("out of service: {reason}"), has_waited),
             Phase::Serving(replica) => match replica.unready_reason() {

@@ -56,7 +56,7 @@ pub(crate) fn run(command: Recover) -> Result<(), Failure> {
 impl ForceNewGroup {
     fn run(self) -> Result<(), Failure> {
         let all = disaster_recovery::inspect_replicas(&self.folders)
-            .map_err(|error| recovery_failure("cannot read the data folders", &error))?;
+            .map_err(|error| recovery_failure("cannot read the data directories", &error))?;
         let comparison = match self.output {
             Format::Table => format_folders(&all),
             Format::Json => format!("{:#}\n", folders_json(&all)),
@@ -74,16 +74,20 @@ impl ForceNewGroup {
         let identity = disaster_recovery::force_new_group(chosen)
             .map_err(|error| recovery_failure("cannot create a new group", &error))?;
 
-        self.output.print(|| format!(
-                "created {}, the first replica of group {}, epoch {}; group {old_group} is abandoned\n\
-                 start it: muster serve --data {} --name {}\n\
-                 then run muster restore status, and join the others with empty data folders\n",
-                identity.name,
-                identity.group,
-                identity.lineage.epoch,
-                path.display(),
-                identity.name
-            ), || {
+        self.output.print(
+            || {
+                format!(
+                    "created {}, the first replica of group {}, epoch {}; group {old_group} is \
+                 abandoned\nstart it: muster serve --data {} --name {}\nthen run muster restore \
+                 status, and join the others with empty data directories\n",
+                    identity.name,
+                    identity.group,
+                    identity.lineage.epoch,
+                    path.display(),
+                    identity.name
+                )
+            },
+            || {
                 json!({
                     "group": identity.group.to_string(),
                     "epoch": identity.lineage.epoch,
@@ -91,7 +95,8 @@ impl ForceNewGroup {
                     "name": identity.name,
                     "given_up": old_group.to_string(),
                 })
-})
+            },
+        )
     }
 
     /// Requires the IDs of exactly the other replicas of the group.

@@ -228,8 +228,8 @@ impl RestoreTarget {
             .map_err(|error| Failure::new("nothing was restored").caused_by(&error))?;
         if undecryptable > 0 {
             output::write_stderr_line(&format!(
-                "warning: {undecryptable} secrets have another data key: start the replicas with it as \
-                 --previous-data-key-file, or set these secrets again"
+                "warning: {undecryptable} secrets are encrypted with another data key: start the \
+                 replicas with it as --previous-data-key-file, or set these secrets again"
             ));
         }
         Ok(())
@@ -244,7 +244,7 @@ impl RestoreTarget {
 
         let old_group = verified.meta.group;
         let index = verified.meta.index;
-        let progress = Progress::start("writing the data folder");
+        let progress = Progress::start("writing the data directory");
         let identity = disaster_recovery::restore(
             verified,
             predecessor,
@@ -258,15 +258,19 @@ impl RestoreTarget {
         })?;
         drop(progress);
 
-        self.output.print(|| format!(
-                "created {}, the first replica of group {}, from index {index} of group {old_group}\n\
-                 start it: muster serve --data {} --name {}\n\
-                 then run muster restore status, and join the others with empty data folders\n",
-                identity.name,
-                identity.group,
-                self.data.display(),
-                identity.name,
-            ), || {
+        self.output.print(
+            || {
+                format!(
+                    "created {}, the first replica of group {}, from index {index} of group \
+                 {old_group}\nstart it: muster serve --data {} --name {}\nthen run muster restore \
+                 status, and join the others with empty data directories\n",
+                    identity.name,
+                    identity.group,
+                    self.data.display(),
+                    identity.name,
+                )
+            },
+            || {
                 json!({
                     "group": identity.group.to_string(),
                     "replica": identity.replica.to_string(),
@@ -274,7 +278,8 @@ impl RestoreTarget {
                     "from_group": old_group.to_string(),
                     "from_index": index,
                 })
-})
+            },
+        )
     }
 }
 

@@ -4,8 +4,8 @@ use muster_proto::v1::{Directory, Removals};
 use prost_types::Timestamp;
 
 /// The effect of a change that turns the removal of leavers off.
-pub const STOPS_FOLLOWING: &str =
-    "without followDirectory or scimToken, leavers keep their access from now on";
+pub const STOPS_FOLLOWING: &str = "without followDirectory or scimToken, users removed from the directory keep their access \
+     from now on";
 
 /// Writes a time in the style of the caller.
 pub type TimeFormat<'a> = &'a dyn Fn(Timestamp) -> String;

@@ -92,7 +92,7 @@ pub fn are_same(shown: &Effects, current: &Effects) -> bool {
 pub fn lines(effects: &Effects) -> Vec<String> {
     let more = effects
         .incomplete
-        .then(|| "There are further effects: make a smaller change to see all".to_owned());
+        .then(|| "More effects are not shown: make a smaller change to see all of them".to_owned());
     effects.effects.iter().map(line).chain(more).collect()
 }
 
@@ -118,7 +118,8 @@ fn line(effect: &Effect) -> String {
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
         EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
-        EffectKind::RolesStay => format!("{principals} keeps {roles}{scope}, which was given by hand (to end it, first set policy {name} with --take-over), in"),
+        EffectKind::RolesStay => format!("{principals} keeps {roles}{scope}, which was granted manually (to revoke it, first \
+             set policy {name} with --take-over), in"),
         EffectKind::RolesMayEnd => format!("Policy {name} no longer grants {roles}{scope} to {principals}. That stays if it was also given by hand, which the agent has not reported, in"),
         EffectKind::SimilarTier => format!("Only the tier production makes a loss critical, not the tier {name} of"),
         EffectKind::OwnRolesEnd => return format!("You ({name}) lose {roles} at Muster, which only another administrator can give back"),

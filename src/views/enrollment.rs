@@ -154,8 +154,8 @@ pub fn ended_tokens_text(tokens: &[EnrollmentToken]) -> Option<String> {
         return None;
     }
     Some(format!(
-        "the user's reusable enrollment tokens have ended for {}; their agents keep working, but need \
-         a new token to recover from a lost volume",
+        "the user's reusable enrollment tokens were revoked for {}; their agents keep working, \
+         but need a new token to recover from a lost volume",
         clusters_text(clusters.len().try_into().unwrap_or(u64::MAX), &clusters, 0)
     ))
 }

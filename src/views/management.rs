@@ -109,7 +109,7 @@ pub fn old_agents_text(plan: &PolicyPlan) -> Option<String> {
     let clusters = plan.old_agents.as_ref().filter(|clusters| clusters.total > 0)?;
     let ids: Vec<String> = clusters.clusters.iter().map(|cluster| cluster.id.clone()).collect();
     Some(format!(
-        "agents older than 0.6.0 end the roles only while they reach Muster, in {}",
+        "agents older than 0.6.0 revoke expired roles only while connected to Muster, in {}",
         crate::effects::clusters_text(clusters.total, &ids, 0)
     ))
 }

@@ -104,7 +104,7 @@ def test_restored_volumes_beside_production_and_in_place(cluster, release, backu
     with contextlib.closing(Release(cluster, f"{release.namespace}-drill")) as drill, members:
         restore_beside(release, drill, folders)
         for pod in PODS:
-            until(f"the reason of {pod}", lambda pod=pod: "the data folder is a copy" in drill.log(pod))
+            until(f"the reason of {pod}", lambda pod=pod: "the data directory is a copy" in drill.log(pod))
         addresses = [drill.field(f"pod/{pod}", ".status.podIP") for pod in PODS]
         until("the incident", lambda: any(f"{address}:" in incidents(release) for address in addresses))
         assert not any(drill.is_ready(pod) for pod in PODS)

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// In the log of an idle group, beyond the state of its first replica.
 const UNAPPLIED_ENTRIES_MAX: u64 = 3;
 /// What a copy logs when it has found its original.
-const STAYS_OUT: &str = "the data folder is a copy";
+const STAYS_OUT: &str = "the data directory is a copy";
 /// Once a year, as only the backup from the lost time is needed.
 const RARE_SCHEDULE: &str = "0 0 1 1 *";
 

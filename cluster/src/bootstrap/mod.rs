@@ -61,7 +61,7 @@ pub struct BootstrappedReplica {
 pub enum BootstrapError {
     #[error(transparent)]
     Folder(#[from] FolderError),
-    #[error("{0}; correct the settings, or mount the right data folder")]
+    #[error("{0}; correct the settings, or mount the right data directory")]
     SettingsMismatch(#[from] SettingsMismatch),
     #[error(transparent)]
     Rejected(#[from] BootstrapRejection),
@@ -91,7 +91,7 @@ pub fn resume(
     if let Err(mismatch) = record.check_names(listed)
         && lists_peers
     {
-        tracing::warn!(reason = %mismatch, "ignoring --initial-cluster: the data folder takes precedence");
+        tracing::warn!(reason = %mismatch, "ignoring --initial-cluster: the data directory takes precedence");
     }
 
     let initial_voters = record.initial_voters(identity.group, listed);

@@ -40,7 +40,9 @@ pub(crate) enum BootstrapAction {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapRejection {
     #[error(
-        "{peer} belongs to the running group {group}, but this data folder is empty: the disk of {me} was lost. It may have voted, so it must not return under its old id: mount its old data folder, or replace it under a new id"
+        "{peer} belongs to the running group {group}, but this data directory is empty: the disk \
+         of {me} was lost. It may have voted in an election, so it cannot rejoin under its old \
+         id: mount its old data directory, or replace it under a new id"
     )]
     DiskLost {
         /// This replica.
@@ -49,11 +51,14 @@ pub enum BootstrapRejection {
         group: GroupId,
     },
     #[error(
-        "{peer} has a bootstrap record with other disks than the current ones: a replica lost its disk before the group started. If no replica has logged \"bootstrapped the group\", stop all of them, empty all their data folders and start again"
+        "{peer} has a bootstrap record that does not match the current disks: a replica lost its \
+         disk before the group started. If no replica has logged \"bootstrapped the group\", stop \
+         all of them, empty all their data directories and start again"
     )]
     OtherDisks { peer: String },
     #[error(
-        "{peer} belongs to group {theirs}, but this data folder is reserved for group {ours}: the data folder or the address of {peer} belongs to another installation"
+        "{peer} belongs to group {theirs}, but this data directory is reserved for group {ours}: \
+         the data directory or the address of {peer} belongs to another installation"
     )]
     OtherGroup {
         peer: String,
@@ -177,10 +182,10 @@ impl BootstrapState {
             }
             match state.phase {
                 BootstrapPhase::Waiting { token, .. } if token != self.plan.token => {
-                    Some(format!("{name} has another bootstrap token"))
+                    Some(format!("{name} has a different bootstrap token"))
                 }
                 BootstrapPhase::Waiting { list, .. } if list != self.plan.list_digest() => {
-                    Some(format!("{name} has another list of initial members"))
+                    Some(format!("{name} has a different list of initial members"))
                 }
                 BootstrapPhase::Waiting { .. } | BootstrapPhase::Running(_) => None,
             }

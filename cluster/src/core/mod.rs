@@ -107,15 +107,14 @@ pub enum CoreError {
         last: u64,
     },
     #[error(
-        "the leader lacks the entry {index}, which this replica has seen committed: the disks of a \
-         majority have gone back in time, and {HAS_NEWER_DATA}; follow the runbook \
-         \"Restored volumes\""
+        "the leader is missing committed entry {index}: a majority of the replicas were restored \
+         from older disk snapshots, and {HAS_NEWER_DATA}; follow the runbook \"Restored volumes\""
     )]
     AheadOfGroup {
         /// The first index at which the logs are known to differ.
         index: u64,
     },
-    #[error("the data folder has the voters {stored:?}, but the settings have {given:?}")]
+    #[error("the data directory has the voters {stored:?}, but the settings have {given:?}")]
     VoterMismatch {
         /// Ids in the data folder.
         stored: Vec<u64>,

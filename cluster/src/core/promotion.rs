@@ -101,7 +101,7 @@ impl fmt::Display for PromotionBlocker {
                 let seconds = remaining_us.div_ceil(1_000_000);
                 write!(
                     f,
-                    "it replaces replica {old} of the same name if that one stays silent for \
+                    "it replaces replica {old} of the same name if that one stays unreachable for \
                      {seconds} s more; to do it now: `muster replica "
                 )?;
                 match role {
@@ -114,7 +114,7 @@ impl fmt::Display for PromotionBlocker {
                 "the number of voters would be even: add one more replica, or promote it with \
                  --force",
             ),
-            Self::InProgress => f.write_str("it is promoted next"),
+            Self::InProgress => f.write_str("it will be promoted next"),
         }
     }
 }

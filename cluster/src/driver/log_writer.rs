@@ -89,7 +89,7 @@ impl<M: StateMachine> LogWriter<M> {
                 WriteJob::RaiseFormat(format) => {
                     // An older release then stops at the first entry that it does not know.
                     if let Err(error) = self.folder.raise_format(format) {
-                        tracing::warn!(%error, "cannot record the format of the data folder");
+                        tracing::warn!(%error, "cannot record the format of the data directory");
                     }
                 }
             }
@@ -148,7 +148,8 @@ fn log_disk_state(state: DiskSpaceState, space: DiskSpace) {
         DiskSpaceState::Low => tracing::error!(
             free,
             total = space.total,
-            "very low disk space: commands that add data are rejected while this replica leads; free some space"
+            "very low disk space: commands that add data are rejected while this replica is the \
+             leader; free some space"
         ),
     }
 }

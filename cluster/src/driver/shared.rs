@@ -198,8 +198,9 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
 
     fn excluded(&self, witness: &str) {
         let reason = format!(
-            "{witness} rejects this process, because its data folder is a copy or has gone back in \
-             time: the next start checks that again, and stays out of service if so"
+            "{witness} rejects this process, because its data directory is a copy or was restored \
+             from an older snapshot: the replica checks this again at its next start, and does \
+             not serve requests if it is still the case"
         );
         self.0.stop(ReplicaExit { exit_code: EXIT_EXCLUDED, reason });
     }
@@ -215,9 +216,9 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
     fn superseded(&self, peer: &GroupMember) {
         let name = &peer.name;
         let reason = format!(
-            "{name} reports that this group was replaced by a new one (muster recover force-new-group): \
-             the data of this replica is obsolete; keep its data folder for inspection, and join the \
-             new group with an empty one"
+            "{name} reports that this group was replaced by a new one (muster recover \
+             force-new-group): the data of this replica is obsolete; keep its data directory for \
+             inspection, and join the new group with an empty one"
         );
         self.0.stop(ReplicaExit { exit_code: 78, reason });
     }

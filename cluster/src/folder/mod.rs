@@ -68,11 +68,12 @@ pub struct Lineage {
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     #[error(
-        "the data folder {} is in use by another process; stop that process or use another folder",
+        "the data directory {} is in use by another process; stop that process or use another \
+         directory",
         path.display()
     )]
     Locked { path: PathBuf },
-    #[error("the data folder: {} cannot {doing}: {source}; {}", path.display(), remedy(source))]
+    #[error("the data directory: {} cannot {doing}: {source}; {}", path.display(), remedy(source))]
     Io {
         path: PathBuf,
         /// The operation: `be read`.
@@ -80,7 +81,8 @@ pub enum FolderError {
         source: io::Error,
     },
     #[error(
-        "the data folder is damaged: {}: {what}; keep the folder for inspection and replace this replica under a new id",
+        "the data directory is damaged: {}: {what}; keep the directory for inspection and replace \
+         this replica under a new id",
         path.display()
     )]
     Corrupt {
@@ -89,12 +91,14 @@ pub enum FolderError {
         what: String,
     },
     #[error(
-        "the data folder {} has format {found}, but this release supports only up to {FORMAT}; use the release that created it",
+        "the data directory {} has format {found}, but this release supports only up to {FORMAT}; \
+         use the release that created it",
         path.display()
     )]
     Format { path: PathBuf, found: u32 },
     #[error(
-        "the data folder {} belongs to {held}, not to {wanted}; mount the right folder or correct the settings",
+        "the data directory {} belongs to {held}, not to {wanted}; mount the right directory or \
+         correct the settings",
         path.display()
     )]
     OtherIdentity {
@@ -103,17 +107,20 @@ pub enum FolderError {
         held: String,
         wanted: String,
     },
-    #[error("{} contains no data of a replica", path.display())]
+    #[error("{} contains no replica data", path.display())]
     NoIdentity { path: PathBuf },
-    #[error("{} is not empty; use a folder that is empty or does not exist", path.display())]
+    #[error("{} is not empty; use a directory that is empty or does not exist", path.display())]
     NotEmpty { path: PathBuf },
     #[error(
-        "a recovery of the data folder {} was interrupted; run the same muster recover command again to continue it",
+        "a recovery of the data directory {} was interrupted; run the same muster recover command \
+         again to continue it",
         path.display()
     )]
     RecoveryInterrupted { path: PathBuf },
     #[error(
-        "the data folder {} is reserved for group {held}, not for {wanted}: the bootstrap token or the list of initial members has changed; restore them, or empty the folder if group {held} was never started",
+        "the data directory {} is reserved for group {held}, not for {wanted}: the bootstrap \
+         token or the list of initial members has changed; restore them, or empty the directory \
+         if group {held} was never started",
         path.display()
     )]
     ReservedForOtherGroup {
@@ -221,12 +228,12 @@ impl DataFolder {
     fn restrict_permissions(&self) {
         let folder = self.path.display();
         if let Err(error) = self.own_files().try_for_each(|file| durable::make_private(&file)) {
-            tracing::warn!(%folder, %error, "cannot restrict the permissions of files in the data folder");
+            tracing::warn!(%folder, %error, "cannot restrict the permissions of files in the data directory");
         }
         let mode = fs::metadata(&self.path).map_or(0, |found| found.permissions().mode());
         if mode & 0o007 != 0 {
             let mode = format!("{:o}", mode & 0o777);
-            tracing::warn!(%folder, mode, "other users can access the data folder: chmod 700 it");
+            tracing::warn!(%folder, mode, "other users can access the data directory: chmod 700 it");
         }
     }
 
@@ -480,9 +487,9 @@ impl DataFolder {
         let last = record.as_ref().map_or(0, |record| record.incarnation);
         self.release = record.as_ref().and_then(|record| record.release);
         self.format = record.map_or(RECORD_FORMAT, |record| record.format);
-        self.incarnation = last
-            .checked_add(1)
-            .ok_or_else(|| corrupt(&path, "the incarnation is at its maximum".to_owned()))?;
+        self.incarnation = last.checked_add(1).ok_or_else(|| {
+            corrupt(&path, "the restart counter (incarnation) has reached its maximum".to_owned())
+        })?;
         write(&path, &self.incarnation_record())
     }
 }
@@ -694,7 +701,9 @@ fn remedy(error: &io::Error) -> &'static str {
             "mount its disk writable (a failed disk is often remounted read-only: check the kernel log)"
         }
         io::ErrorKind::PermissionDenied => "give the user of this process read and write access",
-        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "use a folder, not a file",
+        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
+            "use a directory, not a file"
+        }
         _ => "check the disk and the kernel log",
     }
 }

@@ -149,7 +149,7 @@ fn io_errors_contain_a_remedy() {
     let file = root.path().join("file");
     fs::write(&file, "").unwrap();
     let error = DataFolder::open(&file).unwrap_err().to_string();
-    assert!(error.contains("use a folder, not a file"), "{error}");
+    assert!(error.contains("use a directory, not a file"), "{error}");
 
     for (kind, what) in [
         (io::ErrorKind::StorageFull, "free some disk space"),

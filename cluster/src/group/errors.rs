@@ -13,16 +13,18 @@ use crate::types::ReplicaId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("the data folder has no identity; bootstrap or join a group first")]
+    #[error("the data directory has no identity; bootstrap or join a group first")]
     NoIdentity,
     #[error(
-        "this replica was removed from its group; its data is kept, and its ID is not reused. To use this machine again, join with an empty data folder"
+        "this replica was removed from its group; its data is kept, and its ID is not reused. To \
+         use this machine again, join with an empty data directory"
     )]
     Removed,
     #[error("replica {0} is not among the members of its group")]
     NotAMember(ReplicaId),
     #[error(
-        "the data folder does not contain the addresses of the members {0} yet: start again with the --initial-cluster of the first start"
+        "the data directory does not contain the addresses of the members {0} yet: start again \
+         with the --initial-cluster of the first start"
     )]
     NoAddresses(String),
     #[error(transparent)]
@@ -88,7 +90,7 @@ pub enum ProposeError {
     #[error("not done: {0}")]
     NotDone(NotDone),
     /// The outcome is unknown: the command may be applied now or later, at most once.
-    #[error("it may have been done: {0}")]
+    #[error("the request may or may not have been applied: {0}")]
     MayBeDone(MayBeDone),
 }
 
@@ -140,7 +142,7 @@ pub enum ReadError {
 pub enum TransferError {
     #[error("replica {0} is not in the group")]
     Unknown(ReplicaId),
-    #[error("an observer cannot lead; promote it first")]
+    #[error("an observer cannot be the leader; promote it first")]
     Observer,
     #[error("there is no other voter")]
     SingleVoter,

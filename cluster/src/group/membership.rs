@@ -89,7 +89,7 @@ pub enum MembershipError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The deadline passed during the change, which continues.
-    #[error("the change {0} is not complete yet; it continues in the background")]
+    #[error("membership change {0} is not complete yet; it continues in the background")]
     UnderWay(u64),
     #[error(
         "not every voter is known to support this: upgrade the voters, and remove or replace those \
@@ -97,7 +97,9 @@ pub enum MembershipError {
     )]
     Unsupported,
     /// The replica stopped, or the result of the change is no longer stored.
-    #[error("the result of the change {0} is no longer available; check the members")]
+    #[error(
+        "the result of membership change {0} is no longer available; check `muster replica list`"
+    )]
     ResultExpired(u64),
 }
 

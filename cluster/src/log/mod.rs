@@ -92,7 +92,8 @@ pub enum LogError {
     /// The content is corrupt. It is never repaired by truncation: the replica may have
     /// acknowledged the lost entries, so it must be replaced under a new ID.
     #[error(
-        "the log is damaged: {what}; keep the folder for inspection and replace this replica under a new id"
+        "the log is damaged: {what}; keep the directory for inspection and replace this replica \
+         under a new id"
     )]
     Corrupt {
         /// The damage.

@@ -129,36 +129,38 @@ pub enum MembershipOutcome {
 pub enum MembershipRejection {
     #[error("replica {0} is not a member of the group")]
     UnknownReplica(ReplicaId),
-    #[error("replica {0} was removed from the group; its id never comes back")]
+    #[error("replica {0} was removed from the group; its ID cannot be reused")]
     Removed(ReplicaId),
-    #[error("the id {0} is or was that of another replica")]
+    #[error("the ID {0} belongs to a current or removed replica and cannot be reused")]
     IdTaken(ReplicaId),
-    #[error("a member called {0} is being replaced already; wait until that has ended")]
+    #[error("a replica named {0} is already being replaced; wait for the replacement to finish")]
     NameTaken(String),
     #[error("the address {0} belongs to another member of the group")]
     AddressTaken(String),
-    #[error("{0:?} is no name, address or zone of a replica")]
+    #[error("{0:?} is not a valid replica name, address or zone")]
     InvalidText(String),
     /// The join token does not exist, or was deleted after its expiry.
-    #[error("the join token is not known to the group: have a new one made")]
+    #[error("unknown join token; create one with `muster replica token`")]
     TokenUnknown,
-    #[error("the join token has expired: have a new one made")]
+    #[error("join token expired; create one with `muster replica token`")]
     TokenExpired,
-    #[error("the join token was used by another replica: have a new one made")]
+    #[error(
+        "the join token was used by another replica; create a new one with `muster replica token`"
+    )]
     TokenUsed,
-    #[error("the group can hold no more {what}; its limit is {limit}")]
+    #[error("too many {what}: the group's limit is {limit}")]
     TooMany {
         /// What is limited.
         what: String,
         limit: u64,
     },
-    #[error("another change of the members is under way ({0}); wait until it has ended")]
+    #[error("another membership change ({0}) is in progress; wait for it to finish")]
     ChangeInProgress(u64),
-    #[error("replica {0} is a voter already")]
+    #[error("replica {0} is already a voter")]
     AlreadyVoter(ReplicaId),
     #[error(
-        "replica {new} came back under the name of the voter {old}: have it replace that one, remove \
-         that one first, or force it"
+        "replica {new} has the same name as voter {old}; replace that voter with `muster replica \
+         replace`, remove it first, or use --force"
     )]
     ReplacesVoter {
         new: ReplicaId,
@@ -167,54 +169,62 @@ pub enum MembershipRejection {
     },
     #[error("replica {0} is an observer; only a voter can be replaced")]
     NotVoter(ReplicaId),
-    #[error("a change is about one member, or about two different ones")]
+    #[error("a membership change must name one replica, or two different replicas")]
     InvalidIds,
     #[error(
-        "the group would have {0} voters, and an even number bears no more failures than one less \
-         would; change two members at once, replace one, or force it"
+        "the group would have {0} voters, and an even number of voters tolerates no more failures \
+         than one voter fewer; promote or remove two replicas at once, use `muster replica \
+         replace`, or use --force"
     )]
     EvenVoters(u64),
-    #[error("the group needs a voter; the last one cannot be removed")]
+    #[error("cannot remove the last voter of the group")]
     LastVoter,
     #[error(
-        "only {healthy} of the voters that remain are in contact, and {needed} are needed to agree; \
-         bring replicas back first, or force it"
+        "only {healthy} of the remaining voters are reachable, but a quorum needs {needed}; bring \
+         the unreachable replicas back online first, or use --force"
     )]
     BelowQuorum {
         healthy: u64,
         /// The majority of the remaining voters.
         needed: u64,
     },
-    #[error("replica {0} leads, and nobody else is fit to take over")]
+    #[error("replica {0} is the leader, and no other voter is ready to take over leadership")]
     NoSuccessor(ReplicaId),
     #[error("replica {0} has not caught up with the log yet; wait, and try again")]
     NotCaughtUp(ReplicaId),
-    #[error("the program of replica {0} is older than the leader's; upgrade it first")]
+    #[error("replica {0} runs an older release than the leader; upgrade it first")]
     UnsupportedFormats(ReplicaId),
-    #[error("the disk of replica {replica} {health}; see to that first")]
+    #[error("the disk of replica {replica} {health}; fix the disk problem, then retry")]
     Disk { replica: ReplicaId, health: DiskHealth },
-    #[error("the change {0} is not under way")]
+    #[error("membership change {0} is not in progress")]
     NoSuchChange(u64),
     #[error(
-        "the change {0} cannot be given up any more: majorities of the voters before and after it \
-         must both agree now, and it ends as soon as they are in contact; bring their replicas back, \
-         or, if they are lost for ever, go on with one (muster recover force-new-group)"
+        "membership change {0} can no longer be cancelled: it completes as soon as a majority of \
+         both the old and the new voters is reachable; bring those replicas back online, or, if \
+         they are permanently lost, recover from a surviving replica with `muster recover \
+         force-new-group`"
     )]
     JointConfiguration(u64),
-    #[error("the change {0} is half done and would be left so; give it up by force")]
+    #[error(
+        "membership change {0} is partly applied, and cancelling does not roll it back; to cancel \
+         it anyway, run `muster replica abandon --yes`"
+    )]
     PartlyApplied(u64),
-    #[error("the change was given up")]
+    #[error("the membership change was cancelled")]
     Cancelled,
-    #[error("the group's record has no beginning; this is a bug")]
+    #[error("group membership is not initialized; report this as a bug")]
     NotInitialized,
     #[error("replica {0} runs with --role observer; restart it with --role voter first")]
     ObserverOnly(ReplicaId),
     #[error(
-        "the election timeout must be between 100ms and 7s, the heartbeat interval between 10ms and \
-         1s and at most a third of it"
+        "the election timeout must be between 100ms and 7s; the heartbeat interval must be \
+         between 10ms and 1s, and at most a third of the election timeout"
     )]
     InvalidTimeouts,
     /// A reason of a newer release.
-    #[error("a newer release refused it for a reason that this one does not know")]
+    #[error(
+        "a replica with a newer release rejected the change for a reason that this release does \
+         not recognize"
+    )]
     Other,
 }

@@ -114,20 +114,23 @@ impl Reason {
             Reason::Unknown => "for a reason that this release does not know",
             Reason::Version => "the replicas support no common version of the peer protocol",
             Reason::OtherGroup => "the replicas belong to different groups",
-            Reason::WrongReplica => "another replica than expected uses this address",
-            Reason::NotAMember => "the dialler is not a member of the group",
-            Reason::Certificate => "the dialler's certificate does not contain its replica's name",
+            Reason::WrongReplica => "this address belongs to a different replica than expected",
+            Reason::NotAMember => "the connecting replica is not a member of the group",
+            Reason::Certificate => "the connecting replica's certificate does not contain its name",
             Reason::OldIncarnation => {
-                "a later incarnation of the dialler is known: a copy of its data folder is in use"
+                "a newer instance of the connecting replica has been seen: a copy of its data \
+                 directory is in use"
             }
-            Reason::BadHello => "the dialler's first message is invalid",
+            Reason::BadHello => "the connecting replica's first message is invalid",
             Reason::NotBootstrapped => "the peer is not bootstrapped yet",
-            Reason::Removed => "the dialler was removed from the group",
+            Reason::Removed => "the connecting replica was removed from the group",
             Reason::OldEpoch => {
-                "the dialler's group was replaced by another one: its data is obsolete"
+                "the connecting replica's group was replaced by another one: its data is obsolete"
             }
-            Reason::OtherProcess => "another process of the dialler's replica is connected",
-            Reason::OldData => "the dialler's log lacks entries that its replica has stored before",
+            Reason::OtherProcess => "another process is already connected with the same replica ID",
+            Reason::OldData => {
+                "the connecting replica's log is missing entries that it had stored earlier"
+            }
         }
     }
 }

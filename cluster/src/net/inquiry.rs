@@ -28,7 +28,7 @@ pub enum NoStatus {
     Empty,
     #[error("its data directory is outdated, as after a revert to a snapshot")]
     Outdated,
-    #[error("its data directory is marked as a copy; its log has the remedy")]
+    #[error("its data directory is marked as a copy; see its log for what to do")]
     Copy,
     #[error("it is running, but does not report its status")]
     Starting,

@@ -225,17 +225,19 @@ fn report(exclusion: Exclusion, reason: String, last: &mut String, on_excluded: 
 
 fn copy_reason(folder: &DataFolder, original: &str) -> String {
     format!(
-        "the data folder is a copy, whose original has answered at {original}: stop this process; \
-         only if the original is lost for good, delete {} to serve with this older data",
+        "the data directory is a copy, and the original replica responded at {original}: stop \
+         this process; only if the original is permanently lost, delete {} to serve with this \
+         older data",
         folder.copy_mark_path().display()
     )
 }
 
 fn old_data_reason(witness: &str) -> String {
     format!(
-        "the data folder has gone back in time, and lacks entries that {witness} has seen it store: \
-         if it is a copy, stop this process; with --auto-join, the replica is replaced while the \
-         group has a quorum; otherwise follow the runbook \"Restored volumes\""
+        "the data directory is outdated (restored from an older snapshot?), and is missing log \
+         entries that {witness} knows it had stored: if it is a copy, stop this process; with \
+         --auto-join, the replica is replaced while the group has a quorum; otherwise follow the \
+         runbook \"Restored volumes\""
     )
 }
 

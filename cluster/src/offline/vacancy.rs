@@ -40,7 +40,7 @@ pub enum Obstacle {
     Running(String),
     #[error("{0} is creating the group")]
     Claimed(String),
-    #[error("all initial members must respond with empty data folders: {0}")]
+    #[error("all initial members must respond with empty data directories: {0}")]
     Unconfirmed(String),
 }
 
@@ -147,13 +147,13 @@ impl Vacancy {
             Ok(peer) if !peer.group.is_empty() => return Err(Obstacle::Running(peer.name)),
             Ok(peer) if peer.is_member == Some(true) => return Err(Obstacle::Claimed(peer.name)),
             Ok(peer) if !peer.reserved_group.is_empty() => {
-                format!("the folder of {name} is reserved for a group that has not started")
+                format!("the data directory of {name} is reserved for a group that has not started")
             }
             Ok(peer) if peer.token != self.plan.token.0 => {
-                format!("{name} has another bootstrap token")
+                format!("{name} has a different bootstrap token")
             }
             Ok(peer) if peer.list != self.plan.list_digest() => {
-                format!("{name} has another list of initial members")
+                format!("{name} has a different list of initial members")
             }
             Ok(_) => return Ok(()),
         };

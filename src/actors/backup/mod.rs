@@ -329,7 +329,7 @@ impl Backups {
         }
 
         // This attempt keeps waiting, because a new one would only block another thread.
-        tracing::error!(%destination, "backup failed so far: the destination does not respond");
+        tracing::error!(%destination, "backup failed to finish in time, still waiting: the destination does not respond");
         self.server.replica.report(Check::Backups, [unwritable(NO_RESPONSE)]);
         opening.await
     }
@@ -427,12 +427,14 @@ impl Backups {
     ) {
         // Backups of the restored state would displace those with the lost changes.
         if self.server.reader.with_local(|state| state.quarantine().is_active()) {
-            tracing::info!("deleting no backups until the restore is confirmed");
+            tracing::info!("old backups are not deleted until the restore is confirmed");
             return;
         }
         // A mistyped retention on one replica must not delete what the others would keep.
         if self.is_retention_disputed() {
-            tracing::warn!("deleting no backups while other voters have another retention");
+            tracing::warn!(
+                "old backups are not deleted while the voters have different retention settings"
+            );
             return;
         }
 

@@ -103,9 +103,10 @@ impl Presence {
             && newest.is_none_or(|seconds| seconds < expected.seconds)
         {
             return Some(
-                "the newest backup is missing at its destination, so it was deleted or the replicas do not \
-                 share it: give all one --backup-to, or write a new one with muster backup run --to \
-                 DESTINATION, and with --backup-key-file if the replicas have one"
+                "the newest backup is missing at its destination, so it was deleted or the \
+                 replicas do not share it: give all replicas the same --backup-to, or write a new \
+                 backup with muster backup run --to DESTINATION, and with --backup-key-file if \
+                 the replicas have one"
                     .to_owned(),
             );
         }

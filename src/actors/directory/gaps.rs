@@ -48,7 +48,7 @@ pub fn wording(gap: &Gap) -> GapWording {
         GapKind::UnmatchedAccounts => (
             "unmatched_accounts",
             format!("{total} account(s) match no active SCIM user."),
-            "Provision them, or lock those who have left.",
+            "Provision them through SCIM, or lock the users who have left.",
         ),
         GapKind::UnlockedLeavers => (
             "unlocked_leavers",
@@ -58,7 +58,8 @@ pub fn wording(gap: &Gap) -> GapWording {
         GapKind::UnknownMemberships => (
             "unknown_memberships",
             format!("Clusters have {total} membership(s) with roles that no known login has given."),
-            "They end at the user's next login to that cluster. A lock ends the user's tokens before.",
+            "These memberships are removed at the user's next login to that cluster. To revoke \
+             access sooner, lock the user.",
         ),
         GapKind::UnmatchedGroups => (
             "unmatched_groups",

@@ -205,7 +205,7 @@ impl Handler<RemoveDue> for DirectoryActor {
         let server = self.server;
         Box::pin(async move {
             if let Err(error) = remove_due(server).await {
-                tracing::warn!(%error, "cannot remove the access of leavers, will retry");
+                tracing::warn!(%error, "cannot revoke the access of users removed from the directory, will retry");
             }
         })
     }

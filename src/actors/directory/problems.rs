@@ -67,8 +67,8 @@ impl Report {
         if self.held > 0 {
             problems.push(Problem::about(ProblemKind::RemovalsHeld, &self.connector, |id| {
                 format!(
-                    "connector {id}: the brake holds a mass removal, so leavers keep their access: \
-                     see whom it concerns with muster directory describe {id}"
+                    "connector {id}: a mass removal is waiting for approval, so the affected \
+                     users keep their access: review it with muster directory describe {id}"
                 )
             }));
         }
@@ -94,7 +94,7 @@ impl Report {
             problems.push(Problem::about(
                 ProblemKind::DirectoryUnreachable,
                 &self.connector,
-                |id| format!("this replica cannot ask the directory of the connector {id}"),
+                |id| format!("this replica cannot query the directory of the connector {id}"),
             ));
         }
         problems

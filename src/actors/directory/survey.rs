@@ -67,7 +67,8 @@ impl Answers {
             tracing::info!(
                 user_id = finding.user_id,
                 login_server = account.gained_at_server,
-                "not removing access yet, because the LDAP server may lag behind that of the login"
+                "not removing access yet, because the LDAP server may lag behind the one that the \
+                 user signed in through"
             );
             return;
         }

@@ -36,7 +36,7 @@ use crate::license::reencrypt_registration;
 
 /// OIDC clients per log entry.
 const CLIENTS_PER_ENTRY: usize = 500;
-const UNREADABLE: &str = "no data key of this replica decrypts it: set the secret again";
+const UNREADABLE: &str = "none of this replica's data keys can decrypt it: set the secret again";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReencryptionReport {

@@ -125,5 +125,5 @@ fn publish_digest(server: &ServerContext, state: &State) {
         sha256: state.digest().to_vec(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     });
-    tracing::debug!(index = state.index(), took = ?started.elapsed(), "state hashed for a comparison");
+    tracing::debug!(index = state.index(), took = ?started.elapsed(), "computed the state hash for a consistency check");
 }

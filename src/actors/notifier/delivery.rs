@@ -219,7 +219,7 @@ impl DeliveryTask {
         mut running: usize,
     ) -> Result<(), SendError> {
         // This error remains if every URL was skipped.
-        let mut result = Err(SendError::unavailable("earlier requests have not ended"));
+        let mut result = Err(SendError::unavailable("earlier requests are still in progress"));
         while running > 0 && result.is_err() {
             let Some(attempt) = self.requests.join_next().await else { break };
             let attempt = attempt.map_err(SendError::unavailable)?;

@@ -32,8 +32,8 @@ impl CaFollower {
         let trial = self.dialer.with_roots(trust.roots()).connect(server, TRIAL_TIMEOUT).await;
         if let Err(status) = trial {
             return Err(format!(
-                "the agent would lose Muster, so it keeps its CAs; first change the certificate, or \
-                 announce again: {}",
+                "cannot connect to Muster with the announced CAs, so the agent keeps its current \
+                 ones; install Muster's new certificate first, or announce the correct CA: {}",
                 status.message()
             ));
         }
@@ -62,7 +62,7 @@ impl Manager {
         self.shared.send_if_modified(|shared| {
             let has_changed = shared.ca_problem != problem;
             if has_changed && !is_done {
-                warn!(problem, "cannot follow the announced CA, keeping the present ones");
+                warn!(problem, "cannot apply the announced CA, keeping the current CAs");
             }
             shared.ca_problem = problem;
             has_changed

@@ -150,7 +150,11 @@ impl Manager {
         let (kept, removed): (Vec<_>, Vec<_>) =
             stored.into_iter().partition(|name| names.contains(name));
         if !removed.is_empty() {
-            info!(user, ?removed, "removing groups that the provider does not name");
+            info!(
+                user,
+                ?removed,
+                "removing group memberships that the identity provider does not report"
+            );
             self.set_groups_at_pachd(user, &kept).await?;
         }
         Ok(())
@@ -189,7 +193,7 @@ impl Manager {
             Some(State::None) => return Err(Status::unknown("pachd has no license server")),
             Some(_) => {
                 self.send_heartbeat().await?;
-                info!("pachd has asked its license server");
+                info!("pachd sent a heartbeat to its license server");
                 self.observe().await;
             }
         }
@@ -210,7 +214,7 @@ impl Manager {
 
         login.issuer.clone_from(&change.current);
         self.cluster.set_login_config(login).await?;
-        info!(issuer = change.current, "the login has moved to Muster's new issuer");
+        info!(issuer = change.current, "the cluster's login now uses Muster's new issuer");
         self.observe().await;
         Ok(())
     }

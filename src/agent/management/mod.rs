@@ -377,7 +377,7 @@ impl Manager {
                 warn!(problem, "managing the cluster failed, retrying");
                 shared.problems.insert(task, problem);
             } else {
-                info!(task = task.action(), "managing the cluster works again");
+                info!(task = task.action(), "cluster management has recovered");
                 shared.problems.remove(&task);
             }
             true

@@ -56,7 +56,7 @@ impl Manager {
         if let Some(step_us) = steps.take_step(now) {
             info!(
                 seconds = step_us / 1_000_000,
-                "the clock was set; temporary roles keep their remaining time"
+                "the system clock was changed; temporary roles keep their remaining time"
             );
             self.change(|stored| stored.policies.shift_ends(step_us)).await?;
         }

@@ -115,7 +115,8 @@ fn outdated_redirect(login: &OidcConfig, config: &Config) -> Option<DoctorFindin
             "Logins to Muster end at {}, but its issuer is at {wanted}.",
             origin(&login.redirect_uri)
         ),
-        "If the host name has changed, move the login before the previous name ends.",
+        "If the host name has changed, update the login configuration before the previous name \
+         stops working.",
         &format!(
             "muster auth activate --enterprise --issuer {} --redirect {}",
             quote(&login.issuer),
@@ -144,7 +145,8 @@ pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
             &format!(
                 "A directory has locked {user} only because an inactive entry has that address."
             ),
-            "If the person has left, confirm the lock with muster auth lock. Otherwise end it.",
+            "If the person has left, confirm the lock with muster auth lock. Otherwise unlock the \
+             user.",
             &format!("muster auth unlock {}", quote(user)),
         )
     };
@@ -237,7 +239,8 @@ pub(super) fn enrollments(Facts { state, now, .. }: &Facts) -> Vec<DoctorFinding
             "The agent has no valid reusable enrollment token in {}. It cannot recover if it loses its volume.",
             clusters(&ids)
         ),
-        "Give it a new one. A token ends when its creator is locked, so create it as a robot or as root.",
+        "Give the agent a new token. Locking a user revokes their enrollment tokens, so create it \
+         with a robot account or as root.",
         &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
     )]
 }

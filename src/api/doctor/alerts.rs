@@ -31,7 +31,8 @@ pub(super) fn receivers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     }
     vec![advice(
         "No receiver gets the warnings about Muster itself, such as a lost replica or a failed backup.",
-        "Add one without a selector: slack, teams, email, pagerduty, alertmanager or webhook.",
+        "Add a receiver without a selector: slack, teams, email, pagerduty, alertmanager or \
+         webhook.",
         ADD_RECEIVER,
     )]
 }
@@ -47,7 +48,8 @@ pub(super) fn losses(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     }
     vec![advice(
         &format!("Nobody would learn of the loss of {}.", clusters(&ids)),
-        "Add a receiver for them. One for critical incidents gets only the tier production.",
+        "Add a receiver for these clusters. A receiver that is limited to critical incidents is \
+         notified only of lost clusters in the production tier.",
         ADD_RECEIVER,
     )]
 }
@@ -63,7 +65,7 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let findings = by_tier.iter().map(|(tier, ids)| {
         advice(
             &format!("A loss is only a warning in the tier {tier}, which has {}.", clusters(ids)),
-            "Use the tier production, also in your selectors.",
+            "Move these clusters to the tier production, and update your selectors to match.",
             &format!("muster fleet set --selector tier={tier} --tier production"),
         )
     });
@@ -78,7 +80,8 @@ pub(super) fn watchdog(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     }
     vec![advice(
         "Nobody would learn that all replicas have stopped.",
-        "Add a watchdog: a service that raises an alarm when Muster's sign of life stays away.",
+        "Add a watchdog: an external service that raises an alarm when it stops receiving \
+         Muster's periodic pings.",
         "muster notification add watchdog NAME URL",
     )]
 }

@@ -31,8 +31,9 @@ pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> V
     if checked.failure.is_some() {
         let finding = advice(
             &format!("This replica no longer reaches the public address ({unreached})."),
-            "If clients still do, let the replicas connect to it again, so that they can watch it and its \
-             certificate. If your network forbids that, use --ignore public_address.",
+            "If clients can still reach it, allow the replicas to connect to it, so that they can \
+             monitor it and its certificate. If your network forbids that, use --ignore \
+             public_address.",
             "",
         );
         return vec![DoctorFinding { added_in: Release::V0_7.to_string(), ..finding }];
@@ -93,8 +94,8 @@ pub(super) fn voters(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
     }
     vec![advice(
         "The group has fewer than three voters, so it stops when one fails.",
-        "Run three. In Helm, set replicas. After muster init, extend initial-cluster and run muster bundle. \
-         Otherwise, start each with --join and a token of this command.",
+        "Run three replicas. In Helm, set replicas. After muster init, extend initial-cluster and \
+         run muster bundle. Otherwise, start each with --join and a join token from this command.",
         "muster replica token",
     )]
 }
@@ -121,8 +122,9 @@ pub(super) fn failure_domains(facts: &Facts) -> Vec<DoctorFinding> {
         if finding.kind == SHARED_NODE || (finding.kind == SHARED_ZONE && !is_zone_reported) {
             found.push(advice(
                 &finding.text,
-                "Move one replica at a time. A pod needs a free node, and a volume that can follow it. On \
-                 hosts, stop the replica, and let one with the same name join from another host.",
+                "Move one replica at a time. A pod needs a free node, and a volume that can be \
+                 attached there. On hosts, stop the replica, and let one with the same name join \
+                 from another host.",
                 &finding.command,
             ));
         }
@@ -170,7 +172,8 @@ pub(super) fn addresses(Facts { state, single_addresses, .. }: &Facts) -> Vec<Do
         if ids.is_empty() {
             return advice(
                 &format!("The issuer {address} is on one replica, so all logins end with it."),
-                "Move it to the URL of a load balancer, and tell your identity provider. The agents follow.",
+                "Change the issuer to the URL of a load balancer, and update the redirect URI at \
+                 your identity provider. Agents update their clusters automatically.",
                 "muster auth activate --enterprise --issuer URL/dex --redirect URL/authorization-code/callback",
             );
         }
@@ -226,7 +229,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     if labels.any(|label| label.starts_with("backups_")) {
         let finding = advice(
             "A backup has failed or is missing.",
-            "Apply the remedy among the problems below.",
+            "Follow the advice for the backup problem listed below.",
             "",
         );
         findings.push(DoctorFinding { severity: "warning".to_owned(), ..finding });

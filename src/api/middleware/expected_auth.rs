@@ -35,7 +35,8 @@ async fn check_current_state(server: &ServerContext, path: &str) -> Result<(), S
         Opening::Open => Ok(()),
         Opening::OnlyToActivateAuth if path == ACTIVATE_AUTH => Ok(()),
         Opening::OnlyToActivateAuth | Opening::Closed => Err(Status::unavailable(
-            "this new group serves no client until auth is on: muster status shows what it lacks",
+            "this new group rejects client requests until auth is activated: run muster status to \
+             see what is missing",
         )),
     }
 }

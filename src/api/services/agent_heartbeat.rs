@@ -113,7 +113,11 @@ fn with_known_region(report: AgentReport, id: &str, state: &State) -> AgentRepor
     if state.fleet().counts().check_group(&report.region, tier).is_ok() {
         return report;
     }
-    debug!(id, region = report.region, "region of an agent ignored, as there are too many");
+    debug!(
+        id,
+        region = report.region,
+        "ignoring the region reported by an agent: too many regions"
+    );
     AgentReport { region: String::new(), ..report }
 }
 

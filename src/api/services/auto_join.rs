@@ -74,7 +74,8 @@ pub(crate) async fn check_admission(
              name, or stop that member and restart this process"
         ))),
         Admission::MemberMayRestart { required_silence } => Err(Status::unavailable(format!(
-            "the member {name} may be restarting: it is replaced once it has been silent for {} s",
+            "the member {name} may be restarting: it is replaced once it has been unreachable for \
+             {} s",
             required_silence.as_secs()
         ))),
     }

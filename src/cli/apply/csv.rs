@@ -67,7 +67,7 @@ impl Column {
         let mut set_label = |key: &str, value: Option<String>| {
             let earlier = into.labels.get_or_insert_default().insert(key.to_owned(), value.clone());
             if earlier.is_some_and(|earlier| earlier != value) {
-                warn(&format!("the label {key:?} has several values, and the last one counts"));
+                warn(&format!("the label {key:?} has several values, and the last one is used"));
             }
         };
         let value = (cell != NONE).then(|| cell.to_owned());

@@ -38,7 +38,7 @@ use crate::client::remote::{Format, Remote};
 use crate::fleet::side_effects::SpelledOut;
 use crate::output::{self, Exit, Failure};
 
-/// Make the configuration of the server equal to that in files.
+/// Update the server's configuration to match the given files.
 ///
 /// All files are checked before anything changes, and the plan is printed first. After a failure
 /// or an interruption, repeat the command.

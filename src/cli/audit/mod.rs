@@ -38,13 +38,14 @@ pub(crate) struct List {
     /// Only requests of this principal, such as `ann@example.com`, `robot:ci` or `anonymous`.
     #[arg(long, default_value = "", hide_default_value = true)]
     principal: String,
-    /// Only methods whose path contains this text in any case, such as `AddCluster` or `role`.
+    /// Only methods whose path contains this text (case-insensitive), such as `AddCluster` or
+    /// `role`.
     #[arg(long, default_value = "", hide_default_value = true)]
     rpc: String,
     /// Only resources whose name contains this text, such as `cluster:payroll`.
     #[arg(long, default_value = "", hide_default_value = true)]
     resource: String,
-    /// Let `--principal` match a part, too, and ignore the case in it and in `--resource`.
+    /// Match `--principal` as a substring, and ignore case in `--principal` and `--resource`.
     #[arg(long)]
     match_parts: bool,
     /// Only the request with this ID.

@@ -120,7 +120,7 @@ fn explain_proxy_error(status: Status) -> Status {
         return status;
     };
     if ["502", "503"].iter().any(|code| answer.starts_with(code)) {
-        return Status::unavailable(format!("the proxy reaches no replica that serves: {answer}"));
+        return Status::unavailable(format!("the proxy cannot reach a ready replica: {answer}"));
     }
     status
 }

@@ -22,7 +22,7 @@ const HEADING: &str = "Server";
 // Not a doc comment: clap would print it as the description of each command.
 #[derive(Debug, Args)]
 struct ConnectionArgs {
-    /// Use this context, whatever the variables and the active contexts are.
+    /// Use this context, overriding environment variables and the active contexts.
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     context: Option<String>,
     /// `[grpc://|grpcs://]HOST[:PORT]` of the server, or of several replicas with commas. Default:

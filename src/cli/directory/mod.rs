@@ -15,16 +15,17 @@ use crate::client::remote::{Format, Remote};
 use crate::fleet::fleet_failure;
 use crate::output::{self, Failure};
 
-/// Show whom LDAP and SCIM have removed. Decide about a mass removal.
+/// Show users removed by LDAP or SCIM, and review mass removals.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Directory {
     /// List the connectors that follow a directory.
     List(Remote),
-    /// Print the last check, the removals, and whose access the directory would not end.
+    /// Print the last check, the removals, and the access that a removal from the directory would
+    /// not revoke.
     Describe(Describe),
-    /// Carry out the removals that the brake holds. The brake stays on.
+    /// Apply the removals that are waiting for approval. Later mass removals still need approval.
     Approve(Decide),
-    /// Drop the removals that the brake holds, if SCIM has sent them by mistake.
+    /// Discard the removals that are waiting for approval, if SCIM sent them by mistake.
     Discard(Decide),
 }
 
@@ -42,10 +43,11 @@ pub(crate) struct Decide {
     /// ID of the connector.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     connector: String,
-    /// Fail unless the held removals are those for which `describe` has printed this value.
+    /// Fail if the pending removals have changed since `describe` printed this version.
     #[arg(long, value_name = "VERSION")]
     held: Option<String>,
-    /// Decide only about this reason, such as `not-found` or `group:staff`. The others stay held.
+    /// Only the removals with this reason, such as `not-found` or `group:staff`. The others remain
+    /// pending.
     #[arg(long, value_name = "REASON", value_parser = NonEmptyStringValueParser::new())]
     reason: Option<String>,
     #[command(flatten)]
@@ -107,31 +109,30 @@ impl Decide {
             seen_version.take_if(|version| *version == directory.held_version);
             if !keep_only_reason(&mut directory, reason) {
                 let describe = format!("muster directory describe {}", quote(&self.connector));
-                return Err(
-                    Failure::new("the brake holds no removal with this reason").hint(describe)
-                );
+                return Err(Failure::new("no removal with this reason is waiting for approval")
+                    .hint(describe));
             }
         }
 
         let count = total(directory.held.as_ref());
         if count == 0 {
-            return Err(Failure::new("the brake of this connector holds no removal"));
+            return Err(Failure::new("this connector has no removals waiting for approval"));
         }
         if decision == Decision::Discard && !uses_scim(&directory) {
             return Err(Failure::new(
                 "the next check through LDAP would find these removals again",
             )
-            .hint("repair the directory or the connector, which releases the brake"));
+            .hint("repair the directory or the connector, which clears the pending removals"));
         }
 
         let shown = format::removals_table(directory.held.as_ref(), found.time.as_ref());
         options.show_plan(&shown)?;
         let (question, outcome) = match decision {
             Decision::Approve => {
-                (format!("This will end this access of {count} user(s)"), "approved")
+                (format!("This will revoke the listed access of {count} user(s)"), "approved")
             }
             Decision::Discard => {
-                (format!("These {count} user(s) will keep this access"), "discarded")
+                (format!("These {count} user(s) will keep the listed access"), "discarded")
             }
         };
         if !options.dry_run {

@@ -40,7 +40,7 @@ pub(crate) struct Access {
     /// robots with a token that never expires.
     #[arg(long)]
     findings: bool,
-    /// First have the agents read their clusters again. Otherwise a report can be an hour old.
+    /// Request fresh data from the agents first. Otherwise a report can be an hour old.
     #[arg(long)]
     refresh: bool,
     /// How long `--refresh` waits for the agents.

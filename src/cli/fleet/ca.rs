@@ -22,7 +22,7 @@ use crate::tls::PEER_CA_NAME;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ca {
-    /// Make the agents trust the next CA besides the present one.
+    /// Make the agents trust the next CA in addition to the current one.
     Announce(Announce),
     /// Print the announced CA, and which clusters are ready for it.
     ///
@@ -161,7 +161,7 @@ fn description(found: &DescribeCaResponse) -> String {
     } else if announced.finished {
         "only the announced CA"
     } else {
-        "the announced CA and their present one"
+        "the announced CA and their current one"
     };
     let DescribeCaResponse { ready, unready, unmanaged, .. } = found;
     let mut lines: Vec<_> = names.iter().map(|name| ("announced", or_dash(name))).collect();

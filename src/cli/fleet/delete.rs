@@ -95,7 +95,9 @@ impl Delete {
                     changes
                         .push(format!("keep the OIDC client {client}, so users can still log in"));
                 } else {
-                    changes.push(format!("delete the OIDC client {client}, which ends its logins"));
+                    changes.push(format!(
+                        "delete the OIDC client {client}, which disables its logins"
+                    ));
                     deleted_clients.push(client);
                 }
             }

@@ -56,7 +56,8 @@ pub(crate) fn is_unsupported(status: &Status) -> bool {
 
 pub(crate) fn warn_about_unknown_effects() {
     output::write_stderr_line(&format!(
-        "warning: {UNKNOWN_EFFECTS}, and a denial may follow the first change"
+        "warning: {UNKNOWN_EFFECTS}, and a permission error may occur after some changes have \
+         been applied"
     ));
 }
 

@@ -102,7 +102,7 @@ impl Create {
             let failure = fleet_failure(&server, "cannot create a token at", &status);
             let is_long = self.ttl.is_some_and(|ttl| ttl.as_secs() > ENROLLMENT_TOKEN_SECONDS_MAX);
             if is_long && !self.reusable {
-                return failure.hint("for a lasting token, set --cluster ID and --reusable");
+                return failure.hint("for a long-lived token, set --cluster ID and --reusable");
             }
             failure
         })?;

@@ -36,7 +36,7 @@ pub(crate) enum Maintenance {
     /// the end. An existing maintenance with the same name is replaced, but a schedule only by
     /// another schedule.
     Start(Box<Start>),
-    /// End or cancel a maintenance. Of one with a schedule, only the running occurrence ends.
+    /// End or cancel a maintenance. For a recurring maintenance, only the current occurrence ends.
     End(End),
     /// List the running and the planned maintenance.
     List(Remote),
@@ -313,9 +313,11 @@ impl End {
             || {
                 let window = summary.maintenance.iter().find(|window| window.name == name);
                 let (done, planned, detail) = match window {
-                    _ if recurs => {
-                        ("ended", "would end", " until its next start; --delete ends it for good")
-                    }
+                    _ if recurs => (
+                        "ended",
+                        "would end",
+                        " until its next start; --delete removes it permanently",
+                    ),
                     Some(window) if !window.schedule.is_empty() => {
                         ("deleted", "would delete", " with its schedule")
                     }

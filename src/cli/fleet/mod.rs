@@ -64,8 +64,8 @@ pub(crate) enum Fleet {
     /// Suppress notifications about clusters for a limited time.
     #[command(subcommand)]
     Maintenance(maintenance::Maintenance),
-    /// Declare a time in which clusters could not reach Muster: heartbeats that are missing in this
-    /// time are excused. Muster detects its own outages; declare those of the network.
+    /// Declare a time in which clusters could not reach Muster: heartbeats missed in this period do
+    /// not count against them. Muster detects its own outages; declare those of the network.
     Outage(outage::Outage),
     /// List the events of the fleet, the newest last.
     Events(Box<events::Events>),

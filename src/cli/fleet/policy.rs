@@ -49,7 +49,7 @@ pub(crate) enum Policy {
         #[command(flatten)]
         remote: Remote,
     },
-    /// After a restore, make agents give up their newer policies for the restored ones.
+    /// After a restore, make agents replace their newer policies with the restored ones.
     Confirm(ConfirmOptions),
 }
 
@@ -81,14 +81,16 @@ pub(crate) struct Set {
     /// Bind the roles on this project. Default: on the cluster.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     project: Option<String>,
-    /// Also manage these roles where they were given by hand, so that they end with the policy.
+    /// Also manage these roles where they were granted manually, so that they are revoked with the
+    /// policy.
     #[arg(long)]
     take_over: bool,
-    /// End the policy after this time, such as `4h`. Setting it again moves its end.
+    /// Expire the policy after this time, such as `4h`. Setting it again changes the expiry.
     #[arg(long = "for", value_name = "DURATION", conflicts_with = "until", value_parser = go_duration::parse)]
     duration: Option<Duration>,
-    /// End the policy at this time: RFC 3339, a date or a time such as `2030-01-31T18:00` in UTC, or a
-    /// time or day such as `18:00`, `friday` or `friday 18:00` in this machine's time zone.
+    /// Expire the policy at this time: RFC 3339, a date or a time such as `2030-01-31T18:00` in
+    /// UTC, or a time or day such as `18:00`, `friday` or `friday 18:00` in this machine's time
+    /// zone.
     #[arg(long, value_name = "TIME")]
     until: Option<TimeInput>,
     /// A note for other administrators.
@@ -244,7 +246,8 @@ async fn change(
     })
 }
 
-pub(crate) const NO_ENDS: &str = "the server is older than 0.6.0, and would never end the policy";
+pub(crate) const NO_ENDS: &str =
+    "the server is older than 0.6.0, and does not support temporary policies";
 
 /// An older server ignores the end.
 pub(crate) fn loses_end(policy: &AccessPolicy, plan: &PolicyPlan) -> bool {

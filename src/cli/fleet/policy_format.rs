@@ -116,9 +116,8 @@ pub(super) fn confirmation_plan(response: &ListPoliciesResponse) -> String {
         return format!("{text}\nplan: no agent reports newer policies\n");
     }
     format!(
-        "{text}\nplan: these policies replace the newer ones in {}\n\
-         Roles that policies have granted since the backup end, and those that they have removed \
-         return.\n",
+        "{text}\nplan: these policies replace the newer ones in {}\nRoles that policies granted \
+         after the backup are revoked, and roles that they revoked are granted again.\n",
         sample::text(newer)
     )
 }

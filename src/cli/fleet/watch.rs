@@ -234,7 +234,7 @@ impl Watch<'_> {
         };
         let _ = write!(
             text,
-            "{} of {} matching clusters at {}, Ctrl+C ends",
+            "{} of {} matching clusters at {}, Ctrl+C to quit",
             shown.len(),
             self.clusters.known.len(),
             whole_seconds(Some(&now)),

@@ -22,16 +22,17 @@ use crate::client::remote::{Remote, request_failure};
 use crate::fleet::no_match;
 use crate::output::{Exit, Failure};
 
-/// Show and acknowledge incidents. Each lasting problem of a cluster, a region or the group is one.
+/// Show and acknowledge incidents. An incident is a persistent problem of a cluster, a region or
+/// the group.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Incident {
     /// List the open incidents, the most severe first.
     List(List),
-    /// Print the problem of an incident, what to do next, its timeline, and which receivers have got
-    /// it.
+    /// Print the problem of an incident, what to do next, its timeline, and which receivers were
+    /// notified.
     Describe(Describe),
-    /// Acknowledge open incidents. Their receivers are told, and get no further reminders unless the
-    /// severity increases.
+    /// Acknowledge open incidents. Their receivers are notified, and get no further reminders
+    /// unless the severity increases.
     Ack(Acknowledge),
 }
 
@@ -116,7 +117,7 @@ pub(crate) struct Acknowledge {
     /// IDs of up to 1,000 incidents. If one is unknown or resolved, none is acknowledged.
     #[arg(value_name = "ID", required = true)]
     ids: Vec<u64>,
-    /// A note for the others, such as who works on it. It replaces an earlier one.
+    /// A note for other operators, such as who is working on it. It replaces an earlier one.
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
     #[command(flatten)]

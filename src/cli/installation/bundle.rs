@@ -76,7 +76,7 @@ impl Bundle {
         let bundle = Bundle::unpack(input).filter(|bundle| bundle.files.contains_key(SETTINGS));
         bundle.ok_or_else(|| {
             Failure::new("this is not the complete bundle of a replica, or it has more than 4 MiB")
-                .hint("use a file in the folder bundles of muster init")
+                .hint("use a file from the bundles directory that muster init created")
         })
     }
 

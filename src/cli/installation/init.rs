@@ -33,8 +33,8 @@ use crate::tls::{Authorities, create_failure, create_folder};
 /// with its root token. Nothing is overwritten.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
-    /// The one address of users and clusters, such as `https://muster.example`. For a test on this
-    /// machine, use `http://localhost:31660`.
+    /// The public URL at which users and clusters reach Muster, such as `https://muster.example`.
+    /// For a test on this machine, use `http://localhost:31660`.
     #[arg(long)]
     url: PublicUrl,
     /// Host of a replica. Name three or five. Default: a single server at the host of `--url`.
@@ -126,7 +126,10 @@ impl Init {
             return Err("each replica needs its own name and host, as in --replica a=a.example");
         }
         if ![1, 3, 5, 7].contains(&hosts.len()) {
-            return Err("name 1, 3, 5 or 7 replicas: an even number survives no further failure");
+            return Err(
+                "name 1, 3, 5 or 7 replicas: an even number tolerates no more failures than one \
+                 replica fewer",
+            );
         }
         let is_local = hosts.iter().all(Host::is_local) && self.proxies.is_empty();
         if !self.url.api.is_secured() && (!is_local || self.tls_cert.is_some()) {

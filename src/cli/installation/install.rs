@@ -55,7 +55,9 @@ impl Install {
                 "{} has the data of a replica, so nothing is restored",
                 target.data.display()
             ))
-            .cause("a replica that waits joins by itself once another host has restored the backup")
+            .cause(
+                "a waiting replica joins automatically once another host has restored the backup",
+            )
             .hint(
                 "check muster restore status; only if the group is really lost, stop all replicas \
                  and move their data away",

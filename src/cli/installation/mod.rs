@@ -117,7 +117,7 @@ impl Installation {
         match [self.0.join(KEYS), self.tls_folder()].iter().find(|folder| !folder.is_dir()) {
             Some(missing) => Err(Failure::new(format!("{} is missing", missing.display()))
                 .cause("Git ignores the secrets of an installation")
-                .hint("copy them here from their safe place")),
+                .hint("copy them here from your secure copy of the installation")),
             None => Ok(()),
         }
     }

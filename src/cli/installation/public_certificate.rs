@@ -39,7 +39,7 @@ pub(super) fn verify(tls: &Path, host: &str) -> Result<(), Failure> {
     let doubt = doubt(&chain, &key, &tls.join(CA_FILE), host).map_err(|error| {
         Failure::new(format!("the certificate public.crt and its key cannot serve {host}"))
             .caused_by(&*error)
-            .hint("use a valid certificate; an installation has it in its folder tls")
+            .hint("use a valid certificate; an installation has it in its tls directory")
     })?;
     if let Some(doubt) = doubt {
         output::write_stderr_line(&format!(

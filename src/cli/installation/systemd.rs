@@ -63,8 +63,9 @@ pub(super) fn prepare_backup_folder(folder: &Path, owner: Owner) -> Result<(), F
     ))
     .exit(Exit::InvalidConfig);
     if let Some(hidden) = HIDDEN_FOLDERS.into_iter().find(|hidden| folder.starts_with(hidden)) {
-        return Err(refusal
-            .hint(format!("set backup-to to a folder outside {hidden}, and run muster bundle")));
+        return Err(refusal.hint(format!(
+            "set backup-to to a directory outside {hidden}, and run muster bundle"
+        )));
     }
     let tested =
         Command::new("test").arg("-w").arg(folder).uid(owner.user).gid(owner.group).status();
@@ -76,7 +77,7 @@ pub(super) fn prepare_backup_folder(folder: &Path, owner: Owner) -> Result<(), F
 
 fn remedy_for_backup_folder(folder: &Path, owner: Owner) -> String {
     match fs::metadata(folder).map(|folder| folder.uid()) {
-        Err(_) => "mount that folder".to_owned(),
+        Err(_) => "mount that directory".to_owned(),
         Ok(0) => {
             format!("mount it, and run: sudo chown {USER} {}", quote(&folder.to_string_lossy()))
         }

@@ -255,8 +255,8 @@ impl Target {
         }
         if self.has_data() && KEY_FILES.contains(&name) {
             return Some(
-                "because the data may need it: if it is the group's key, copy it to the installation's \
-                 folder keys; otherwise delete it and install again",
+                "because the data may need it: if it is the group's key, copy it to the \
+                 installation's keys directory; otherwise delete it and install again",
             );
         }
         if *receipt.digests.get(name)? != digest(present) {

@@ -28,9 +28,10 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::fleet::no_match;
 
-pub(crate) const REMOVAL_NOTE: &str = "it gets nothing more, not even the ends of open incidents";
+pub(crate) const REMOVAL_NOTE: &str =
+    "it receives no more notifications, not even when open incidents are resolved";
 const REPLACEMENT_NOTE: &str =
-    "all settings are replaced; a destination that is left out gets nothing more";
+    "all settings are replaced; a destination that is left out receives no more notifications";
 
 const KINDS_WITH_URL: [(&str, &str); 6] = [
     ("kind", "webhook"),
@@ -70,8 +71,8 @@ pub(crate) struct Add {
     /// or query is never shown again. With `--replace`, a URL as `list` shows it means the stored one.
     #[arg(value_name = "URL", required_if_eq_any = KINDS_WITH_URL)]
     urls: Vec<String>,
-    /// Only incidents with at least this severity. A receiver that got the start of an incident always
-    /// gets its end.
+    /// Only incidents with at least this severity. A receiver that was notified of an incident is
+    /// always notified of its resolution.
     #[arg(long, value_name = "SEVERITY", default_value = "info")]
     min_severity: Severity,
     /// Only notifications about these regions, and about the whole fleet.
@@ -85,7 +86,7 @@ pub(crate) struct Add {
     /// `1h` for `slack`, `teams` and `email`, and none for `webhook`.
     #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
     remind: Option<Duration>,
-    /// For `watchdog`: time between signs of life. By default `1m`.
+    /// For `watchdog`: time between pings. By default `1m`.
     #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
     every: Option<Duration>,
     /// For `email`: address of the sender.
@@ -104,7 +105,8 @@ pub(crate) struct Add {
     /// are given. With a new URL, recipient or credential, it gets its open incidents again.
     #[arg(long)]
     replace: bool,
-    /// With `--replace`: generate a new secret, too. For 7 days, the previous one also signs.
+    /// With `--replace`: generate a new secret, too. For 7 days, requests are also signed with the
+    /// previous one.
     #[arg(long, requires = "replace", conflicts_with = "secret_file")]
     new_secret: bool,
     /// With `--replace`: remove the stored credentials and headers that are not given again.
@@ -145,7 +147,7 @@ pub(crate) enum ReceiverKind {
     Pagerduty,
     /// Sends e-mail through a mail server.
     Email,
-    /// Gets only a sign of life, so that another system notices when Muster is down.
+    /// Gets only a periodic ping, so that another system notices when Muster is down.
     Watchdog,
 }
 
@@ -255,8 +257,9 @@ impl Add {
             .map_err(|status| request_failure(&server, "cannot add the receiver to", &status))?;
         if open_incidents > 0 {
             output::write_stderr_line(&format!(
-                "warning: open incidents are sent again ({open_incidents}). If the destination has \
-                 changed, close them at the previous one, which gets no end"
+                "warning: open incidents are sent again ({open_incidents}). If the destination \
+                 has changed, close them at the previous one, which is not notified when they are \
+                 resolved"
             ));
         }
         warn_of_unknown_regions(&server, &self.region).await;
@@ -303,7 +306,8 @@ impl Remove {
             .open_incidents;
         if open > 0 {
             output::write_stderr_line(&format!(
-                "warning: the receiver gets no end of its open incidents ({open}): close them there"
+                "warning: the receiver will not be notified when its open incidents ({open}) are \
+                 resolved: close them there"
             ));
         }
 

@@ -17,8 +17,8 @@ pub(crate) struct DeleteCluster {
     /// ID of the cluster.
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
-    /// Also delete the OIDC clients that its enrollment has linked to it, which ends its logins.
-    /// Default: ask at a terminal, otherwise keep them.
+    /// Also delete the OIDC clients that its enrollment has linked to it, which disables its
+    /// logins. Default: ask at a terminal, otherwise keep them.
     #[arg(long)]
     delete_clients: bool,
     /// Keep its OIDC clients without asking.
@@ -36,7 +36,8 @@ impl DeleteCluster {
         let clients = cluster.management.unwrap_or_default().clients;
         let is_own = self.id == SELF_ID && (cluster.enterprise_server || cluster.id.is_empty());
         let names = clients.join(", ");
-        let question = format!("Also delete its OIDC clients ({names}), which ends its logins?");
+        let question =
+            format!("Also delete its OIDC clients ({names}), which disables its logins?");
         let is_kept = !clients.is_empty() && !self.delete_clients && !confirm::ask(&question)?;
         // The cluster first: if that is refused, its logins must continue to work.
         let request = DeleteClusterRequest { id: self.id.clone() };

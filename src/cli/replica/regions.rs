@@ -150,8 +150,11 @@ impl Timeouts {
         let response = group_settings::set_timeouts(&server, timeouts).await;
         response.map_err(|status| configure_failure(&server, &status))?;
 
-        let done =
-            if self.auto { "timeouts follow the round-trip times" } else { "timeouts fixed" };
+        let done = if self.auto {
+            "timeouts are derived from the round-trip times"
+        } else {
+            "timeouts fixed"
+        };
         super::membership::print_result(&self.remote, done, &[])
     }
 }

@@ -139,7 +139,7 @@ impl Authorities {
         let end = self.peers.end_of_issued(now()).min(self.api.end_of_issued(now()));
         let date = end.date().format(&Iso8601::DATE).unwrap_or_default();
         if end == self.peers.end.min(self.api.end) {
-            return format!("{date}, when their CA ends: replace the CA before then");
+            return format!("{date}, when their CA expires: replace the CA before then");
         }
         date
     }
@@ -155,7 +155,9 @@ fn load_authority(folder: &Path, name: &str) -> Result<CertificateAuthority, Fai
     };
     let authority = read().map_err(|error| {
         let what = format!("cannot use {} with {}", certificate.display(), key.display());
-        Failure::new(what).caused_by(&error).hint("name the folder of muster tls init")
+        Failure::new(what)
+            .caused_by(&error)
+            .hint("specify the directory that muster tls init created")
     })?;
 
     if authority.end <= now() {
@@ -314,9 +316,8 @@ pub(crate) fn create_folder<T>(
 pub(crate) fn create_failure(folder: &Path, error: CreateError) -> Failure {
     let failure = Failure::new(format!("cannot create {}", folder.display())).caused_by(&error);
     match error {
-        CreateError::File(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
-            failure.hint("files are never overwritten: use another folder, or move that one away")
-        }
+        CreateError::File(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => failure
+            .hint("files are never overwritten: use another directory, or move that one away"),
         CreateError::File(_) | CreateError::Pem(_) | CreateError::Certificate(_) => failure,
     }
 }

@@ -52,8 +52,8 @@ pub(crate) async fn warn_of_remaining_tokens(server: &Server, connector: &str) {
         Err(_) => "its users".to_owned(),
     };
     output::write_stderr_line(&format!(
-        "warning: {users} keep their tokens at Muster and at clusters; to end them, run: muster \
-         user forget --connector {}",
+        "warning: {users} keep their tokens at Muster and at clusters; to revoke them, run: \
+         muster user forget --connector {}",
         quote(connector)
     ));
 }
@@ -69,14 +69,15 @@ impl Forget {
         let addresses = plan().await?;
         if addresses.is_empty() {
             return Err(Failure::new(format!(
-                "no account is of the connector {:?}",
+                "no account belongs to the connector {:?}",
                 self.connector
             ))
             .hint("muster user list"));
         }
 
         let shown = format!(
-            "plan:\n  end all tokens of {} at Muster and at managed clusters\n  those who have another connector can log in again\n",
+            "plan:\n  revoke all tokens of {} at Muster and at managed clusters\n  those who have \
+             another connector can log in again\n",
             users_text(&addresses)
         );
         options.show_plan(&shown)?;

@@ -21,16 +21,17 @@ use crate::fleet::review::ReportedRoles;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::locks::lock_json;
 
-/// Show what people can reach, and lock those who leave.
+/// Show what users can access, and lock those who leave.
 #[derive(Debug, Subcommand)]
 pub(crate) enum User {
     /// List the accounts that have logged in.
     List(List),
     /// Print a person's accounts, addresses, groups, sessions, lock and roles.
     Describe(Describe),
-    /// Give a locked address or account to its next owner. The locked person stays locked.
+    /// Allow a new user to reuse a locked e-mail address or account. The previous owner stays
+    /// locked.
     Release(Release),
-    /// End the tokens of a deleted connector's users, and delete their accounts.
+    /// Revoke the tokens of a deleted connector's users, and delete their accounts.
     Forget(forget::Forget),
 }
 
@@ -55,7 +56,7 @@ pub(crate) struct Describe {
 
 #[derive(Debug, Args)]
 pub(crate) struct Release {
-    /// The address with which the new person is refused.
+    /// The locked e-mail address that the new user needs.
     user: String,
     /// Release this account instead of the address, if the directory has reused its ID.
     #[arg(long, value_name = "CONNECTOR:ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]

@@ -360,7 +360,7 @@ impl Check<'_> {
         if self.has_started {
             let ignored = self.problems.drain(first_new..).map(|problem| {
                 format!(
-                    "ignored, because the data folder takes precedence after the first start: \
+                    "ignored, because the data directory takes precedence after the first start: \
                      {problem}"
                 )
             });

@@ -38,7 +38,9 @@ impl DirectorySettings {
         let binds_per_second = config.small_number("maxBindsPerSecond")?.unwrap_or_default();
         for key in ["followDirectory", "scimToken"] {
             if config.lacks_value(key) {
-                config.warn(format!("{key} has no value, so it removes no leavers"));
+                config.warn(format!(
+                    "{key} has no value, so users removed from the directory keep their access"
+                ));
             }
         }
 

@@ -120,7 +120,7 @@ pub(super) fn create(
     let claims = required_claims(config.object("claims")?)?;
     if !claims.iter().any(|claim| NARROWING_CLAIMS.contains(&claim.name.as_str())) {
         return Err(invalid_setting(format!(
-            "claims would admit the jobs of strangers, unless it has one of {}",
+            "claims would accept jobs from outside your organization unless it includes one of {}",
             NARROWING_CLAIMS.join(", ")
         )));
     }

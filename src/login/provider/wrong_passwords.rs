@@ -53,7 +53,7 @@ impl Provider {
         let command = CountWrongPassword { id, interval_us };
         let deadline = Instant::now() + COUNT_TIMEOUT;
         if let Err(error) = self.execute(command, &visitor.origin, deadline).await {
-            tracing::debug!(%error, "cannot count a wrong password in the group");
+            tracing::debug!(%error, "cannot record a failed login attempt in the group");
         }
     }
 }

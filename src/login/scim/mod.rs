@@ -96,7 +96,7 @@ impl ScimSession {
             return Err(ScimError::new(503, "SCIM starts when all replicas run this release"));
         }
         if server.config.drill {
-            return Err(ScimError::new(503, "this server is a drill"));
+            return Err(ScimError::new(503, "this server is a restored copy for a recovery drill"));
         }
         Ok(Some(session))
     }
@@ -181,7 +181,7 @@ impl ScimSession {
 }
 
 fn wrong_method() -> ScimError {
-    ScimError::new(405, "this path does not have this method")
+    ScimError::new(405, "this HTTP method is not allowed for this path")
 }
 
 async fn current_state(

@@ -80,13 +80,13 @@ pub(super) fn problem(
         let seconds = ahead_ms.unsigned_abs() / 1000;
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
         format!(
-            "the machine's clock is {seconds} s {direction} the group's time, which follows most \
-             voters: compare all their clocks with a time server"
+            "the machine's clock is {seconds} s {direction} the group's time, which is based on \
+             the clocks of most voters: check the clock of every voter against a time server"
         )
     } else if has_majority_jumped && clock.has_jumped {
         format!(
-            "the machine's clock has jumped away from that of {}, and the group's time has \
-             followed: correct the clock",
+            "the machine's clock has jumped relative to that of {}, and has shifted the group's \
+             time with it: correct the clock",
             steady_peer?.name
         )
     } else {

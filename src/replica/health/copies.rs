@@ -12,15 +12,15 @@ pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Ve
     let mut problems = Vec::new();
     if let Some(copies) = list(status, excluded, &[Exclusion::Copy, Exclusion::Namesake]) {
         let text = format!(
-            "a copy is kept out of the group ({copies}): stop it, and test backups with --drill \
-             instead"
+            "a copy of a replica is running, and the group rejects it ({copies}): stop it, and \
+             test backups with --drill instead"
         );
         problems.push(Problem::new(ProblemKind::CopyRunning, text));
     }
     if let Some(replicas) = list(status, excluded, &[Exclusion::OldData]) {
         let text = format!(
-            "a disk that has gone back in time is kept out of the group ({replicas}): stop it if it \
-             is a copy, and otherwise follow the runbook \"Restored volumes\""
+            "a replica was started with outdated data, and the group rejects it ({replicas}): \
+             stop it if it is a copy, and otherwise follow the runbook \"Restored volumes\""
         );
         problems.push(Problem::new(ProblemKind::OldData, text));
     }

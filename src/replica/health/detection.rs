@@ -88,9 +88,9 @@ impl Replica {
         let mut problems = Vec::new();
         if counts.unreadable > 0 {
             let text = format!(
-                "stored secrets cannot be decrypted: {} of the login, connectors, clients and \
-                 receivers; give this replica their data key as a --previous-data-key-file, or set \
-                 them again",
+                "stored secrets cannot be decrypted: {} in the login configuration, connectors, \
+                 clients and receivers; pass the key that encrypted them as \
+                 --previous-data-key-file, or set them again",
                 counts.unreadable
             );
             problems.push(Problem::new(Kind::SecretsUndecryptable, text));
@@ -109,7 +109,7 @@ impl Replica {
 pub(super) fn time_problem(status: &GroupStatus) -> Option<Problem> {
     let clocks = status.unaccepted_clock?;
     let text = format!(
-        "the clocks of the voters say {}, more than a week ahead of the group's time, so new ID \
+        "the clocks of the voters show {}, more than a week ahead of the group's time, so new ID \
          tokens have already expired: if the clocks are right, run muster replica configure \
          --accept-clock with a time shortly after the present",
         prost_types::Timestamp { nanos: 0, ..clock::to_message(clocks) }
@@ -123,8 +123,8 @@ pub(super) fn contact_problems(
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     if status.superseded {
-        let text = "superseded: a copy of the data folder was started later, so peers reject this \
-                    process; stop the copy and restart this replica";
+        let text = "superseded: a copy of the data directory was started later, so peers reject this \
+             process; stop the copy and restart this replica";
         problems.push(Problem::new(Kind::Superseded, text));
     }
 
@@ -160,8 +160,8 @@ pub(super) fn disk_problems(status: &GroupStatus) -> Vec<Problem> {
     if status.disk == DiskHealth::Full {
         problems.push(Problem::new(Kind::DiskFull, "disk full: free some space"));
     } else if status.disk == DiskHealth::Low {
-        let text = "little free disk space: free some space; logins and new clusters fail if no \
-                    voter has more";
+        let text = "little free disk space: free some space; logins and cluster registrations fail if \
+             all voters are this low on space";
         problems.push(Problem::new(Kind::DiskLow, text));
     } else if status.is_disk_filling {
         let text = "disk space is running out: free some space, because logins and new clusters \
@@ -175,7 +175,7 @@ pub(super) fn disk_problems(status: &GroupStatus) -> Vec<Problem> {
                     a faster one";
         problems.push(Problem::new(Kind::DiskSlow, text));
     } else if status.disk == DiskHealth::Stalled {
-        let text = "the disk does not finish its writes: check the disk";
+        let text = "disk writes are not completing: check the disk";
         problems.push(Problem::new(Kind::DiskStalled, text));
     }
     problems

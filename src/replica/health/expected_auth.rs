@@ -65,8 +65,8 @@ impl Replica {
     pub(super) fn auth_problem(&self, state: &State) -> Option<Problem> {
         let expected = self.missing_auth(state)?;
         if self.opening(state) == Opening::Closed {
-            let text = "no client is served until auth is on: check that the root token's file has \
-                        a token, and that the log reports no invalid license";
+            let text = "client requests are rejected until auth is activated: check that the root token \
+                 file contains a token, and check the log for an invalid license";
             return Some(Problem::new(ProblemKind::AuthPending, text));
         }
 

@@ -46,19 +46,21 @@ const FREE_SPACE: &str = "Free some space on the disk of the data directory, or 
 const CHECK_DISK: &str = "Check the load of the disk, or move the data directory to a faster one.";
 const CHECK_PEER_PORT: &str = "Check the peer port between the replicas, in both directions.";
 const CHECK_LOG: &str =
-    "Check the replica's disk, and that large packets pass between the replicas.";
+    "Check the replica's disk, and that large packets pass between the replicas (MTU).";
 const RIGHT_KEY: &str =
-    "Give the replica the data key with which the group has stored its secrets.";
-const CORRECT_VARIABLE: &str = "Correct the variable or the file that the replica's log names.";
+    "Configure the replica with the data key that encrypted the group's secrets.";
+const CORRECT_VARIABLE: &str =
+    "Correct the environment variable or file named in the replica's log.";
 const SAME_SETTINGS: &str = "Give all voters the same settings.";
 const RENEW: &str = "Renew the certificate, for example with muster tls renew.";
 const STOP_COPY: &str = "Stop the process if it is a copy.";
-const CHECK_DIRECTORY: &str =
-    "Read the cause in muster directory describe, and repair the directory or the route to it.";
-const CHECK_DESTINATION: &str =
-    "Check that every replica reaches the same destination, and that a share is mounted.";
-const WAIT: &str = "Wait until that has ended.";
-const CHECK_ISSUER: &str = "Read the error in muster idp list-connector, and check the status of the platform and the route to it.";
+const CHECK_DIRECTORY: &str = "Run muster directory describe to see the cause, then repair the directory server or the \
+     network connection to it.";
+const CHECK_DESTINATION: &str = "Check that every replica can reach the same backup destination, and that any network share \
+     is mounted.";
+const WAIT: &str = "Wait for it to finish.";
+const CHECK_ISSUER: &str = "Run muster idp list-connector to see the error, then check the platform that issues the job \
+     tokens and the network connection to it.";
 
 // A replica that lacks contact or entries needs no impairment: Raft does not let it take over.
 kinds! {
@@ -77,7 +79,7 @@ kinds! {
     /// Nothing was committed since the start.
     Starting = "starting" {
         scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
-        title: "A start is in progress on REPLICA",
+        title: "Startup is in progress on REPLICA",
         remedy: WAIT,
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
     }
@@ -91,12 +93,12 @@ kinds! {
     ApiBlocked = "api_blocked" {
         scope: Replica, alarm: Outage, readiness: Unready, impairment: FAILS_SOME_REQUESTS,
         title: "The API is blocked on REPLICA",
-        remedy: "Check the load of the processor, or restart the replica.",
+        remedy: "Check the CPU load, or restart the replica.",
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
     }
     NoLeader = "no_leader" {
         scope: Summarized, alarm: Status, readiness: Unready, impairment: NONE,
-        title: "No leader is heard on REPLICA",
+        title: "The leader cannot be reached from REPLICA",
         remedy: CHECK_PEER_PORT,
         concern: Replica, command: "muster replica status", runbook: "MusterNoLeader",
     }
@@ -104,7 +106,7 @@ kinds! {
     CutOff = "cut_off" {
         scope: Replica, alarm: Status, readiness: Ready, impairment: NONE,
         title: "The other voters cannot be reached from REPLICA",
-        remedy: "First run muster status in another region. If Muster serves there, only repair the network.",
+        remedy: "First run muster status in another region. If Muster is available there, repair the network and do not recover the group.",
         concern: Replica, command: "muster replica status", runbook: "MusterQuorumLost",
     }
     /// The leader receives nothing from this replica.
@@ -116,7 +118,7 @@ kinds! {
     }
     Lagging = "lagging" {
         scope: Summarized, alarm: Warning, readiness: Unready, impairment: NONE,
-        title: "The log is far behind on REPLICA",
+        title: "Log replication is lagging on REPLICA",
         remedy: CHECK_LOG,
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaLagging",
     }
@@ -129,7 +131,7 @@ kinds! {
     }
     LogStuck = "log_stuck" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: FAILS_SOME_REQUESTS,
-        title: "The log makes no progress on REPLICA",
+        title: "Log replication is stalled on REPLICA",
         remedy: CHECK_LOG,
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaLagging",
     }
@@ -148,14 +150,14 @@ kinds! {
     }
     DiskStalled = "disk_hangs" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: DELAYS_REQUESTS,
-        title: "The disk hangs on REPLICA",
+        title: "Disk writes are stalled on REPLICA",
         remedy: CHECK_DISK,
         concern: Replica, command: "muster replica status", runbook: "MusterSlowDisk",
     }
     /// The replica has started with a configuration that would harm the group.
     ConfigurationRefused = "configuration_refused" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: NONE,
-        title: "The configuration has a mistake on REPLICA",
+        title: "The configuration is invalid on REPLICA",
         remedy: CORRECT_VARIABLE,
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
     }
@@ -163,20 +165,20 @@ kinds! {
     StatesDisagree = "states_disagree" {
         scope: Group, alarm: GroupCritical, readiness: Ready, impairment: NONE,
         title: "The replicas have different states",
-        remedy: "Start the missing voters. If no state gets a majority, restore a backup.",
+        remedy: "Start the missing voters. If a majority still does not agree on the state, restore a backup.",
         concern: Replica, command: "muster replica status", runbook: "Restore from a snapshot",
     }
     /// The group's time waits until an operator accepts the clocks. Only the leader knows it.
     TimeBehind = "time_behind" {
         scope: Group, alarm: GroupCritical, readiness: Ready, impairment: NONE,
-        title: "The time of the group is far behind the clocks",
+        title: "The group's time is far behind the system clocks of the voters",
         remedy: "If the clocks are right, run muster replica configure --accept-clock.",
         concern: Replica, command: "muster replica status", runbook: "Accept the clocks",
     }
     SecretsUndecryptable = "other_secrets_closed" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: FAILS_TASK,
         title: "Some secrets cannot be decrypted on REPLICA",
-        remedy: "Give the replica their key as a previous data key, or set them again.",
+        remedy: "Pass the key that encrypted them as --previous-data-key-file, or set the secrets again.",
         concern: Replica, command: "muster replica status", runbook: "Data key rotation",
     }
     PreviousKeyUsed = "previous_key_used" {
@@ -246,7 +248,7 @@ kinds! {
     PublicCertificateInvalid = "public_certificate_invalid" {
         scope: ExternalFromReplica, alarm: GroupOutage, readiness: Ready, impairment: NONE,
         title: "Clients refuse the certificate of the public address",
-        remedy: "Install the right certificate with its whole chain where TLS ends.",
+        remedy: "Install the correct certificate, with its full chain, on the proxy or server that terminates TLS.",
         concern: PublicAddress, command: "muster doctor", runbook: "MusterReplicaProblem",
     }
     /// A process with a copy of a member's data folder keeps calling.
@@ -273,7 +275,7 @@ kinds! {
     /// The leader's last checks of a followed directory have failed.
     DirectoryFailing = "directory_failing" {
         scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
-        title: "Leavers of the directory NAME keep their access",
+        title: "Users removed from the directory NAME keep their access",
         remedy: CHECK_DIRECTORY,
         concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
     }
@@ -281,7 +283,7 @@ kinds! {
     ScimRefused = "scim_refused" {
         scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
         title: "SCIM requests for the directory NAME are refused",
-        remedy: "Give the provider the connector's scimToken, and test the connection there. Then let it repeat the changes that have failed.",
+        remedy: "Configure the connector's scimToken at the identity provider, and test the connection there. Then retry the failed provisioning operations.",
         concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
     }
     /// Entries of a followed directory do not show whether they are disabled.
@@ -294,8 +296,8 @@ kinds! {
     /// A limit has displaced accounts of a followed directory.
     AccountsDisplaced = "accounts_displaced" {
         scope: External, alarm: GroupWarning, readiness: Ready, impairment: NONE,
-        title: "Some users of the directory NAME are no longer followed",
-        remedy: "Reduce the groups that logins give. Lock leavers by hand until the tokens of the displaced users have expired.",
+        title: "Some users of the directory NAME are no longer checked for removal",
+        remedy: "The account limit was reached. Reduce the number of groups that logins return. Until the tokens of the evicted accounts expire, manually lock users who leave.",
         concern: Directory, command: "muster directory list", runbook: "MusterReplicaProblem",
     }
     /// This replica could not follow a directory as the leader.
@@ -314,8 +316,8 @@ kinds! {
     /// A receiver has accepted nothing from this replica as the leader, nor from a later leader.
     DeliveriesFailing = "deliveries_failing" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
-        title: "The receiver NAME accepts nothing from REPLICA",
-        remedy: "Read the error in muster notification list.",
+        title: "Deliveries to the receiver NAME fail from REPLICA",
+        remedy: "Run muster notification list to see the error.",
         concern: Receiver, command: "muster notification list", runbook: "MusterNotificationsFailing",
     }
     /// This replica's last attempt to write a backup has failed.
@@ -335,7 +337,7 @@ kinds! {
     /// A changed file has a mistake, or the group has rejected a part of the configuration.
     ConfigurationPending = "configuration_pending" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
-        title: "A change of the configuration does not apply on REPLICA",
+        title: "A configuration change could not be applied on REPLICA",
         remedy: CORRECT_VARIABLE,
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
     }
@@ -386,7 +388,7 @@ kinds! {
     /// The settings ask for auth, but cannot activate it.
     AuthOff = "auth_off" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
-        title: "Auth is off, although the settings ask for it",
+        title: "Auth is off, although the configuration enables it",
         remedy: "Activate the license and auth.",
         concern: License, command: "muster replica status", runbook: "MusterReplicaProblem",
     }
@@ -407,7 +409,7 @@ kinds! {
     /// The destination lacks the newest backup, or a later one is overdue.
     BackupsMissing = "backups_missing" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
-        title: "No recent backup is seen on REPLICA",
+        title: "No recent backup was found by REPLICA",
         remedy: CHECK_DESTINATION,
         concern: Backups, command: "muster backup list", runbook: "MusterBackupMissing",
     }
@@ -420,7 +422,7 @@ kinds! {
     }
     Drill = "drill" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
-        title: "This group is a drill",
+        title: "This group is a restored copy for a recovery drill",
         remedy: "Stop it when the drill is over.",
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
     }

@@ -36,7 +36,8 @@ impl PublicAddress {
             && !members.iter().any(MemberHealth::reaches_public_address)
         {
             let text = format!(
-                "neither a check nor a client has arrived through the public address: {failure}"
+                "no health check or client request has arrived through the public address: \
+                 {failure}"
             );
             problems.push(Problem::new(ProblemKind::PublicAddressFailing, text));
         }

@@ -40,7 +40,8 @@ impl SettingsComparison {
         );
         let mut problems = vec![Problem::new(kind, text)];
         if names.contains(&BACKUP_SCHEDULE) && own.settings.get(BACKUP_SCHEDULE) == Some(&0) {
-            let text = "it would write no backups as the leader: set backup-schedule and backup-to";
+            let text = "it would write no backups if it became the leader: set backup-schedule and \
+                 backup-to";
             problems.push(Problem::new(ProblemKind::BackupsUnscheduled, text));
         }
         problems

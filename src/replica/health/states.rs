@@ -43,12 +43,12 @@ impl Verdict {
             Verdict::DiffersFromMajority => Some(Problem::new(
                 ProblemKind::StateDiffers,
                 "its state differs from that of the majority, so it has stopped serving: keep its \
-                 data folder for a bug report, and replace the replica as after a lost disk",
+                 data directory for a bug report, and replace the replica as after a lost disk",
             )),
             Verdict::NoMajority => Some(Problem::new(
                 ProblemKind::StatesDisagree,
                 "the states of the replicas differ, and none has a majority: start any missing \
-                 voters, or else keep the data folders for a bug report and restore a backup",
+                 voters, or else keep the data directories for a bug report and restore a backup",
             )),
         }
     }

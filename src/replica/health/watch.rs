@@ -207,7 +207,9 @@ impl HealthWatch {
         };
         let differs = problem.as_ref().is_some_and(|found| found.kind == ProblemKind::StateDiffers);
         if differs && !was_suspended {
-            tracing::error!("serving no requests until the state equals that of the majority");
+            tracing::error!(
+                "rejecting requests until this replica's state matches that of the majority"
+            );
         }
         replica.group.set_suspended(differs);
         replica.report(Check::State, problem);

@@ -30,7 +30,7 @@ impl Mistake {
 
     pub(super) fn invalid(what: &str, error: &dyn Display) -> Mistake {
         Mistake {
-            summary: format!("{what} is invalid; correct what the replica's log names"),
+            summary: format!("{what} is invalid; see the replica's log for details"),
             detail: error.to_string(),
         }
     }
@@ -104,7 +104,7 @@ impl Planner<'_> {
             || !wanted.identity.is_empty();
         if stores_secrets && self.server.replica.code_cipher().is_undecryptable(self.state) {
             return Some(Mistake::new(
-                "the data key is not the group's; restart with the previous one",
+                "the data key does not match the group's; restart with the previous key",
             ));
         }
         None
@@ -119,7 +119,8 @@ impl Planner<'_> {
         let now = self.state.time().to_proto()?.seconds;
         if new_expiry.seconds < now && now < stored_expiry.seconds {
             return Some(Mistake::new(
-                "LICENSE_KEY has expired, unlike the stored license; set the current one",
+                "LICENSE_KEY has expired, but the stored license has not; set it to the current \
+                 activation code",
             ));
         }
         None
@@ -137,9 +138,9 @@ impl Planner<'_> {
         let client = clients.find(|client| self.state.is_client_of_cluster(&client.id))?;
         Some(Mistake {
             summary:
-                "a new issuer would end the logins of enrolled clusters; keep the previous one, \
-                      or confirm the new one with --new-issuer URL (in Helm, settings.new-issuer) \
-                      so that their agents follow"
+                "a new issuer would break logins at enrolled clusters; keep the previous one, or \
+                 confirm the new one with --new-issuer URL (in Helm, settings.new-issuer) so that \
+                 their agents switch to it"
                     .to_owned(),
             detail: format!(
                 "the OIDC client {:?} uses {stored}, and IDP_CONFIG has {wanted}",

@@ -183,7 +183,8 @@ async fn apply_identity_config(
         // This is no warning, because every new group passes through it. `environment` repeats the step.
         tracing::info!(
             id = client.id,
-            "the settings of an OIDC client wait until all replicas have reported a version with them"
+            "the settings of an OIDC client are not applied until all replicas run a release that \
+             supports them"
         );
         client.settings = None;
     }

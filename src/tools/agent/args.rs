@@ -287,10 +287,10 @@ impl AgentArgs {
             let failure =
                 Failure::new("cannot read which CAs Muster has announced").caused_by(&error);
             if let RecordError::Damaged { .. } = error {
-                let hint = "move the file away, and give the agent Muster's present CA";
+                let hint = "move the file away, and give the agent Muster's current CA";
                 return failure.exit(Exit::Damaged).hint(hint);
             }
-            failure.exit(Exit::Internal).hint("set --record to a file in a writable folder")
+            failure.exit(Exit::Internal).hint("set --record to a file in a writable directory")
         })
     }
 

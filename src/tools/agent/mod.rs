@@ -124,7 +124,7 @@ fn agent_failure(error: &AgentError) -> Failure {
         }
         AgentError::Record(RecordError::LaterFormat { .. }) => failure.hint("upgrade the agent"),
         AgentError::Record(RecordError::Io { .. }) => {
-            failure.exit(Exit::Internal).hint("set --record to a file in a writable folder")
+            failure.exit(Exit::Internal).hint("set --record to a file in a writable directory")
         }
         AgentError::Record(RecordError::InUse { .. }) => {
             failure.exit(Exit::Start).hint("stop the other agent: a cluster has only one")

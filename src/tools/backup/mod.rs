@@ -372,7 +372,10 @@ fn check(
         _ if !name.belongs_to(group) => format!("it was renamed, and belongs to group {group}"),
         None | Some(Ok(0)) => return Ok(summary(&verified)),
         Some(Ok(count)) => {
-            format!("{count} of its secrets have another data key: add --previous-data-key-file")
+            format!(
+                "{count} of its secrets are encrypted with another data key: add \
+                 --previous-data-key-file"
+            )
         }
         Some(Err(error)) => error.to_string(),
     };

@@ -94,7 +94,7 @@ fn restore_temporarily(
 ) -> Result<State, Failure> {
     let failed = || Failure::new("cannot restore a temporary copy");
     let temporary = tempfile::tempdir()
-        .map_err(|error| failed().caused_by(&error).hint("set TMPDIR to a writable folder"))?;
+        .map_err(|error| failed().caused_by(&error).hint("set TMPDIR to a writable directory"))?;
     let data = temporary.path().join("data");
 
     let restored =

@@ -152,7 +152,7 @@ impl ManagementDemo {
         if self.accepting_clusters(&colleague_tokens) < self.clusters.len() {
             return Err(failure().cause("her colleague has lost access, too"));
         }
-        chapter.step("both clusters have ended her tokens, and she cannot sign in again");
+        chapter.step("both clusters have revoked her tokens, and she cannot sign in again");
 
         let describe = format!("user describe {}", LEAVER.name());
         let described = self.succeed(&describe).await?;

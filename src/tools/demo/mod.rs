@@ -94,7 +94,7 @@ impl Demo {
         } else {
             let made = tempfile::Builder::new().prefix("muster-demo-").tempdir();
             temporary = made.map_err(|error| {
-                Failure::new("cannot make a temporary folder").caused_by(&error)
+                Failure::new("cannot create a temporary directory").caused_by(&error)
             })?;
             temporary.path()
         };

@@ -12,7 +12,7 @@ use muster_views::spellings::VERBS;
 #[rustfmt::skip]
 pub(super) const NOUNS: [(&str, &[&str], &str); 13] = [
     ("cluster", &["clusters"], "Enroll and monitor clusters"),
-    ("policy", &["policies"], "Give roles in all managed clusters that match a selector"),
+    ("policy", &["policies"], "Grant roles in all managed clusters that match a selector"),
     ("access", &[], "Review who has which role where"),
     ("silence", &["silences", "maintenance"], "Suppress notifications during maintenance"),
     ("receiver", &["receivers"], "Manage the receivers of notifications"),

@@ -40,7 +40,7 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
         let text = if responding < quorum {
             format!("{responding} of {total} voters respond, {quorum} are needed for a quorum")
         } else {
-            "no leader is followed by a majority of the voters".to_owned()
+            "no leader is recognized by a majority of the voters".to_owned()
         };
         findings.push(problem(findings::NO_QUORUM, text));
         findings.extend(newest_data(group));
@@ -476,7 +476,7 @@ mod tests {
             report("c", Some("")),
         ]);
         assert_eq!(health, HealthLevel::Down);
-        assert_eq!(problems[0], "no leader is followed by a majority of the voters");
+        assert_eq!(problems[0], "no leader is recognized by a majority of the voters");
         // A leader of an older term that has not noticed the election.
         let mut old = report("c", Some("c"));
         old.status.as_mut().unwrap().term = 2;

@@ -367,7 +367,8 @@ async fn the_commands_check_keys_and_dates_and_show_progress_only_on_a_terminal(
     let ran = script.current_dir(site.cli.home()).output().unwrap();
     let shown = String::from_utf8_lossy(&ran.stdout);
     assert!(ran.status.success(), "{shown}");
-    for step in ["writing the backup", "reading the backup: 100% of", "writing the data folder"] {
+    for step in ["writing the backup", "reading the backup: 100% of", "writing the data directory"]
+    {
         assert!(shown.contains(step), "{step}: {shown:?}");
     }
     assert!(shown.contains("\x1b[K\rcreated muster"), "the line is erased: {shown:?}");

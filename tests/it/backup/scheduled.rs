@@ -258,7 +258,7 @@ async fn failed_and_damaged_backups_are_written_again() {
     let to = folder.to_str().unwrap();
     fs::write(&folder, "not a folder").unwrap();
     let mut replicas = Replicas::start_with(1, setup("0 0 29 2 *", to, &[]));
-    replicas.wait_log_line(0, &["backup failed", "cannot create the folder"]);
+    replicas.wait_log_line(0, &["backup failed", "cannot create the directory"]);
     assert!(replicas.metric(0, FAILURES).unwrap() > 0);
     let missed = replicas.metric(0, "muster_backup_due_timestamp_seconds").unwrap();
 
@@ -315,7 +315,7 @@ fn invalid_settings_and_names_are_reported() {
         assert!(error.contains(expected) && !error.contains("planted"), "{error}");
     }
     assert!(cli.fails(&["backup", "list", "--from=s3://b"]).contains("Connection refused"));
-    assert!(cli.fails(&["backup", "list", "--from=missing"]).contains("cannot read the folder"));
+    assert!(cli.fails(&["backup", "list", "--from=missing"]).contains("cannot read the directory"));
     assert!(cli.fails(&["backup", "verify", "--from=."]).contains("there is no backup in ."));
 
     environment[0].1 = environment[0].1.replace("http://", "");

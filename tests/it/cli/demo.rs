@@ -59,7 +59,7 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
         "muster cluster enrollment-token create --cluster lab-eu ",
         "lab-eu and lab-us have enrolled",
         "ada@example.com signs in to both clusters",
-        "both clusters have ended her tokens, and she cannot sign in again\n",
+        "both clusters have revoked her tokens, and she cannot sign in again\n",
         "muster user describe ada\n",
         "locked",
     ] {

@@ -209,7 +209,7 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
         let listed = json(&cli, &["notification", "list"]);
         (listed["receivers"][0]["queue"] == 0).then_some(())
     });
-    assert!(run("notification remove chat").err.contains("no end of its open incidents (1)"));
+    assert!(run("notification remove chat").err.contains("open incidents (1) are resolved"));
 
     let key = cli.home().join("key");
     std::fs::write(&key, "wrong").unwrap();

@@ -42,7 +42,7 @@ async fn a_single_initial_member_joins_a_group_that_responds_and_needs_its_token
     replicas.wait_replica_ready(0);
 
     launch_alone(&mut replicas, 1, 0, "a token that is long enough, but another one");
-    replicas.wait_log_line(1, &["another --auto-join-token-file"]);
+    replicas.wait_log_line(1, &["a different --auto-join-token-file"]);
     assert_eq!(replicas.client(0).status().await.unwrap().members.len(), 1);
     replicas.kill(1);
 

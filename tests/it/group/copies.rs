@@ -10,8 +10,9 @@ use crate::support::process::EXIT_DAMAGED;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::{http, wait};
 
-const IS_COPY: &str = "the data folder is a copy, whose original has answered at 127.0.0.1";
-const IS_OLD: &str = "the data folder has gone back in time";
+const IS_COPY: &str =
+    "the data directory is a copy, and the original replica responded at 127.0.0.1";
+const IS_OLD: &str = "the data directory is outdated";
 const LIST_INCIDENTS: [&str; 3] = ["incident", "list", "--output=json"];
 
 /// Incidents open and end within seconds.
@@ -75,7 +76,7 @@ async fn copies_stay_out_and_are_reported_whichever_addresses_they_have() {
     }
     register(&replicas, 0, "beside").await;
     let cli = Cli::connected(&replicas.pachd_address(0));
-    wait_incident(&cli, "a copy is kept out");
+    wait_incident(&cli, "a copy of a replica is running");
     let address = format!("127.0.0.1:{} with the data of r2", copies.replica(2).peer);
     wait::until("the address", || cli.run(&["status"]).out.contains(&address).then_some(()));
 
@@ -90,7 +91,7 @@ async fn copies_stay_out_and_are_reported_whichever_addresses_they_have() {
     drop(copies);
     cli.ok(&["status", "--wait", "90s"]);
     wait::until("the end of the incident", || {
-        (!cli.ok(&LIST_INCIDENTS).contains("a copy is")).then_some(())
+        (!cli.ok(&LIST_INCIDENTS).contains("a copy of a replica")).then_some(())
     });
     assert!(cli.ok(&["license", "list-clusters"]).contains("beside"));
 }
@@ -122,7 +123,7 @@ async fn one_old_disk_stays_out_and_its_replica_may_return() {
     set_disk_back(&mut replicas, at, old);
     replicas.launch(at);
     wait_out_of_service(&replicas, at, IS_OLD);
-    wait_incident(&Cli::connected(&replicas.pachd_address(other)), "has gone back in time");
+    wait_incident(&Cli::connected(&replicas.pachd_address(other)), "with outdated data");
 
     set_disk_back(&mut replicas, at, current);
     replicas.restart(at);

@@ -266,11 +266,11 @@ fn blocked_membership_change_can_be_aborted() {
         let promoting = scope.spawn(|| operator.run(&["promote", "r1", "r2"]));
         wait::until("the change", || (operator.list()["change_id"].as_u64()? > 0).then_some(()));
         let busy = operator.run(&["remove", "r2"]);
-        assert!(busy.code == 1 && busy.err.contains("under way"), "{busy:?}");
+        assert!(busy.code == 1 && busy.err.contains("is in progress"), "{busy:?}");
         let cancelled = operator.ok(&["abandon"]);
         assert!(cancelled.contains("promote r1 and r2"), "{cancelled}");
         let promoted = promoting.join().unwrap();
-        assert!(promoted.code == 1 && promoted.err.contains("given up"), "{promoted:?}");
+        assert!(promoted.code == 1 && promoted.err.contains("was cancelled"), "{promoted:?}");
     });
     operator.ok(&["remove", "r2"]);
     let list = operator.list();

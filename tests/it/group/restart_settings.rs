@@ -78,7 +78,7 @@ fn joined_replica_restarts_without_its_token() {
     replicas.wait_replica_ready(1);
     wait_peer_addresses(&replicas, &operator);
     let printed = replicas.log_text(1);
-    assert!(printed.contains("the data folder takes precedence"), "{printed}");
+    assert!(printed.contains("the data directory takes precedence"), "{printed}");
 }
 
 #[test]

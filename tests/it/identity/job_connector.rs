@@ -50,8 +50,8 @@ fn a_rule_that_would_admit_strangers_is_refused() {
     let base = json!({"issuer": "https://ci.example", "audience": "muster"});
     for (more, error) in [
         (json!({"audience": "", "claims": {"sub": "a"}}), "audience"),
-        (json!({}), "jobs of strangers"),
-        (json!({"claims": {"ref": "refs/heads/main", "aud": "muster"}}), "jobs of strangers"),
+        (json!({}), "jobs from outside"),
+        (json!({"claims": {"ref": "refs/heads/main", "aud": "muster"}}), "jobs from outside"),
         (json!({"claims": {"sub": "a", "ref": ""}}), "claims.ref"),
         (json!({"claims": {"sub": "repo:data/*"}}), "match exactly"),
         (json!({"claims": {"sub": "a"}, "jwks": {"keys": []}}), "jwks"),

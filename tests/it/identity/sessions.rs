@@ -273,7 +273,9 @@ async fn wrong_passwords_count_at_all_replicas_until_they_are_unlocked() {
     }
     assert_eq!(attempt(0, "bob", "wrong").await, 401, "other names are not affected");
     let cli = root_cli(&replicas, 1);
-    assert!(cli.ok(&["idp", "unlock", "carol"]).starts_with("this name has no wrong passwords"));
+    assert!(
+        cli.ok(&["idp", "unlock", "carol"]).starts_with("this name has no failed login attempts")
+    );
     assert_eq!(cli.ok(&["idp", "unlock", "ADMIN"]).trim(), "unlocked");
     wait::until_ok("a sign-in", || async {
         let status = attempt(2, "admin", "password").await;

@@ -266,7 +266,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
     expect![[r#"
         server: SERVER (context test)
         error: the files have 2 problems, nothing was changed
-          cause: standard input:1: role binding robot:ci: it would take roles from you: let another administrator apply it
+          cause: standard input:1: role binding robot:ci: it would remove some of your own roles: ask another administrator to apply it
           cause: standard input:2: client app: redirect_uris: logins to this server would fail: first change muster auth set-config
     "#]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
 

@@ -72,7 +72,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         plain    unmanaged    -
         up       confirmed    -
         2| error: the lock is stored, but 3 cluster(s) have not confirmed it
-        2|   cause: pending clusters apply it soon, and unreachable ones once their reason is gone
+        2|   cause: pending clusters apply it soon, and unreachable ones once the listed problem is fixed
         2|   cause: the user's tokens stay valid in unmanaged clusters
         2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
         exit 7

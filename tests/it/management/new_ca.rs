@@ -53,7 +53,7 @@ async fn an_agent_follows_an_announced_ca_and_no_mistake_cuts_it_off() {
     // Muster still has the previous certificate.
     admin.fails("fleet ca finish --wait 0s", 7, "not ready");
     wait::until("the agent's refusal", || {
-        admin.run("fleet ca status").out.find("the agent would lose Muster")
+        admin.run("fleet ca status").out.find("with the announced CAs")
     });
 
     serve_certificate_of(&mut admin, "new");

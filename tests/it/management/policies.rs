@@ -132,7 +132,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         * Policy readers grants projectViewer on project lab to group:data in 1 cluster: b
         * Policy readers withdraws debugger, repoReader from group:data in 1 cluster: plain (1 not managed, where it has no effect)
         * Policy readers withdraws repoReader from group:data in 1 cluster: a
-        * group:data keeps debugger, which was given by hand (to end it, first set policy readers with --take-over), in 1 cluster: a
+        * group:data keeps debugger, which was granted manually (to revoke it, first set policy readers with --take-over), in 1 cluster: a
         policy readers is set
         2| server: SERVER (context test)
         $ fleet policy remove readers --yes

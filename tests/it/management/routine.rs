@@ -34,14 +34,14 @@ async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
     admin.relaunch(1, &format!("{settings} --drill"));
     let drill = format!("--address {}", admin.replicas.pachd_address(1));
     wait::until("its incident", || admin.ok(&format!("incident list {drill}")).find("restore"));
-    assert!(admin.run(&format!("status {drill}")).out.contains("this is a drill"));
+    assert!(admin.run(&format!("status {drill}")).out.contains("in drill mode"));
     admin.fails(&format!("notification test pager {drill}"), 1, "drill");
     admin.fails(&format!("backup run --to backups {drill}"), 1, "drill");
     let refused = admin.replicas.client(1).heartbeat("a", "s", "2.11.6").await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
 
     for (at, flag, text) in
-        [(0, "--drill", "no copy for a drill"), (1, "--drill=false", "that of a drill")]
+        [(0, "--drill", "used for a drill"), (1, "--drill=false", "to a recovery drill")]
     {
         admin.replicas.kill(at);
         let mut command = admin.replicas.command_without_peers(at);
@@ -128,5 +128,5 @@ async fn a_rotation_in_files_never_keeps_the_wrong_token() {
         admin.ok("apply -f c.yaml --yes");
     }
     set_tokens("[stored]");
-    assert!(admin.run("apply -f c.yaml --yes").err.contains("which secret remains"));
+    assert!(admin.run("apply -f c.yaml --yes").err.contains("which secret to keep"));
 }

@@ -137,7 +137,7 @@ async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
 
     let issuer = pachd.state().config.issuer.replace("127.0.0.1", "localhost");
     admin.cli.ok_with(&["idp", "set-config"], &format!("issuer: {issuer}"));
-    pod.wait_log("moved to Muster's new issuer");
+    pod.wait_log("now uses Muster's new issuer");
     assert_eq!(pachd.state().config.issuer, issuer);
 
     *pachd.state() = PachdState::new(11, "reinstalled");

@@ -266,7 +266,7 @@ async fn data_key_is_replaced_without_failed_requests() {
     keys.write(OLD_KEY, "");
     keys.restart(&mut replicas, 0, false);
     wait_for_problem(&replicas, 0, "stored secrets cannot be decrypted: give").await;
-    wait_for_problem(&replicas, 0, "stored secrets cannot be decrypted: 9 of the login").await;
+    wait_for_problem(&replicas, 0, "stored secrets cannot be decrypted: 9 in the login").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,7 @@ async fn a_new_group_is_closed_until_the_file_of_the_root_token_is_filled() {
     wait::until("the reason in the probe", || {
         let response = http::get(replicas.replica(0).ops, "/readyz")?;
         assert_eq!(response.status, 503);
-        response.body.contains("until auth is on").then_some(())
+        response.body.contains("until auth is activated").then_some(())
     });
     let client = replicas.client(0);
     let refusal = client.add("early", "grpc://early:30650").await.unwrap_err();

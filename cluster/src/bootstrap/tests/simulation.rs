@@ -265,8 +265,8 @@ fn a_peer_with_other_settings_blocks_the_bootstrap() {
     let other_list = plan(1, 5);
     let strange_name = plan(2, 3);
     for (peer, complaint) in [
-        (other_token, "r1 has another bootstrap token"),
-        (other_list, "r1 has another list of initial members"),
+        (other_token, "r1 has a different bootstrap token"),
+        (other_list, "r1 has a different list of initial members"),
         (strange_name, "r2 responds at r1:31659, the address of r1"),
     ] {
         let mut me = BootstrapState::new(plan(0, 3), DiskId(0), None);

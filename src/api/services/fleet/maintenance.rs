@@ -72,8 +72,8 @@ pub(crate) fn rehearse_start(
     }
     let old = state.fleet().monitoring().maintenance().get(&window.name);
     if window.schedule.is_empty() && old.is_some_and(|it| !it.window.schedule.is_empty()) {
-        let problem =
-            "a maintenance with a schedule has it; use another name, or delete that first";
+        let problem = "a recurring maintenance already has this name; use another name, or delete that \
+             maintenance first";
         return Err(CallError::Rejected(invalid("name", problem)).into());
     }
 

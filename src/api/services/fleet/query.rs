@@ -239,7 +239,9 @@ fn page_by_severity(
     size: usize,
 ) -> Result<(Vec<FleetCluster>, String), Status> {
     let Some(PageStart { parts, mut position }) = page_start(request) else {
-        return Err(Status::invalid_argument("the page token is of another order"));
+        return Err(Status::invalid_argument(
+            "the page token was issued for a different sort order",
+        ));
     };
 
     let part_name = move |cluster: &Cluster| {

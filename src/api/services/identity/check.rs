@@ -117,7 +117,7 @@ impl IdentityService {
         if preview.unreadable > 0 {
             warnings.push(format!(
                 "connector {id}: the search account cannot read userAccountControl of {} user(s), \
-                 so disabling them would end no access",
+                 so disabling them would not revoke their access",
                 preview.unreadable
             ));
         }

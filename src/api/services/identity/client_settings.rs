@@ -78,7 +78,9 @@ impl IdentityService {
                 "backchannel_logout_uri" => {
                     next.backchannel_logout_uri.clone_from(&given.backchannel_logout_uri);
                 }
-                _ => return Err(Status::invalid_argument("fields has a name that is no setting")),
+                _ => {
+                    return Err(Status::invalid_argument("fields contains an unknown setting name"));
+                }
             }
         }
 
@@ -118,7 +120,7 @@ impl IdentityService {
             if is_pending && keep_seconds > 0 && change.secret_sealed != client.secret_sealed {
                 return Err(Status::failed_precondition(
                     "the client already has two valid secrets: get-client prints the new one, and \
-                     --finish ends the previous one",
+                     --finish revokes the previous one",
                 ));
             }
         }

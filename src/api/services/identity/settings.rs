@@ -77,7 +77,9 @@ fn check_change(state: &State, new: &mut IdentityConfig) -> Result<Vec<String>, 
     let mut warnings = Vec::new();
     if *new == with_only_issuer(&old.issuer) && new != old {
         new.clone_from(old);
-        warnings.push("the lifetimes of tokens were kept: name one to change them".to_owned());
+        warnings.push(
+            "the token lifetimes were not changed: set one explicitly to change them".to_owned(),
+        );
     }
 
     if new.issuer.is_empty() {

@@ -60,7 +60,8 @@ impl agent_server::Agent for AgentService {
         {
             tracing::warn!(
                 cluster = request.id,
-                "an agent has seen a later state than the log has"
+                "an agent has seen a newer state than the group's log: the volumes may have been \
+                 restored from an older snapshot"
             );
             let own_call = Call::internal(Internal::LicenseServer, call.deadline);
             self.server.management.send(own_call, rollback).await?;

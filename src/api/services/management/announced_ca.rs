@@ -26,7 +26,9 @@ pub(super) async fn announce(
 ) -> Result<AnnounceCaResponse, Status> {
     require_feature(&state, Feature::AnnouncedCa, "announcing a CA")?;
     if request.finish && (request.public || !request.certificates.is_empty()) {
-        return Err(Status::invalid_argument("finish excludes certificates and public"));
+        return Err(Status::invalid_argument(
+            "finish cannot be combined with certificates or public",
+        ));
     }
 
     let is_cancellation = !request.finish && !request.public && request.certificates.is_empty();
@@ -103,7 +105,7 @@ fn obstacle(view: &View<'_>, id: &str, revision: u64) -> Option<String> {
 
     let observation = report.observation.clone().unwrap_or_default();
     match observation.ca_revision {
-        None => Some("its agent is too old to learn a CA".to_owned()),
+        None => Some("its agent is too old to support CA announcements".to_owned()),
         Some(followed) if followed == revision => None,
         Some(_) if observation.ca_problem.is_empty() => {
             Some("its agent has not confirmed yet".to_owned())

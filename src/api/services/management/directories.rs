@@ -240,7 +240,7 @@ pub(super) async fn decide(
     if !request.reason.is_empty() {
         require_feature(&state, Feature::DirectoryCoverage, "this request")?;
         let named = Reason::named(&request.reason);
-        reason = Some(named.ok_or_else(|| Status::invalid_argument("there is no such reason"))?);
+        reason = Some(named.ok_or_else(|| Status::invalid_argument("unknown removal reason"))?);
     }
     wait_for_due_removals(service, &call, state, &request.connector).await?;
 

@@ -75,7 +75,7 @@ pub(super) fn command(
 }
 
 fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
-    require_feature(state, Feature::ExpiringAccess, "a policy with an end")?;
+    require_feature(state, Feature::ExpiringAccess, "a temporary policy")?;
     // The time 0 would stand for a policy without an end.
     match u64::try_from(end.seconds) {
         Ok(seconds) if seconds > 0 && muster_text::format_time(end.seconds, 0).is_some() => {

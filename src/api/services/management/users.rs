@@ -116,7 +116,7 @@ pub(super) fn describe(
             && !UserName::of_principal(&name).is_some_and(|it| review::is_named(view, &it))
         {
             return Err(Status::not_found(
-                "Muster knows no login of this user, and no role names it",
+                "Muster knows no login of this user, and no role is assigned to them",
             ));
         }
     }

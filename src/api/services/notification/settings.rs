@@ -70,7 +70,7 @@ fn repeat(
     kind: ReceiverKind,
     given: Option<prost_types::Duration>,
 ) -> Result<Duration, &'static str> {
-    const OUT_OF_RANGE: &str = "the time between reminders or signs of life must be 1s to 30d";
+    const OUT_OF_RANGE: &str = "the time between reminders or watchdog pings must be 1s to 30d";
     let given = given.map(Duration::try_from).transpose().map_err(|_| OUT_OF_RANGE)?;
     let interval = match kind {
         ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => {

@@ -216,7 +216,8 @@ impl Resolver<'_> {
         if items.len() < stored.len()
             && items.iter().any(|it| it == "stored" && is_secret(path, it))
         {
-            let text = "stored does not say which secret remains: use {file: PATH} or {env: NAME}";
+            let text = "\"stored\" is ambiguous here, because it does not identify which secret to keep: \
+                 use {file: PATH} or {env: NAME}";
             return Err(Problem::new(path, text));
         }
 

@@ -60,7 +60,8 @@ impl Kind for RoleBinding {
 
         let old = target.stored.cloned().unwrap_or_default();
         let change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
-            let text = "it would take roles from you: let another administrator apply it";
+            let text =
+                "it would remove some of your own roles: ask another administrator to apply it";
             Problem::new("", text)
         })?;
         let [old, new] = [&old, self]

@@ -64,7 +64,7 @@ impl Folder {
         written.and_then(|()| std::fs::File::open(&self.0)?.sync_all()).map_err(|error| {
             Failure::new(format!("cannot write {}", self.path(name)))
                 .caused_by(&error)
-                .hint("set --out to a writable folder")
+                .hint("set --out to a writable directory")
         })
     }
 

@@ -66,35 +66,39 @@ struct EnrollArgs {
     enrollment_token_file: Option<PathBuf>,
     #[command(flatten)]
     attributes: Attributes,
-    /// Address to register for the cluster. Default: unchanged, at first that of `--cluster`.
+    /// Address to register for the cluster. Default: the current value or, for a new cluster, that
+    /// of `--cluster`.
     #[arg(long, value_name = "ADDRESS")]
     pachd_address: Option<Address>,
-    /// Address at which users reach the cluster. Default: unchanged, at first `--pachd-address`.
+    /// Address at which users reach the cluster. Default: the current value or, for a new cluster,
+    /// `--pachd-address`.
     #[arg(long, value_name = "ADDRESS")]
     pachd_user_address: Option<Address>,
-    /// Address at which pachd and the agent reach Muster. Default: as in the folder, at first the one
-    /// that this command uses.
+    /// Address at which pachd and the agent reach Muster. Default: the one saved in `--out` or, for
+    /// a new cluster, the one that this command uses.
     #[arg(long, value_name = "ADDRESS")]
     enterprise_server_address: Option<Address>,
     #[command(flatten)]
     login: LoginArgs,
-    /// Enroll although the ID or the folder belongs to another deployment ID, as after a
-    /// reinstallation, the cluster has another ID already, or the folder's credentials were
-    /// replaced. Another cluster with this ID loses its registration.
+    /// Enroll even if the ID or the `--out` directory belongs to another deployment ID, as after a
+    /// reinstallation, the cluster has another ID already, or the saved credentials were replaced.
+    /// Another cluster with this ID loses its registration.
     #[arg(long)]
     force: bool,
-    /// Folder for the secrets, which a repetition needs. Default: `muster-ID`.
+    /// Directory for the generated secrets, which are needed to run the command again. Default:
+    /// `muster-ID`.
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, Args)]
 struct LoginArgs {
-    /// Redirect URI of the cluster's login. Default: unchanged, at first
+    /// Redirect URI of the cluster's login. Default: the current value or, for a new cluster,
     /// `/authorization-code/callback` on port 30657 of the address for users.
     #[arg(long, value_name = "URI", value_parser = redirect_uri)]
     redirect: Option<String>,
-    /// ID of the cluster's OIDC client. Default: unchanged, at first the ID of the cluster.
+    /// ID of the cluster's OIDC client. Default: the current value or, for a new cluster, the ID of
+    /// the cluster.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// Also create the OIDC client `ID-console` for Pachyderm's Console, with this redirect URI.

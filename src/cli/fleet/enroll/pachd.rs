@@ -180,7 +180,7 @@ impl Pachd {
     pub(super) async fn replace_robot_token(&self) -> Result<String, Failure> {
         let request = RevokeAuthTokensForUserRequest { username: ROBOT.to_owned() };
         let response = self.0.call(self.0.auth().revoke_auth_tokens_for_user(request)).await;
-        response.map_err(|it| self.failure("end the agent's earlier tokens", &it))?;
+        response.map_err(|it| self.failure("revoke the agent's earlier tokens", &it))?;
 
         let robot = ROBOT.trim_start_matches("robot:").to_owned();
         let request = GetRobotTokenRequest { robot, ttl: 0 };

@@ -183,8 +183,11 @@ impl Enrollment<'_> {
             plan.warnings.push(UNKNOWN_EFFECTS.to_owned());
         }
         if !has_attributes(&plan.preview, &plan.request) {
-            plan.warnings
-                .push("a repetition with an enrollment token changes no attribute".to_owned());
+            plan.warnings.push(
+                "enrolling again with an enrollment token does not change the region, tier or \
+                     labels"
+                    .to_owned(),
+            );
         }
         Ok(())
     }
@@ -243,8 +246,11 @@ impl Enrollment<'_> {
         }
         let folder = self.folder.0.display();
         Err(Failure::new(format!("the credentials in {folder} have been replaced"))
-            .cause("the cluster was enrolled again with another folder, or Muster was restored")
-            .hint("set --out to the newest folder; after a restore, set --force"))
+            .cause(
+                "the cluster was enrolled again with another --out directory, or Muster was \
+                 restored",
+            )
+            .hint("set --out to the newest directory; after a restore, set --force"))
     }
 
     /// None also if the caller may not see the cluster. Muster then protects registered clusters itself.
@@ -279,7 +285,7 @@ impl Enrollment<'_> {
         let folder = self.folder.0.display();
         if let Some(other) = stored.filter(|it| it.id != *id) {
             return Err(Failure::new(format!("{folder} has the secrets of cluster {}", other.id))
-                .hint("use another folder with --out"));
+                .hint("use another directory with --out"));
         }
         if let Some(stored) = stored
             && stored.deployment_id != deployment_id
@@ -296,7 +302,7 @@ impl Enrollment<'_> {
 
         let known = [
             registered.map(|it| (&it.cluster_deployment_id, format!("the cluster ID {id}"))),
-            stored.map(|it| (&it.deployment_id, format!("the folder {folder}"))),
+            stored.map(|it| (&it.deployment_id, format!("the directory {folder}"))),
         ];
         let mut known = known.into_iter().flatten();
         match known.find(|(it, _)| !it.is_empty() && *it != deployment_id) {

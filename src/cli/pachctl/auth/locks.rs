@@ -73,7 +73,8 @@ pub(crate) enum LockCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct UserArgs {
-    /// Address, earlier address or login name of the user, in any case, with or without `user:`.
+    /// Address, earlier address or login name of the user, case-insensitive, with or without
+    /// `user:`.
     user: String,
     /// How long to wait for reachable clusters that have not confirmed yet.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration::parse)]
@@ -157,11 +158,13 @@ impl UserArgs {
                 "the clusters' signing key was replaced, so they refuse all earlier ID tokens; other users stay signed in",
             );
             output::write_stderr_line(
-                "ID tokens for other applications stay valid until they expire; muster idp rotate-key ends those of all users",
+                "ID tokens for other applications stay valid until they expire; muster idp \
+                 rotate-key invalidates those of all users",
             );
         }
         output::write_stderr_line(
-            "a lock does not end the user's pipelines, robot tokens that the user has created, or open streams",
+            "a lock does not affect the user's pipelines, robot tokens that the user has created, \
+             or open streams",
         );
         if !done.known {
             output::write_stderr_line(
@@ -169,7 +172,8 @@ impl UserArgs {
             );
             if !user.contains('@') {
                 output::write_stderr_line(
-                    "warning: an unknown login name blocks no login: lock the person's address instead",
+                    "warning: locking an unknown login name blocks no login: lock the user's \
+                     e-mail address instead",
                 );
             }
         }
@@ -246,7 +250,10 @@ impl UserArgs {
         ));
         if late > 0 {
             failure = failure
-                .cause("pending clusters apply it soon, and unreachable ones once their reason is gone")
+                .cause(
+                    "pending clusters apply it soon, and unreachable ones once the listed problem \
+                     is fixed",
+                )
                 .hint(format!("muster user describe-lock {user}"));
         }
         if unmanaged > 0 {

@@ -32,22 +32,23 @@ const SKIP_HINT: &str = "auth is active; --only-activate skips the identity prov
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct LoginFlags {
-    /// Issuer URL of the server's own identity provider. Default: unchanged, at first
-    /// `http://pachd:1658/`.
+    /// Issuer URL of the server's own identity provider. Default: the current value or, for a new
+    /// cluster, `http://pachd:1658/`.
     #[arg(long)]
     issuer: Option<String>,
-    /// Redirect URI to which the identity provider sends users after the login. Default: unchanged,
-    /// at first `http://localhost:30657/authorization-code/callback`.
+    /// Redirect URI to which the identity provider sends users after the login. Default: the
+    /// current value or, for a new cluster, `http://localhost:30657/authorization-code/callback`.
     #[arg(long)]
     redirect: Option<String>,
-    /// Client ID of the server at the identity provider. Default: unchanged, at first `pachd`.
+    /// Client ID of the server at the identity provider. Default: the current value or, for a new
+    /// cluster, `pachd`.
     #[arg(long)]
     client_id: Option<String>,
     /// Further clients whose ID tokens are accepted for a login.
     #[arg(long, value_delimiter = ',')]
     trusted_peers: Vec<String>,
-    /// Scopes to request from the identity provider. Default: unchanged, at first
-    /// `email,profile,groups,openid`.
+    /// Scopes to request from the identity provider. Default: the current value or, for a new
+    /// cluster, `email,profile,groups,openid`.
     #[arg(long, value_delimiter = ',')]
     scopes: Option<Vec<String>>,
     /// Reject users whose e-mail address the identity provider has not verified.

@@ -15,15 +15,15 @@ use crate::output::{self, Failure};
 /// Clients that a row of the table names.
 const CLIENTS_SHOWN: usize = 3;
 
-/// List and end the browser sessions, with which users sign in to further applications.
+/// List and revoke single sign-on browser sessions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Session {
     /// List the sessions, by user.
     List(List),
-    /// End sessions and the refresh tokens of their logins, and tell their applications.
+    /// Revoke sessions and their refresh tokens, and notify their applications.
     ///
-    /// Tokens of clusters stay valid: `auth lock` ends them, too. Exits with 1 if none of the IDs
-    /// matches.
+    /// Tokens of clusters stay valid: `muster user lock` revokes them, too. Exits with 1 if none of
+    /// the IDs matches.
     Revoke(Revoke),
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Revoke {
     /// IDs of the sessions, as in `muster user session list`.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// End all sessions of this user, in any case, and the tokens of `muster auth login`.
+    /// Revoke all sessions of this user (case-insensitive), and the tokens of `muster auth login`.
     #[arg(long, value_name = "EMAIL", value_parser = principal)]
     user: Option<String>,
     /// Has no effect: sessions exist only at the enterprise server.

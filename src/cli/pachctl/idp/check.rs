@@ -87,7 +87,8 @@ fn sign_outs_text(users: &Removals) -> String {
     if users.total == 0 {
         return String::new();
     }
-    let title = "When a directory is followed, these users without an account are signed out once";
+    let title = "When directory synchronization is enabled, these users without an account are signed out \
+         once";
     format!("\n{title}:\n{}", planned_removals_table(users))
 }
 

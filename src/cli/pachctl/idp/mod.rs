@@ -150,7 +150,7 @@ async fn unlock(server: &Server, name: String, connector: String) -> Result<(), 
     output::data(if response.had_wrong_passwords {
         "unlocked\n"
     } else {
-        "this name has no wrong passwords; the limit for the user's network may apply\n"
+        "this name has no failed login attempts; the rate limit for the user's network may apply\n"
     })
 }
 

@@ -25,8 +25,8 @@ const SAMPLE_SIZE: usize = 100;
 /// Between two checks of one connector that read many entries. Health probes repeat the check.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_hours(24);
 
-const HIDDEN_STATE: &str = "the search account cannot read userAccountControl of this user, so \
-                            disabling the user would end no access";
+const HIDDEN_STATE: &str = "the search account cannot read userAccountControl of this user, so disabling the user would \
+     not revoke their access";
 
 /// A successful check of the searches and of unique names.
 #[derive(Clone)]

@@ -68,7 +68,7 @@ impl OAuthConnector {
         let (user, is_stale) = match user.unwrap_or(Err(ConnectorError::Unavailable("timed out"))) {
             Ok(user) => (user, false),
             Err(error) if is_spent && !was_stale && !matches!(error, ConnectorError::Denied(_)) => {
-                tracing::warn!(%error, "cannot read the user, so the refresh keeps the identity");
+                tracing::warn!(%error, "cannot fetch the user during a token refresh, keeping the previous identity");
                 (known, true)
             }
             Err(error) => return Err(error),

@@ -26,7 +26,7 @@ groups:
           summary: Several replicas are leaders
           description: >-
             {{ $value }} replicas of {{ $labels.job }} are leaders. Either the job contains several groups, or a
-            group was split by a copied data folder.
+            group was split by a copied data directory.
           runbook_url: https://git.example/muster/docs/runbooks.md#mustertwoleaders
       - alert: MusterQuorumAtRisk
         expr: >-

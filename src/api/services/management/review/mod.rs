@@ -89,7 +89,9 @@ pub(super) fn list(
         let access = ClusterAccess::new(view, place, &facts, &known);
         let skipped = if place == start.place { start.skipped } else { 0 };
         if skipped > 0 && access.digest() != start.digest {
-            return Err(Status::aborted("the report of a cluster has just changed: start again"));
+            return Err(Status::aborted(
+                "a cluster's access report changed while it was being read: start again",
+            ));
         }
 
         for (number, entry) in view.search.scan(access.entries().enumerate().skip(skipped)) {
