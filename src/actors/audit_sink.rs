@@ -25,7 +25,7 @@ use std::time::Duration;
 use muster_base::runtime::supervisor::TaskGuard;
 use muster_cluster::folder::sync_parent;
 use muster_replica::audit::line::AuditLine;
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 
@@ -165,7 +165,7 @@ impl Sink {
             let delay = self.poll(server);
             let text = "it cannot write its audit file: see its log, and check that disk";
             let problem =
-                self.is_failing.then(|| Problem::new(ProblemKind::AuditFileFailing, text));
+                self.is_failing.then(|| HealthProblem::new(ProblemKind::AuditFileFailing, text));
             server.replica.report(Check::AuditFile, problem);
 
             if stopped.recv_timeout(delay) != Err(RecvTimeoutError::Timeout) {

@@ -52,7 +52,7 @@ struct Replacement {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Learnt {
+struct StoredTrust {
     /// Of the last announcement that the agent has followed; 0 if there was none.
     revision: u64,
     /// Of an announcement that is not finished.
@@ -63,7 +63,7 @@ struct Learnt {
 #[derive(Clone, Debug)]
 pub struct ServerTrust {
     given: Authorities,
-    learnt: Learnt,
+    stored: StoredTrust,
     file: PathBuf,
 }
 
@@ -74,20 +74,20 @@ impl ServerTrust {
 
     pub fn read(given: &TrustedCertificates, record: &Path) -> Result<ServerTrust, RecordError> {
         let file = ServerTrust::file_beside(record);
-        let learnt = RecordFile::new(file.clone()).read()?.unwrap_or_default();
-        Ok(ServerTrust { given: Authorities::of(given), learnt, file })
+        let stored = RecordFile::new(file.clone()).read()?.unwrap_or_default();
+        Ok(ServerTrust { given: Authorities::of(given), stored, file })
     }
 
     pub fn roots(&self) -> TrustedCertificates {
-        let present = match &self.learnt.replacement {
+        let present = match &self.stored.replacement {
             Some(replacement) if replacement.given == self.given => &replacement.announced,
             Some(_) | None => &self.given,
         };
-        present.and(&self.learnt.next).into_roots()
+        present.and(&self.stored.next).into_roots()
     }
 
     pub(crate) fn revision(&self) -> u64 {
-        self.learnt.revision
+        self.stored.revision
     }
 
     pub(crate) fn after(&self, announcement: &AnnouncedCa) -> ServerTrust {
@@ -96,18 +96,18 @@ impl ServerTrust {
             certificates: announcement.certificates.clone(),
         };
 
-        let mut learnt = Learnt { revision: announcement.revision, ..self.learnt.clone() };
+        let mut stored = StoredTrust { revision: announcement.revision, ..self.stored.clone() };
         if announcement.finished {
-            learnt.next = Authorities::default();
-            learnt.replacement = Some(Replacement { given: self.given.clone(), announced });
+            stored.next = Authorities::default();
+            stored.replacement = Some(Replacement { given: self.given.clone(), announced });
         } else {
-            learnt.next = announced;
+            stored.next = announced;
         }
-        ServerTrust { learnt, ..self.clone() }
+        ServerTrust { stored, ..self.clone() }
     }
 
     pub(crate) fn save(&self) -> Result<(), RecordError> {
-        RecordFile::new(self.file.clone()).write(&self.learnt)
+        RecordFile::new(self.file.clone()).write(&self.stored)
     }
 }
 

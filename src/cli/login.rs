@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
-use crate::client::dial::{self, Learning};
+use crate::client::dial::{self, CacheScope};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{CONNECT_TIMEOUT, Format, Remote, read_token, request_failure};
 use crate::client::target::{Target, context_target};
@@ -364,9 +364,14 @@ impl Logout {
 
 async fn connect(named: &NamedContext, invocation: &Invocation) -> Result<Server, Failure> {
     let Target { address, roots } = context_target(named)?;
-    let dialed =
-        dial::any_replica(invocation, vec![address], roots, Learning::ForContext, CONNECT_TIMEOUT)
-            .await;
+    let dialed = dial::any_replica(
+        invocation,
+        vec![address],
+        roots,
+        CacheScope::ForContext,
+        CONNECT_TIMEOUT,
+    )
+    .await;
     let mut server = dialed.map_err(|error| dial::failure(&error, None))?;
     server.use_context(named.clone())?;
     Ok(server)

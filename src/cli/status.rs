@@ -226,7 +226,7 @@ pub fn format_status(
     properties(&lines) + &problems_text(&problems(health, fleet, incidents))
 }
 
-fn problems_text(problems: &[Problem]) -> String {
+fn problems_text(problems: &[StatusProblem]) -> String {
     let mut text = String::new();
     for problem in problems {
         text.extend(["\n", &problem.text, "\n"]);
@@ -283,7 +283,7 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
     format!("{}: {}", fleet.total, parts.join(", "))
 }
 
-pub(crate) struct Problem {
+pub(crate) struct StatusProblem {
     pub(crate) text: String,
     /// The command that shows more, or solves it; may be empty.
     pub(crate) command: String,
@@ -293,16 +293,16 @@ fn problems(
     health: &GroupHealth,
     fleet: Option<&SummaryResponse>,
     incidents: Option<&ListIncidentsResponse>,
-) -> Vec<Problem> {
+) -> Vec<StatusProblem> {
     // Findings with the same command share a paragraph.
-    let mut problems = Vec::<Problem>::new();
+    let mut problems = Vec::<StatusProblem>::new();
     let mut findings: Vec<_> = health.findings.iter().collect();
     let of_incidents = incidents.map(|response| incident_problems(response, &mut findings));
     findings.sort_by_key(|finding| finding.effect() == HealthEffect::Notice);
     for HealthFinding { text, command, .. } in findings {
         match problems.iter_mut().find(|problem| problem.command == *command) {
             Some(problem) => problem.text.extend(["\n", text]),
-            None => problems.push(Problem { text: text.clone(), command: command.clone() }),
+            None => problems.push(StatusProblem { text: text.clone(), command: command.clone() }),
         }
     }
 
@@ -315,10 +315,10 @@ fn problems(
     problems
 }
 
-fn suppressed_problem(fleet: &SummaryResponse) -> Option<Problem> {
+fn suppressed_problem(fleet: &SummaryResponse) -> Option<StatusProblem> {
     let count = fleet.suppressed;
     let verb = if count == 1 { "cluster is" } else { "clusters are" };
-    (count > 0).then(|| Problem {
+    (count > 0).then(|| StatusProblem {
         text: format!(
             "{count} missing or lost {verb} not notified, such as during muting, maintenance or flapping"
         ),
@@ -327,14 +327,14 @@ fn suppressed_problem(fleet: &SummaryResponse) -> Option<Problem> {
 }
 
 /// For a server that does not list its incidents.
-fn fleet_problems(fleet: &SummaryResponse) -> Vec<Problem> {
+fn fleet_problems(fleet: &SummaryResponse) -> Vec<StatusProblem> {
     let mut problems = Vec::new();
     for disruption in &fleet.disruptions {
         let (clusters, filter) = match disruption.region.as_str() {
             "" => ("the fleet".to_owned(), String::new()),
             region => (format!("region {region}"), format!(" --region {region}")),
         };
-        problems.push(Problem {
+        problems.push(StatusProblem {
             text: format!("most clusters of {clusters} have problems: check its network"),
             command: format!("muster cluster list --state late,missing,lost{filter}"),
         });
@@ -346,7 +346,7 @@ fn fleet_problems(fleet: &SummaryResponse) -> Vec<Problem> {
 }
 
 /// Such as `2 clusters are LOST: payroll (6h04m), lab (3h20m)`.
-fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Problem> {
+fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<StatusProblem> {
     let count = count(fleet, state);
     if count == 0 {
         return None;
@@ -362,7 +362,7 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Prob
         shown.push("…".to_owned());
     }
     let verb = if count == 1 { "cluster is" } else { "clusters are" };
-    Some(Problem {
+    Some(StatusProblem {
         text: format!("{count} {verb} {name}: {}", shown.join(", ")),
         command: format!("muster cluster list --state {}", name.to_lowercase()),
     })

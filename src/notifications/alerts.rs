@@ -15,7 +15,7 @@ use muster_state::{LogTime, State};
 use serde_json::{Value, json};
 
 use super::links::{self, Links};
-use super::problem::Problem;
+use super::problem::ProblemDescription;
 
 pub(crate) const ALERTS_PATH: &str = "/api/v2/alerts";
 
@@ -83,7 +83,7 @@ fn labels(name: &str, severity: Severity, state: &State) -> Labels {
 }
 
 fn incident_labels(incident: &Incident, event: &FleetEvent, state: &State) -> Labels {
-    let mut labels = labels(Problem::of(event.kind()).alert, event.severity(), state);
+    let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity(), state);
     let is_region = [IncidentKind::RegionDisrupted, IncidentKind::RegionDisconnected]
         .contains(&incident.kind());
     if !is_region {
@@ -115,12 +115,12 @@ fn annotations(
     let until_us = end.map_or(now.0, |end| end.time_us);
     let silent_seconds = until_us.saturating_sub(incident.last_seen_us) / 1_000_000;
     let was_seen = incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0;
-    let sentence = |event| Problem::update_sentence(incident, event);
+    let sentence = |event| ProblemDescription::update_sentence(incident, event);
     let agent_label_keys = incident.reported_labels.join(",");
 
     let annotations = [
         ("summary", Some(event_sentence(event))),
-        ("description", Some(Problem::next_step(incident))),
+        ("description", Some(ProblemDescription::next_step(incident))),
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
         ("address", non_empty(incident.address.clone())),
         ("from_agent_ignored_by_policies", non_empty(agent_label_keys)),

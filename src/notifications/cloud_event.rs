@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::links::{self, Links};
 use super::message::Notice;
-use super::problem::Problem;
+use super::problem::ProblemDescription;
 use super::summary::Summary;
 
 const REMINDER_TYPE: &str = "muster.IncidentReminder";
@@ -135,7 +135,7 @@ impl CloudEvent {
 fn data(notice: &Notice, links: &Links) -> Value {
     let event = notice.event();
     let message = match notice.incident() {
-        Some(incident) => Problem::update_sentence(incident, event),
+        Some(incident) => ProblemDescription::update_sentence(incident, event),
         None => event_sentence(event),
     };
     let data = json!({
@@ -166,7 +166,7 @@ fn incident(incident: &Incident, change: IncidentChange) -> Value {
         "labels": labels,
         "reported_labels": incident.reported_labels,
         "merged": incident.merged,
-        "next_step": Problem::next_step(incident),
+        "next_step": ProblemDescription::next_step(incident),
     })
 }
 

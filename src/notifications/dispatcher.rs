@@ -180,7 +180,7 @@ impl Dispatcher {
         let mut suspects = self.retries.take_suspects(&mut chains, clock.now);
         if kind == ReceiverKind::Pagerduty {
             chains.retain(|chain| {
-                !pages::is_gathering(chain, state.incidents(), recipient, clock.now)
+                !pages::is_grouping(chain, state.incidents(), recipient, clock.now)
             });
         }
         chains.sort_by_cached_key(Chain::rank);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::links::{self, Links};
 use super::message::{Message, Notice, PageAction};
-use super::problem::Problem;
+use super::problem::ProblemDescription;
 use super::summary::Summary;
 use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
 
@@ -92,7 +92,7 @@ fn payload(notices: &[Notice], group_name: &str) -> Option<Value> {
         "severity": severity_name(severity),
         "timestamp": clock::rfc3339(event.time_us),
         "group": group_name,
-        "class": Problem::of(event.kind()).alert,
+        "class": ProblemDescription::of(event.kind()).alert,
         "custom_details": {"count": notices.len(), "details": details, "all": lists},
     }))
 }

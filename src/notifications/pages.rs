@@ -37,14 +37,14 @@ struct PageEffect {
 }
 
 /// Whether the first notice of a chain must wait, because further incidents can still join its page.
-pub(super) fn is_gathering(
+pub(super) fn is_grouping(
     chain: &Chain,
     incidents: &Incidents,
     pager: Recipient,
     now: LogTime,
 ) -> bool {
     let Some(notice) = chain.notices.first() else { return false };
-    page_keys(notice, pager).iter().any(|key| incidents.is_gathering(key, now))
+    page_keys(notice, pager).iter().any(|key| incidents.is_grouping(key, now))
 }
 
 /// Packs the first notice of each chain. A delivery has no message if no page has to change.

@@ -12,7 +12,7 @@ use muster_state::monitoring::sentences::{
 use crate::summary::{CertificateOwner, Summary};
 
 #[derive(Clone, Copy, Debug)]
-pub struct Problem {
+pub struct ProblemDescription {
     /// The name of its alert, and of its section in the runbooks.
     pub alert: &'static str,
     /// The short name in headings, such as `lost`.
@@ -39,7 +39,7 @@ const RENEW_LICENSE: &str = "Activate a new license with muster license activate
 const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
 
-/// The columns are the kind of the event, and the alert, title and advice of its [`Problem`].
+/// The columns are the event kind, and the alert, title and advice of its [`ProblemDescription`].
 #[rustfmt::skip]
 const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
@@ -74,22 +74,22 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
          notification retry."),
 ];
 
-impl Problem {
+impl ProblemDescription {
     /// The problem of an opening or escalation of this kind.
-    pub fn of(kind: Kind) -> Problem {
+    pub fn of(kind: Kind) -> ProblemDescription {
         let known = PROBLEMS.into_iter().find(|(known_kind, ..)| *known_kind == kind);
         let (_, alert, title, advice) = known.unwrap_or((kind, "MusterIncident", "problem", ""));
-        Problem { alert, title, advice }
+        ProblemDescription { alert, title, advice }
     }
 
-    pub fn all() -> impl Iterator<Item = Problem> {
-        PROBLEMS.into_iter().map(|(kind, ..)| Problem::of(kind))
+    pub fn all() -> impl Iterator<Item = ProblemDescription> {
+        PROBLEMS.into_iter().map(|(kind, ..)| ProblemDescription::of(kind))
     }
 
     /// The current problem of an incident, with the advice for its cause if that is known.
-    pub fn of_incident(incident: &Incident) -> Problem {
+    pub fn of_incident(incident: &Incident) -> ProblemDescription {
         let event = incident.problem();
-        let problem = Problem::of(event.kind());
+        let problem = ProblemDescription::of(event.kind());
         let is_missing_or_lost = [Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind());
         let has_reported_cause = is_missing_or_lost && !event.reason.is_empty();
 
@@ -119,7 +119,7 @@ impl Problem {
         } else {
             CHECK_PACHD
         };
-        Problem { advice, ..problem }
+        ProblemDescription { advice, ..problem }
     }
 
     /// Describes a `problem` of this incident. If a cluster is still silent, the sentence counts
@@ -138,7 +138,7 @@ impl Problem {
         } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
             event_sentence(&FleetEvent { duration_us, ..problem.clone() })
         } else {
-            Problem::update_sentence(incident, problem)
+            ProblemDescription::update_sentence(incident, problem)
         }
     }
 
@@ -156,7 +156,7 @@ impl Problem {
 
     /// What to do about an incident, with the command that shows more.
     pub fn next_step(incident: &Incident) -> String {
-        let mut advice = Problem::of_incident(incident).advice.to_owned();
+        let mut advice = ProblemDescription::of_incident(incident).advice.to_owned();
         if let Some(problem) = RecordedProblem::of(incident) {
             advice.extend([" Runbook: \"", problem.kind.wording().runbook, "\"."]);
         }
@@ -186,7 +186,7 @@ mod tests {
             let mut incident = incident(1, subject);
             let event = incident.updates[0].event.as_mut().unwrap();
             (event.kind, event.reason) = (kind.into(), reason.to_owned());
-            assert!(Problem::next_step(&incident).contains(advice), "{advice}");
+            assert!(ProblemDescription::next_step(&incident).contains(advice), "{advice}");
         }
     }
 }

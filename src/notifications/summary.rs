@@ -5,7 +5,7 @@ use muster_replica::health::{Concern, INSTALLATION, PUBLIC_ADDRESS, RecordedProb
 use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::sentences::CUT_OFF;
 
-use crate::problem::Problem;
+use crate::problem::ProblemDescription;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -47,7 +47,8 @@ impl Summary {
     pub fn of(incident: &Incident) -> Summary {
         let event = incident.problem();
         if incident.is_about_cluster() {
-            let title = format!("{}: {}", incident.subject, Problem::of(event.kind()).title);
+            let title =
+                format!("{}: {}", incident.subject, ProblemDescription::of(event.kind()).title);
             return Summary { title, about: About::Cluster(incident.subject.clone()) };
         }
         if event.kind() == Kind::ReplicaProblem
@@ -101,7 +102,7 @@ impl Summary {
 #[cfg(test)]
 mod tests {
     use muster_log::{IncidentChange, IncidentKind, IncidentUpdate};
-    use muster_replica::health::{Problem as ReplicaProblem, ProblemKind};
+    use muster_replica::health::{HealthProblem, ProblemKind};
     use muster_state::monitoring::events::{all_kinds, kind_name};
 
     use super::*;
@@ -118,7 +119,7 @@ mod tests {
         let mut incidents = Vec::new();
         for kind in ProblemKind::ALL {
             for replica in [Some("a"), None] {
-                let problem = ReplicaProblem::about(*kind, "okta", |_| "text".to_owned());
+                let problem = HealthProblem::about(*kind, "okta", |_| "text".to_owned());
                 let event = FleetEvent {
                     kind: Kind::ReplicaProblem.into(),
                     subject: replica.unwrap_or_default().to_owned(),
@@ -134,7 +135,7 @@ mod tests {
         }
 
         let is_other_problem = |kind: &Kind| {
-            let alert = Problem::of(*kind).alert;
+            let alert = ProblemDescription::of(*kind).alert;
             !["MusterIncident", "MusterReplicaProblem"].contains(&alert)
         };
         for kind in all_kinds().filter(is_other_problem) {
@@ -151,7 +152,7 @@ mod tests {
     fn every_problem_has_a_title_and_a_remedy_without_an_internal_name() {
         for incident in every_incident() {
             let title = Summary::of(&incident).title;
-            let remedy = Problem::of_incident(&incident).advice;
+            let remedy = ProblemDescription::of_incident(&incident).advice;
             assert_ne!(title, "Muster has a problem", "{incident:?}");
             assert!(remedy.ends_with('.') && !remedy.contains("the remedy"), "{title}: {remedy}");
 
@@ -172,7 +173,7 @@ mod tests {
     #[test]
     fn a_held_removal_leads_to_its_directory() {
         let problem =
-            ReplicaProblem::about(ProblemKind::RemovalsHeld, "ad: NAME", |_| String::new());
+            HealthProblem::about(ProblemKind::RemovalsHeld, "ad: NAME", |_| String::new());
         let event = FleetEvent {
             kind: Kind::ReplicaProblem.into(),
             current: "removals_held".to_owned(),

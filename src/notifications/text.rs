@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::links::Links;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
-use super::problem::Problem;
+use super::problem::ProblemDescription;
 use super::summary::Summary;
 
 /// The most notices that a message shows in full.
@@ -157,7 +157,7 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
         lines.push(format!("Address: {}", clip(&incident.address, ADDRESS_BYTES_MAX)));
     }
     if notice.change() != IncidentChange::Resolved {
-        lines.push(format!("Next step: {}", Problem::next_step(incident)));
+        lines.push(format!("Next step: {}", ProblemDescription::next_step(incident)));
     }
     lines
 }
@@ -195,8 +195,8 @@ fn label_lines(incident: &Incident) -> Vec<String> {
 pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
     let event = FleetEvent { subject: shorten(&notice.event().subject), ..notice.event().clone() };
     match (notice.incident(), now) {
-        (Some(incident), Some(now)) => Problem::sentence(incident, &event, now),
-        (Some(incident), None) => Problem::update_sentence(incident, &event),
+        (Some(incident), Some(now)) => ProblemDescription::sentence(incident, &event, now),
+        (Some(incident), None) => ProblemDescription::update_sentence(incident, &event),
         (None, _) => event_sentence(&event),
     }
 }
@@ -277,9 +277,9 @@ fn problem_title(notice: &Notice) -> String {
     let title = if has_own_heading(notice) {
         shorten(&Summary::of(incident).title)
     } else if notice.is_start() {
-        Problem::of(notice.event().kind()).title.to_owned()
+        ProblemDescription::of(notice.event().kind()).title.to_owned()
     } else {
-        Problem::of(incident.problem().kind()).title.to_owned()
+        ProblemDescription::of(incident.problem().kind()).title.to_owned()
     };
 
     let is_acknowledged = notice.is_start() && incident.acknowledgement().is_some();

@@ -39,7 +39,7 @@ use tokio::time::Instant;
 pub use self::call::{Call, CallError, CallOrigin, NotDone, ReadConsistency, ResponseIndex};
 pub use self::code_cipher::ActivationCodeCipher;
 pub use self::commands::Command;
-use self::health::{Findings, Problem, StateDigest};
+use self::health::{HealthProblem, HealthResults, StateDigest};
 pub use self::machine::Machine;
 pub use self::proposer::{CommittedReply, Proposer};
 pub use self::reader::{Reader, StateRead};
@@ -69,7 +69,7 @@ struct ReplicaFlags {
     is_draining: AtomicBool,
     expiries: Mutex<Vec<Expiry>>,
     api_watchdog: OnceLock<RuntimeWatchdog>,
-    health: Findings,
+    health: HealthResults,
     node: OnceLock<Node>,
     supervisor: Supervisor,
 }
@@ -156,10 +156,10 @@ pub struct ReplicaInfo {
     pub expiries: Vec<Expiry>,
     pub members: Vec<GroupMemberStatus>,
     /// The most important first.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<HealthProblem>,
     /// Problems with which the group counts as healthy.
-    pub notices: Vec<Problem>,
-    pub unready_reason: Option<Problem>,
+    pub notices: Vec<HealthProblem>,
+    pub unready_reason: Option<HealthProblem>,
     pub state_digest: Option<StateDigest>,
     /// The time of the voters' clocks, in microseconds since the Unix epoch, if the group's time
     /// may only jump there after an operator has accepted it.

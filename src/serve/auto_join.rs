@@ -15,7 +15,7 @@ use muster_base::net::dial::{DialError, TrustedCertificates};
 use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{BootstrapError, BootstrapRejection, BootstrappedReplica};
 use muster_cluster::folder::DataFolder;
-use muster_cluster::offline::{Obstacle, Vacancy};
+use muster_cluster::offline::{BootstrapBlocker, EmptyReplica};
 use muster_config::{ApiTlsFiles, Config, JoinOptions, Secret};
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_proto::v1::{JoinRequest, JoinResponse, ReplicaStatus};
@@ -62,9 +62,10 @@ pub(super) async fn create_or_join(
     }
 
     loop {
-        let vacancy = start.vacancy()?;
+        let empty_replica = start.empty_replica()?;
         let listener = start.listener;
-        let waited = vacancy.respond_during(listener, wait(start, &vacancy, &mut joiner));
+        let waited =
+            empty_replica.respond_during(listener, wait(start, &empty_replica, &mut joiner));
         let origin = match waited.await? {
             ControlFlow::Break(response) => return join::initialize_folder(folder, &response),
             ControlFlow::Continue(origin) => origin,
@@ -83,7 +84,7 @@ pub(super) async fn create_or_join(
 /// after each failure: a group may be stopping while its volumes are deleted.
 async fn wait(
     start: &mut FirstStart<'_>,
-    vacancy: &Vacancy,
+    empty_replica: &EmptyReplica,
     joiner: &mut Joiner<'_>,
 ) -> Result<ControlFlow<JoinResponse, Origin>, ServeError> {
     let is_alone = start.config.initial_cluster.len() == 1;
@@ -98,13 +99,13 @@ async fn wait(
 
         let may_create = !is_alone || !joiner.has_seen_group();
         if may_create {
-            let member = match start.decide(vacancy).await {
+            let member = match start.decide(empty_replica).await {
                 Ok(origin) => return Ok(ControlFlow::Continue(origin)),
-                Err(Some(Obstacle::Running(name))) => {
-                    Some(joiner.address_for(vacancy, &name).await?)
+                Err(Some(BootstrapBlocker::Running(name))) => {
+                    Some(joiner.address_for(empty_replica, &name).await?)
                 }
                 // Without TLS, the only member of a group does not listen for peers.
-                Err(Some(Obstacle::Unconfirmed(_))) => {
+                Err(Some(BootstrapBlocker::Unconfirmed(_))) => {
                     let is_serving = joiner.is_serving().await?;
                     if !is_serving && !has_explained {
                         has_explained = true;
@@ -113,7 +114,7 @@ async fn wait(
                     }
                     is_serving.then(|| configured.clone())
                 }
-                Err(Some(Obstacle::Claimed(_)) | None) => None,
+                Err(Some(BootstrapBlocker::Claimed(_)) | None) => None,
             };
 
             if let Some(address) = member {
@@ -130,19 +131,20 @@ async fn wait(
     }
 }
 
-/// Asks until the group admits this replica under a new ID. `vacancy` is that of an initial member.
+/// Asks until the group admits this replica under a new ID.
+/// Only an initial member has an `empty_replica`.
 pub(super) async fn request_new_id(
     config: &Config,
     options: &JoinOptions,
-    vacancy: Option<&Vacancy>,
+    empty_replica: Option<&EmptyReplica>,
 ) -> Result<JoinResponse, ServeError> {
     let request = signed_request(config, &options.token);
     // The probes keep showing why the data directory is rejected.
     let mut joiner = Joiner { config, options, ops: None, request, last_failure: String::new() };
     let mut peers = config.initial_cluster.iter().filter(|peer| peer.name != config.name).cycle();
     loop {
-        let address = match vacancy.zip(peers.next()) {
-            Some((vacancy, peer)) => joiner.address_for(vacancy, &peer.name).await?,
+        let address = match empty_replica.zip(peers.next()) {
+            Some((empty_replica, peer)) => joiner.address_for(empty_replica, &peer.name).await?,
             None => options.address.clone(),
         };
         if let Some(response) = joiner.attempt(&address, Group::Expected).await? {
@@ -156,7 +158,7 @@ pub(super) async fn request_new_id(
 /// only if it has restored the group. None if it has not.
 pub(super) async fn join_restored(
     config: &Config,
-    vacancy: &Vacancy,
+    empty_replica: &EmptyReplica,
     name: &str,
 ) -> Option<JoinResponse> {
     let token = config.bootstrap_token.clone()?;
@@ -168,7 +170,7 @@ pub(super) async fn join_restored(
 
     for _ in 0..RESTORED_ATTEMPTS {
         tokio::time::sleep(join::RETRY_DELAY).await;
-        let Some(address) = api_of_member(config, vacancy, name).await else { continue };
+        let Some(address) = api_of_member(config, empty_replica, name).await else { continue };
         let options = JoinOptions { address, ca: ca.clone(), token: token.clone() };
         let Ok(channel) = connect(config, &options, &options.address).await.ok()? else { continue };
         match join::send_join_request(channel, &request).await {
@@ -183,10 +185,14 @@ pub(super) async fn join_restored(
 }
 
 /// The host of a running initial member, with the port that it reports for its API.
-async fn api_of_member(config: &Config, vacancy: &Vacancy, name: &str) -> Option<Address> {
+async fn api_of_member(
+    config: &Config,
+    empty_replica: &EmptyReplica,
+    name: &str,
+) -> Option<Address> {
     let member = config.initial_cluster.iter().find(|member| member.name == name)?;
     let Ok(Address::Tcp { host, .. }) = member.address.parse() else { return None };
-    let status = ReplicaStatus::decode(vacancy.report_of(name).await?).ok()?;
+    let status = ReplicaStatus::decode(empty_replica.report_of(name).await?).ok()?;
     let port = u16::try_from(status.api_port).ok().filter(|port| *port != 0)?;
     Some(Address::Tcp { host, port, secured: config.api_tls.is_some() })
 }
@@ -224,9 +230,13 @@ impl Joiner<'_> {
 
     /// Where to join the group of the initial member `name`. The address of the group can lead to a
     /// replica that waits, or to a proxy that is down, too.
-    async fn address_for(&self, vacancy: &Vacancy, name: &str) -> Result<Address, ServeError> {
+    async fn address_for(
+        &self,
+        empty_replica: &EmptyReplica,
+        name: &str,
+    ) -> Result<Address, ServeError> {
         if !self.is_serving().await?
-            && let Some(member) = api_of_member(self.config, vacancy, name).await
+            && let Some(member) = api_of_member(self.config, empty_replica, name).await
         {
             return Ok(member);
         }

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use muster_cluster::folder::DataFolder;
 use muster_config::Config;
-use muster_replica::health::{Problem, ProblemKind};
+use muster_replica::health::{HealthProblem, ProblemKind};
 
 use super::ServeError;
 
@@ -27,8 +27,8 @@ pub(super) fn check_and_mark(config: &Config, folder: &DataFolder) -> Result<(),
     Ok(File::open(folder.path())?.sync_all()?)
 }
 
-pub(super) fn notice() -> Problem {
-    Problem::new(
+pub(super) fn notice() -> HealthProblem {
+    HealthProblem::new(
         ProblemKind::Drill,
         "running in drill mode: notifications, backups and cluster connections are disabled",
     )

@@ -11,7 +11,7 @@ use muster_cluster::core::HAS_NEWER_DATA;
 use muster_cluster::folder::FolderError;
 use muster_cluster::group::StartError;
 use muster_cluster::net::PeerTlsError;
-use muster_cluster::offline::{Obstacle, OfflineError};
+use muster_cluster::offline::{BootstrapBlocker, OfflineError};
 use muster_text::pem::PemError;
 
 use super::restore::RestoreError;
@@ -58,7 +58,7 @@ pub(crate) enum ServeError {
     #[error(transparent)]
     Restore(#[from] Box<RestoreError>),
     #[error("no backup is restored, as {0}: join that group, or stop all its replicas")]
-    GroupExists(Obstacle),
+    GroupExists(BootstrapBlocker),
     /// Writing the data of a new group failed.
     #[error(transparent)]
     NewGroup(#[from] OfflineError),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use muster_actors::context::ServerContext;
 use muster_base::runtime::clock::{Clock as _, SystemClock, to_message};
 use muster_config::Config;
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_replica::{Expiry, Replica};
 use muster_text::pem;
 use tokio::sync::watch;
@@ -84,13 +84,13 @@ impl ExpiryMonitor {
             let in_use = *in_use.borrow();
             let name = listener.certificate;
             if in_use.chain.is_some_and(|chain| chain.end <= now) {
-                problems.push(Problem::new(
+                problems.push(HealthProblem::new(
                     listener.when_expired,
                     format!("{name} has expired: renew it"),
                 ));
             }
             if in_use.has_failed_reload {
-                problems.push(Problem::about(ProblemKind::CertificateReloadFailed, listener.name, |_| {
+                problems.push(HealthProblem::about(ProblemKind::CertificateReloadFailed, listener.name, |_| {
                     format!(
                         "the new files of {name} cannot be loaded, so a restart would fail: install a \
                          certificate together with its key"

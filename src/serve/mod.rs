@@ -197,7 +197,8 @@ async fn start(
     let joined = Box::pin(startup::start_or_join_group(&mut first, &mut folder)).await?;
     systemd.enter(Phase::Loading);
     let (on_excluded, exclusion) = report_exclusion(ops.clone(), systemd.clone());
-    let readmission = Box::pin(outdated_data::admission(&config, first.vacancy().ok(), exclusion));
+    let readmission =
+        Box::pin(outdated_data::admission(&config, first.empty_replica().ok(), exclusion));
     let starting =
         Box::pin(startup::start_group(&config, folder, &joined, peer, peer_tls, on_excluded));
     let (group, mut group_end) = tokio::select! {

@@ -14,7 +14,7 @@ use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{self, BootstrappedReplica};
 use muster_cluster::folder::{DataFolder, FolderError};
 use muster_cluster::net::PeerTls;
-use muster_cluster::offline::{Obstacle, Vacancy};
+use muster_cluster::offline::{BootstrapBlocker, EmptyReplica};
 use muster_config::{Config, RestoreChoice};
 use muster_proto::v1::JoinResponse;
 use muster_web::ops::Ops;
@@ -41,13 +41,13 @@ pub(super) enum Origin {
     Backup(Box<SelectedBackup>),
 }
 
-/// The outcome of one attempt to find the origin. An obstacle is what a peer has answered.
+/// The outcome of one attempt to find the origin. A blocker is what a peer has answered.
 enum Attempt {
     Decided(Origin),
     /// A peer is in the way, or the pause after a failure has not ended.
-    Postponed(Option<Obstacle>),
+    Postponed(Option<BootstrapBlocker>),
     /// The backups cannot be read, or rule out an empty group.
-    Failed(RestoreError, Option<Obstacle>),
+    Failed(RestoreError, Option<BootstrapBlocker>),
 }
 
 /// The first start of a replica, until it belongs to a group.
@@ -80,9 +80,9 @@ impl<'a> FirstStart<'a> {
         }
     }
 
-    pub(super) fn vacancy(&self) -> Result<Vacancy, ServeError> {
+    pub(super) fn empty_replica(&self) -> Result<EmptyReplica, ServeError> {
         let plan = startup::bootstrap_settings(self.config, InitialMembers::Configured)?;
-        Ok(Vacancy::new(plan, self.tls.clone()))
+        Ok(EmptyReplica::new(plan, self.tls.clone()))
     }
 
     /// For a replica that cannot join by itself.
@@ -103,9 +103,9 @@ impl<'a> FirstStart<'a> {
             return self.create(folder, Origin::Bootstrap).await;
         }
 
-        let vacancy = self.vacancy()?;
-        match vacancy
-            .respond_during(self.listener, Box::pin(self.wait_for_restore(&vacancy)))
+        let empty_replica = self.empty_replica()?;
+        match empty_replica
+            .respond_during(self.listener, Box::pin(self.wait_for_restore(&empty_replica)))
             .await?
         {
             ControlFlow::Break(admission) => join::initialize_folder(folder, &admission),
@@ -116,14 +116,14 @@ impl<'a> FirstStart<'a> {
     /// Waits until this replica may create the group, or has joined the one that a peer has restored.
     async fn wait_for_restore(
         &mut self,
-        vacancy: &Vacancy,
+        empty_replica: &EmptyReplica,
     ) -> Result<ControlFlow<JoinResponse, Origin>, ServeError> {
         loop {
-            match self.decide(vacancy).await {
+            match self.decide(empty_replica).await {
                 Ok(origin) => return Ok(ControlFlow::Continue(origin)),
-                Err(Some(Obstacle::Running(name))) => {
+                Err(Some(BootstrapBlocker::Running(name))) => {
                     if let Some(admission) =
-                        auto_join::join_restored(self.config, vacancy, &name).await
+                        auto_join::join_restored(self.config, empty_replica, &name).await
                     {
                         return Ok(ControlFlow::Break(admission));
                     }
@@ -131,7 +131,7 @@ impl<'a> FirstStart<'a> {
                     if self.config.restore.is_none() {
                         return Ok(ControlFlow::Continue(Origin::Bootstrap));
                     }
-                    return Err(ServeError::GroupExists(Obstacle::Running(name)));
+                    return Err(ServeError::GroupExists(BootstrapBlocker::Running(name)));
                 }
                 Err(_) => (),
             }
@@ -159,44 +159,47 @@ impl<'a> FirstStart<'a> {
         false
     }
 
-    /// One attempt to find out how to create the group. A failure has the obstacle among the peers,
+    /// One attempt to find out how to create the group. A failure has the blocker among the peers,
     /// if any, and is reported if the replica goes on waiting.
-    pub(super) async fn decide(&mut self, vacancy: &Vacancy) -> Result<Origin, Option<Obstacle>> {
-        let obstacle = match self.attempt(vacancy).await {
+    pub(super) async fn decide(
+        &mut self,
+        empty_replica: &EmptyReplica,
+    ) -> Result<Origin, Option<BootstrapBlocker>> {
+        let blocker = match self.attempt(empty_replica).await {
             Attempt::Decided(origin) => return Ok(origin),
-            Attempt::Postponed(obstacle) => obstacle,
-            Attempt::Failed(error, obstacle) => {
+            Attempt::Postponed(blocker) => blocker,
+            Attempt::Failed(error, blocker) => {
                 self.failure = Some((error, Instant::now() + self.delays.next_delay()));
-                obstacle
+                blocker
             }
         };
-        self.report_if_waiting(obstacle.as_ref());
-        Err(obstacle)
+        self.report_if_waiting(blocker.as_ref());
+        Err(blocker)
     }
 
     /// Asks the peers, and then reads the backups if nothing speaks against that.
-    async fn attempt(&self, vacancy: &Vacancy) -> Attempt {
-        let obstacle = vacancy.survey().await.err();
+    async fn attempt(&self, empty_replica: &EmptyReplica) -> Attempt {
+        let blocker = empty_replica.probe_members().await.err();
         let is_due = self.failure.as_ref().is_none_or(|(_, next)| *next <= Instant::now());
-        if !is_due || matches!(obstacle, Some(Obstacle::Running(_))) {
-            return Attempt::Postponed(obstacle);
+        if !is_due || matches!(blocker, Some(BootstrapBlocker::Running(_))) {
+            return Attempt::Postponed(blocker);
         }
 
         // Without `--restore`, the bootstrap itself waits for the peers that do not answer yet.
         let Some(choice) = self.config.restore else {
             return match restore::require_no_backups(self.config).await {
                 Ok(()) => Attempt::Decided(Origin::Bootstrap),
-                Err(error) => Attempt::Failed(error, obstacle),
+                Err(error) => Attempt::Failed(error, blocker),
             };
         };
-        if obstacle.is_some() {
-            return Attempt::Postponed(obstacle);
+        if blocker.is_some() {
+            return Attempt::Postponed(blocker);
         }
 
         // The claim keeps the peers from creating a second group meanwhile.
-        let claim = match vacancy.claim().await {
+        let claim = match empty_replica.claim().await {
             Ok(claim) => claim,
-            Err(obstacle) => return Attempt::Postponed(Some(obstacle)),
+            Err(blocker) => return Attempt::Postponed(Some(blocker)),
         };
         match self.origin_of(choice).await {
             Ok(origin) => {
@@ -208,12 +211,12 @@ impl<'a> FirstStart<'a> {
     }
 
     /// Reports why the group is not created yet, unless this replica will give up or join a peer.
-    fn report_if_waiting(&mut self, obstacle: Option<&Obstacle>) {
+    fn report_if_waiting(&mut self, blocker: Option<&BootstrapBlocker>) {
         let will_retry = self.config.auto_join.is_some()
             || self.failure.as_ref().is_none_or(|(error, _)| error.is_temporary());
-        if will_retry && !matches!(obstacle, Some(Obstacle::Running(_))) {
+        if will_retry && !matches!(blocker, Some(BootstrapBlocker::Running(_))) {
             let failure = self.failure.iter().map(|(error, _)| error.to_string());
-            let peers = obstacle.map(ToString::to_string);
+            let peers = blocker.map(ToString::to_string);
             let reasons: Vec<String> = failure.chain(peers).collect();
             self.report(&reasons);
         }

@@ -6,7 +6,7 @@
 use muster_cluster::folder::DataFolder;
 use muster_cluster::members::GroupRecord;
 use muster_cluster::net::Exclusion;
-use muster_cluster::offline::{Vacancy, outdated};
+use muster_cluster::offline::{EmptyReplica, outdated};
 use muster_cluster::types::ReplicaId;
 use muster_config::Config;
 use muster_proto::v1::JoinResponse;
@@ -21,14 +21,14 @@ use super::{ServeError, auto_join, join};
 /// or without `--auto-join`.
 pub(super) async fn admission(
     config: &Config,
-    vacancy: Option<Vacancy>,
+    empty_replica: Option<EmptyReplica>,
     mut exclusion: watch::Receiver<Option<Exclusion>>,
 ) -> Result<JoinResponse, ServeError> {
     while let Some(options) = &config.auto_join
         && exclusion.wait_for(|it| *it == Some(Exclusion::OldData)).await.is_ok()
     {
         tokio::select! {
-            admitted = auto_join::request_new_id(config, options, vacancy.as_ref()) => return admitted,
+            admitted = auto_join::request_new_id(config, options, empty_replica.as_ref()) => return admitted,
             _ = exclusion.wait_for(|it| *it == Some(Exclusion::Copy)) => {}
         }
     }

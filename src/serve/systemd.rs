@@ -159,9 +159,9 @@ impl ServiceState {
 }
 
 /// `muster install` prints this, so it must name backups that keep the group from starting empty.
-fn first_start_text(obstacle: &str) -> String {
+fn first_start_text(blocker: &str) -> String {
     const WAITING: &str = "first start: waiting for the other replicas";
-    if obstacle.is_empty() { WAITING.to_owned() } else { format!("{WAITING} ({obstacle})") }
+    if blocker.is_empty() { WAITING.to_owned() } else { format!("{WAITING} ({blocker})") }
 }
 
 /// Such as `leader, term 12` or `follower of b, term 12`.

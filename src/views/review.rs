@@ -10,7 +10,7 @@ pub const MUSTER: &str = "(muster)";
 
 /// What a review looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum ReviewFinding {
     LockedUser,
     AdminOutsidePolicy,
     AllUsers,
@@ -18,14 +18,14 @@ pub enum Finding {
     UnreliableMembership,
 }
 
-impl Finding {
+impl ReviewFinding {
     pub fn add_to(self, row: &mut AccessRow) {
         let name = match self {
-            Finding::LockedUser => "locked-user",
-            Finding::AdminOutsidePolicy => "admin-outside-policy",
-            Finding::AllUsers => "all-users",
-            Finding::TokenWithoutExpiry => "token-without-expiry",
-            Finding::UnreliableMembership => "unreliable-membership",
+            ReviewFinding::LockedUser => "locked-user",
+            ReviewFinding::AdminOutsidePolicy => "admin-outside-policy",
+            ReviewFinding::AllUsers => "all-users",
+            ReviewFinding::TokenWithoutExpiry => "token-without-expiry",
+            ReviewFinding::UnreliableMembership => "unreliable-membership",
         };
         row.findings.push(name.to_owned());
     }

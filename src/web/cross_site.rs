@@ -1,5 +1,6 @@
 //! Keeps other websites from using the console and the JSON API through a visitor's browser:
-//! the defence against CSRF and DNS rebinding. Forms also have a token, see `console/visit.rs`.
+//! the defence against CSRF and DNS rebinding. Forms also have a token, see
+//! `console/request_context.rs`.
 
 use actix_web::HttpRequest;
 use actix_web::http::Method;

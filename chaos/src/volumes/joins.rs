@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_cluster::copies::{Admission, Namesake, Occupant, Phase};
+use muster_cluster::copies::{Admission, ExistingMember, Phase, Responder};
 use muster_cluster::types::ReplicaId;
 
 use super::Invariant;
@@ -32,17 +32,17 @@ impl World {
             return None;
         }
 
-        let occupant = match self.process(home).map(|process| process.phase) {
-            _ if !self.can_reach(asked, home) => Occupant::Nothing,
-            Some(Phase::Starting | Phase::Running) => Occupant::Member,
-            Some(Phase::OldData) => Occupant::Newcomer,
-            Some(Phase::Copy) | None => Occupant::Nothing,
+        let responder = match self.process(home).map(|process| process.phase) {
+            _ if !self.can_reach(asked, home) => Responder::Nothing,
+            Some(Phase::Starting | Phase::Running) => Responder::Member,
+            Some(Phase::OldData) => Responder::Newcomer,
+            Some(Phase::Copy) | None => Responder::Nothing,
         };
         let id = self.hosts.get(home)?.replica;
         let now = self.clock();
         let judge = self.running(asked)?;
         let heard = judge.known.last_message(id).unwrap_or(Duration::from_micros(judge.started_at));
-        let member = Namesake { id, occupant, silence: now.saturating_sub(heard) };
+        let member = ExistingMember { id, responder, silence: now.saturating_sub(heard) };
         let admission =
             judge.newcomers.judge(nonce, member, Duration::from_micros(REPLACE_AFTER), now);
         (admission == Admission::Admitted).then_some(asked)

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use muster_cluster::copies::{Answer, Objection, Phase, ProcessId, StartCheck, Verdict};
+use muster_cluster::copies::{
+    Answer, Phase, ProcessId, RejectionReason, StartCheck, StartDecision,
+};
 use muster_cluster::core::Input;
 use muster_cluster::types::{ClockReading, ReplicaId, Timestamp};
 
@@ -191,7 +193,7 @@ impl World {
                 process: process.id,
                 phase: process.phase,
                 is_at_own_address: own.contains(&Some(other)),
-                testimonies: process.known.testimonies(self.clock()).collect(),
+                peer_records: process.known.peer_records(self.clock()).collect(),
             });
         }
         answers
@@ -211,7 +213,10 @@ impl World {
 
         if process.phase == Phase::Running {
             let mut check = StartCheck::new(*replica, process.id, process.core.log_extent().end);
-            if matches!(check.judge(&answers), Verdict::Copy { .. } | Verdict::OldData { .. }) {
+            if matches!(
+                check.judge(&answers),
+                StartDecision::Copy { .. } | StartDecision::OldData { .. }
+            ) {
                 self.exit_as_excluded(at);
             }
             return;
@@ -220,17 +225,17 @@ impl World {
         let before = process.phase;
         process.phase = match process.check.judge(&answers) {
             _ if disk.is_marked_as_copy => Phase::Copy,
-            Verdict::Copy { .. } => Phase::Copy,
-            Verdict::OldData { .. } => Phase::OldData,
-            Verdict::Wait => Phase::Starting,
-            Verdict::Start => Phase::Running,
+            StartDecision::Copy { .. } => Phase::Copy,
+            StartDecision::OldData { .. } => Phase::OldData,
+            StartDecision::Wait => Phase::Starting,
+            StartDecision::Start => Phase::Running,
         };
         let phase = process.phase;
         disk.is_marked_as_copy = phase == Phase::Copy;
         if phase == Phase::Running {
-            let testimonies = answers.into_iter().flat_map(|answer| answer.testimonies);
-            for testimony in testimonies.filter(|testimony| testimony.replica != *replica) {
-                process.known.adopt(testimony, clock);
+            let peer_records = answers.into_iter().flat_map(|answer| answer.peer_records);
+            for peer_record in peer_records.filter(|peer_record| peer_record.replica != *replica) {
+                process.known.adopt(peer_record, clock);
             }
         }
 
@@ -319,9 +324,9 @@ impl World {
                 process.inbox.push(Input::PeerUp(peer));
                 return;
             }
-            Err(Objection::OldIncarnation) => return,
-            Err(Objection::OldData) => SECONDS,
-            Err(Objection::OtherProcess) => 10 * SECONDS,
+            Err(RejectionReason::OldIncarnation) => return,
+            Err(RejectionReason::OldData) => SECONDS,
+            Err(RejectionReason::OtherProcess) => 10 * SECONDS,
         };
         if now >= *process.rejected_since.entry(peer).or_insert(now) + patience {
             self.exit_as_excluded(at);

@@ -23,7 +23,7 @@ pub struct Caller {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Objection {
+pub enum RejectionReason {
     /// Its log lacks entries that the replica has stored.
     OldData,
     /// An earlier release has not started more often than the process that is known.
@@ -32,9 +32,9 @@ pub enum Objection {
     OtherProcess,
 }
 
-/// What one replica says about another one.
+/// What a replica has recorded about one of its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Testimony {
+pub struct PeerRecord {
     pub replica: ReplicaId,
     /// The last process that was accepted.
     pub process: ProcessId,
@@ -45,10 +45,10 @@ pub struct Testimony {
 }
 
 #[derive(Debug, Default)]
-pub struct KnownReplicas(BTreeMap<ReplicaId, Known>);
+pub struct KnownReplicas(BTreeMap<ReplicaId, KnownProcess>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownProcess {
     process: ProcessId,
     incarnation: u64,
     connections: u32,
@@ -58,36 +58,37 @@ struct Known {
     stored: u64,
 }
 
-impl Known {
+impl KnownProcess {
     fn is(&self, caller: Caller) -> bool {
         self.process == caller.process && self.incarnation == caller.incarnation
     }
 
-    fn objection(&self, caller: Caller, now: Duration) -> Option<Objection> {
+    fn rejection_reason(&self, caller: Caller, now: Duration) -> Option<RejectionReason> {
         if mutant!(LaterProcessWins) {
-            return (caller.incarnation < self.incarnation).then_some(Objection::OldIncarnation);
+            return (caller.incarnation < self.incarnation)
+                .then_some(RejectionReason::OldIncarnation);
         }
 
         // This also applies to the known process: a snapshot of a machine can include its memory.
         if caller.log_end.is_some_and(|end| end < self.stored) {
-            return Some(Objection::OldData);
+            return Some(RejectionReason::OldData);
         }
         if self.is(caller) {
             return None;
         }
         if caller.log_end.is_none() && caller.incarnation <= self.incarnation {
-            return Some(Objection::OldIncarnation);
+            return Some(RejectionReason::OldIncarnation);
         }
-        (now < self.present_until).then_some(Objection::OtherProcess)
+        (now < self.present_until).then_some(RejectionReason::OtherProcess)
     }
 }
 
 impl KnownReplicas {
     /// Decides about a new connection. After `Ok`, [`KnownReplicas::note_closed`] must follow.
-    pub fn admit(&mut self, caller: Caller, now: Duration) -> Result<(), Objection> {
+    pub fn admit(&mut self, caller: Caller, now: Duration) -> Result<(), RejectionReason> {
         let known = self.0.entry(caller.replica).or_default();
-        if let Some(objection) = known.objection(caller, now) {
-            return Err(objection);
+        if let Some(rejection_reason) = known.rejection_reason(caller, now) {
+            return Err(rejection_reason);
         }
 
         if !known.is(caller) {
@@ -128,7 +129,7 @@ impl KnownReplicas {
         }
     }
 
-    fn current(&mut self, caller: Caller) -> Option<&mut Known> {
+    fn current(&mut self, caller: Caller) -> Option<&mut KnownProcess> {
         self.0.get_mut(&caller.replica).filter(|known| known.is(caller))
     }
 
@@ -140,8 +141,8 @@ impl KnownReplicas {
         self.0.remove(&replica);
     }
 
-    pub fn testimonies(&self, now: Duration) -> impl Iterator<Item = Testimony> + '_ {
-        self.0.iter().map(move |(&replica, known)| Testimony {
+    pub fn peer_records(&self, now: Duration) -> impl Iterator<Item = PeerRecord> + '_ {
+        self.0.iter().map(move |(&replica, known)| PeerRecord {
             replica,
             process: known.process,
             incarnation: known.incarnation,
@@ -152,16 +153,16 @@ impl KnownReplicas {
 
     /// Takes over what a peer remembers, before the first connection. Otherwise, a restarted replica
     /// would accept whichever process calls first.
-    pub fn adopt(&mut self, testimony: Testimony, now: Duration) {
-        let known = self.0.entry(testimony.replica).or_default();
-        known.stored = known.stored.max(testimony.stored);
+    pub fn adopt(&mut self, peer_record: PeerRecord, now: Duration) {
+        let known = self.0.entry(peer_record.replica).or_default();
+        known.stored = known.stored.max(peer_record.stored);
 
-        if testimony.incarnation > known.incarnation {
-            known.process = testimony.process;
-            known.incarnation = testimony.incarnation;
+        if peer_record.incarnation > known.incarnation {
+            known.process = peer_record.process;
+            known.incarnation = peer_record.incarnation;
             known.present_until = Duration::ZERO;
         }
-        if testimony.is_present && testimony.process == known.process {
+        if peer_record.is_present && peer_record.process == known.process {
             known.present_until = now + SILENCE_MAX;
         }
     }

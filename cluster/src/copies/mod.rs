@@ -20,9 +20,9 @@ mod start_check;
 #[cfg(test)]
 mod tests;
 
-pub use known::{Caller, KnownReplicas, Objection, SILENCE_MAX, Testimony};
-pub use newcomers::{Admission, Namesake, Newcomers, Occupant};
-pub use start_check::{Answer, StartCheck, Verdict};
+pub use known::{Caller, KnownReplicas, PeerRecord, RejectionReason, SILENCE_MAX};
+pub use newcomers::{Admission, ExistingMember, Newcomers, Responder};
+pub use start_check::{Answer, StartCheck, StartDecision};
 
 /// A random number for each start. Two copies of a folder can have the same incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -21,7 +21,7 @@ const COPIES_MAX: usize = 256;
 
 /// What answers at the peer address of the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occupant {
+pub enum Responder {
     /// The member itself, which may still be starting.
     Member,
     /// A process with the member's name, and an empty or outdated data directory.
@@ -31,9 +31,9 @@ pub enum Occupant {
 
 /// What the deciding replica knows about the member that has the newcomer's name.
 #[derive(Clone, Copy, Debug)]
-pub struct Namesake {
+pub struct ExistingMember {
     pub id: ReplicaId,
-    pub occupant: Occupant,
+    pub responder: Responder,
     /// Since its last message, or since the start of the deciding replica.
     pub silence: Duration,
 }
@@ -54,7 +54,7 @@ impl Newcomers {
     pub fn judge(
         &mut self,
         nonce: &str,
-        member: Namesake,
+        member: ExistingMember,
         replace_after: Duration,
         now: Duration,
     ) -> Admission {
@@ -65,7 +65,7 @@ impl Newcomers {
         self.0.retain(|_, last_request| now < *last_request + MEMORY);
         let key = (member.id, nonce.to_owned());
         let is_known_copy = self.0.contains_key(&key);
-        let responds = member.occupant == Occupant::Member;
+        let responds = member.responder == Responder::Member;
         if is_known_copy || (responds && self.0.len() < COPIES_MAX) {
             self.0.insert(key, now);
         }
@@ -75,7 +75,7 @@ impl Newcomers {
 
         let required_silence = if is_known_copy {
             replace_after.saturating_mul(COPY_DELAY_FACTOR)
-        } else if member.occupant == Occupant::Newcomer {
+        } else if member.responder == Responder::Newcomer {
             // The member cannot be restarting at an address that the newcomer occupies.
             SILENCE_MAX
         } else {
@@ -95,19 +95,19 @@ mod tests {
     #[test]
     fn a_newcomer_waits_until_the_member_cannot_be_restarting() {
         let mut newcomers = Newcomers::default();
-        for (nonce, occupant, silent_seconds, is_admitted) in [
-            ("copy", Occupant::Member, 999, false),
-            ("copy", Occupant::Nothing, 299, false),
-            ("copy", Occupant::Newcomer, 299, false),
-            ("copy", Occupant::Nothing, 300, true),
-            ("another host", Occupant::Nothing, 59, false),
-            ("another host", Occupant::Nothing, 60, true),
-            ("the same host", Occupant::Newcomer, 1, false),
-            ("the same host", Occupant::Newcomer, 3, true),
+        for (nonce, responder, silent_seconds, is_admitted) in [
+            ("copy", Responder::Member, 999, false),
+            ("copy", Responder::Nothing, 299, false),
+            ("copy", Responder::Newcomer, 299, false),
+            ("copy", Responder::Nothing, 300, true),
+            ("another host", Responder::Nothing, 59, false),
+            ("another host", Responder::Nothing, 60, true),
+            ("the same host", Responder::Newcomer, 1, false),
+            ("the same host", Responder::Newcomer, 3, true),
         ] {
-            let member = Namesake {
+            let member = ExistingMember {
                 id: ReplicaId(1),
-                occupant,
+                responder,
                 silence: Duration::from_secs(silent_seconds),
             };
             let admission = newcomers.judge(nonce, member, Duration::from_mins(1), Duration::ZERO);

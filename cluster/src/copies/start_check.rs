@@ -1,13 +1,13 @@
 //! Whether a starting process may take part in its group, by the answers of other processes.
 //!
-//! Silence is no objection. Otherwise, no group could start again, and a replica whose DNS record is
-//! late would have to wait for it.
+//! A peer that does not respond does not block the start. Otherwise, no group could start again,
+//! and a replica whose DNS record is late would have to wait for it.
 
 use std::collections::BTreeSet;
 
 use muster_hooks::mutant;
 
-use super::{Phase, ProcessId, Testimony};
+use super::{PeerRecord, Phase, ProcessId};
 use crate::types::ReplicaId;
 
 /// What a process of the same group has said.
@@ -18,20 +18,20 @@ pub struct Answer {
     pub phase: Phase,
     /// It has answered at an address that the settings or the log give the asking replica.
     pub is_at_own_address: bool,
-    pub testimonies: Vec<Testimony>,
+    pub peer_records: Vec<PeerRecord>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum StartDecision {
     Start,
     /// Another process may exist, which the next seconds will show.
     Wait,
     /// This peer remembers a longer log.
     OldData {
-        witness: ReplicaId,
+        rejecting_peer: ReplicaId,
     },
     /// The original has given the answer at this position. The folder's lock rules out that both use
-    /// the same disk, so this verdict is final.
+    /// the same disk, so this decision is final.
     Copy {
         answer: usize,
     },
@@ -42,28 +42,28 @@ pub struct StartCheck {
     process: ProcessId,
     log_end: u64,
     /// The peers that remember a longer log. Losing contact with them does not make the log current.
-    witnesses: BTreeSet<ReplicaId>,
+    rejecting_peers: BTreeSet<ReplicaId>,
 }
 
 impl StartCheck {
     pub fn new(me: ReplicaId, process: ProcessId, log_end: u64) -> StartCheck {
-        StartCheck { me, process, log_end, witnesses: BTreeSet::new() }
+        StartCheck { me, process, log_end, rejecting_peers: BTreeSet::new() }
     }
 
     /// Judges the answers to one round of questions.
-    pub fn judge(&mut self, answers: &[Answer]) -> Verdict {
+    pub fn judge(&mut self, answers: &[Answer]) -> StartDecision {
         if mutant!(LaterProcessWins) {
-            return Verdict::Start;
+            return StartDecision::Start;
         }
 
         let is_original = |answer: &Answer| self.is_twin(answer) && answer.phase == Phase::Running;
         if let Some(answer) = answers.iter().position(is_original) {
-            return Verdict::Copy { answer };
+            return StartDecision::Copy { answer };
         }
 
-        self.update_witnesses(answers);
-        if let Some(&witness) = self.witnesses.first() {
-            return Verdict::OldData { witness };
+        self.update_rejecting_peers(answers);
+        if let Some(&rejecting_peer) = self.rejecting_peers.first() {
+            return StartDecision::OldData { rejecting_peer };
         }
 
         // Of two processes that start together, the one at the replica's address goes first.
@@ -72,9 +72,9 @@ impl StartCheck {
         });
         let has_predecessor = answers
             .iter()
-            .filter_map(|answer| self.testimony_in(answer))
-            .any(|testimony| testimony.is_present);
-        if has_rival || has_predecessor { Verdict::Wait } else { Verdict::Start }
+            .filter_map(|answer| self.own_record_in(answer))
+            .any(|peer_record| peer_record.is_present);
+        if has_rival || has_predecessor { StartDecision::Wait } else { StartDecision::Start }
     }
 
     /// Whether the answer comes from another process of this replica.
@@ -82,18 +82,21 @@ impl StartCheck {
         answer.replica == self.me && answer.process != self.process
     }
 
-    fn testimony_in(&self, answer: &Answer) -> Option<Testimony> {
-        answer.testimonies.iter().copied().find(|testimony| testimony.replica == self.me)
+    fn own_record_in(&self, answer: &Answer) -> Option<PeerRecord> {
+        answer.peer_records.iter().copied().find(|peer_record| peer_record.replica == self.me)
     }
 
-    /// A witness that runs without its objection has been set back, too.
-    fn update_witnesses(&mut self, answers: &[Answer]) {
+    /// A running peer that no longer remembers a longer log has been rolled back, too.
+    fn update_rejecting_peers(&mut self, answers: &[Answer]) {
         for answer in answers.iter().filter(|answer| answer.phase == Phase::Running) {
-            self.witnesses.remove(&answer.replica);
+            self.rejecting_peers.remove(&answer.replica);
         }
         for answer in answers {
-            if self.testimony_in(answer).is_some_and(|testimony| self.log_end < testimony.stored) {
-                self.witnesses.insert(answer.replica);
+            if self
+                .own_record_in(answer)
+                .is_some_and(|peer_record| self.log_end < peer_record.stored)
+            {
+                self.rejecting_peers.insert(answer.replica);
             }
         }
     }

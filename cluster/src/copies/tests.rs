@@ -27,27 +27,27 @@ fn answer_of(known: &KnownReplicas, now: Duration) -> Answer {
         process: ProcessId(20),
         phase: Phase::Running,
         is_at_own_address: false,
-        testimonies: known.testimonies(now).collect(),
+        peer_records: known.peer_records(now).collect(),
     }
 }
 
 fn twin(phase: Phase, is_at_own_address: bool) -> Answer {
     let process = ORIGINAL.process;
-    Answer { replica: A, process, phase, is_at_own_address, testimonies: Vec::new() }
+    Answer { replica: A, process, phase, is_at_own_address, peer_records: Vec::new() }
 }
 
 #[test]
 fn a_process_keeps_its_place_until_it_closes_or_falls_silent() {
     let mut known = peer();
     known.note_message(ORIGINAL, at(50));
-    assert_eq!(known.admit(NEXT, at(52)), Err(Objection::OtherProcess));
+    assert_eq!(known.admit(NEXT, at(52)), Err(RejectionReason::OtherProcess));
     assert_eq!(known.admit(NEXT, at(53)), Ok(()));
     assert!(!known.is_current(ORIGINAL));
 
     let mut known = peer();
     known.admit(ORIGINAL, at(0)).unwrap();
     known.note_closed(ORIGINAL);
-    assert_eq!(known.admit(NEXT, at(1)), Err(Objection::OtherProcess), "one lane is open");
+    assert_eq!(known.admit(NEXT, at(1)), Err(RejectionReason::OtherProcess), "one lane is open");
     known.note_closed(ORIGINAL);
     assert_eq!(known.admit(NEXT, at(1)), Ok(()));
 }
@@ -56,7 +56,7 @@ fn a_process_keeps_its_place_until_it_closes_or_falls_silent() {
 fn a_shorter_log_is_refused_even_from_the_same_process() {
     for caller in [ORIGINAL, NEXT] {
         let set_back = Caller { log_end: Some(99), ..caller };
-        assert_eq!(peer().admit(set_back, at(100)), Err(Objection::OldData));
+        assert_eq!(peer().admit(set_back, at(100)), Err(RejectionReason::OldData));
     }
 }
 
@@ -68,8 +68,8 @@ fn an_earlier_release_needs_a_later_incarnation_and_a_free_place() {
         log_end: None,
         ..ORIGINAL
     };
-    assert_eq!(peer().admit(old(4), at(100)), Err(Objection::OldIncarnation));
-    assert_eq!(peer().admit(old(5), at(1)), Err(Objection::OtherProcess));
+    assert_eq!(peer().admit(old(4), at(100)), Err(RejectionReason::OldIncarnation));
+    assert_eq!(peer().admit(old(5), at(1)), Err(RejectionReason::OtherProcess));
 
     let mut known = peer();
     assert_eq!(known.admit(old(5), at(100)), Ok(()));
@@ -79,43 +79,43 @@ fn an_earlier_release_needs_a_later_incarnation_and_a_free_place() {
 #[test]
 fn a_restarted_replica_learns_from_its_peers() {
     let mut restarted = KnownReplicas::default();
-    for testimony in peer().testimonies(at(1)) {
-        restarted.adopt(testimony, at(0));
+    for peer_record in peer().peer_records(at(1)) {
+        restarted.adopt(peer_record, at(0));
     }
-    assert_eq!(restarted.admit(NEXT, at(1)), Err(Objection::OtherProcess));
+    assert_eq!(restarted.admit(NEXT, at(1)), Err(RejectionReason::OtherProcess));
     let set_back = Caller { log_end: Some(99), ..NEXT };
-    assert_eq!(restarted.admit(set_back, at(100)), Err(Objection::OldData));
+    assert_eq!(restarted.admit(set_back, at(100)), Err(RejectionReason::OldData));
     assert_eq!(restarted.admit(ORIGINAL, at(1)), Ok(()));
 }
 
 #[test]
 fn only_a_running_original_makes_a_process_a_copy() {
     let judge = |answer| StartCheck::new(A, NEXT.process, 100).judge(&[answer]);
-    assert_eq!(judge(twin(Phase::Running, false)), Verdict::Copy { answer: 0 });
-    assert_eq!(judge(twin(Phase::Starting, true)), Verdict::Wait);
-    assert_eq!(judge(twin(Phase::Starting, false)), Verdict::Start);
-    assert_eq!(judge(twin(Phase::Copy, true)), Verdict::Start);
-    assert_eq!(judge(twin(Phase::OldData, true)), Verdict::Start);
+    assert_eq!(judge(twin(Phase::Running, false)), StartDecision::Copy { answer: 0 });
+    assert_eq!(judge(twin(Phase::Starting, true)), StartDecision::Wait);
+    assert_eq!(judge(twin(Phase::Starting, false)), StartDecision::Start);
+    assert_eq!(judge(twin(Phase::Copy, true)), StartDecision::Start);
+    assert_eq!(judge(twin(Phase::OldData, true)), StartDecision::Start);
 
     let itself = Answer { process: NEXT.process, ..twin(Phase::Starting, true) };
-    assert_eq!(judge(itself), Verdict::Start);
+    assert_eq!(judge(itself), StartDecision::Start);
 }
 
 #[test]
 fn the_successor_of_a_dead_host_waits_for_seconds() {
     let mut check = StartCheck::new(A, NEXT.process, 100);
-    assert_eq!(check.judge(&[answer_of(&peer(), at(2))]), Verdict::Wait);
-    assert_eq!(check.judge(&[answer_of(&peer(), at(3))]), Verdict::Start);
+    assert_eq!(check.judge(&[answer_of(&peer(), at(2))]), StartDecision::Wait);
+    assert_eq!(check.judge(&[answer_of(&peer(), at(3))]), StartDecision::Start);
 }
 
 #[test]
-fn old_data_stays_out_until_its_witness_is_set_back_too() {
+fn old_data_is_excluded_until_the_rejecting_peer_is_rolled_back_too() {
     let mut check = StartCheck::new(A, NEXT.process, 99);
-    let stays_out = Verdict::OldData { witness: B };
+    let stays_out = StartDecision::OldData { rejecting_peer: B };
     assert_eq!(check.judge(&[answer_of(&peer(), at(100))]), stays_out);
     assert_eq!(check.judge(&[]), stays_out);
 
     let set_back = answer_of(&KnownReplicas::default(), at(0));
     assert_eq!(check.judge(&[Answer { phase: Phase::OldData, ..set_back.clone() }]), stays_out);
-    assert_eq!(check.judge(&[set_back]), Verdict::Start);
+    assert_eq!(check.judge(&[set_back]), StartDecision::Start);
 }

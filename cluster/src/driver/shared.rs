@@ -15,7 +15,7 @@ use super::runner::Runner;
 use super::scheduling::CoreLock;
 use crate::copies::LogExtent;
 use crate::core::{CoreStatus, Input, Leadership};
-use crate::group::health::Bulletins;
+use crate::group::health::HealthUpdates;
 use crate::group::{PublishedState, SaveError, SavedSnapshot, StartError, leaving};
 use crate::members::GroupRecord;
 use crate::net::{Lane, MemberList, PeerEvents};
@@ -68,7 +68,7 @@ pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) disk_slow: AtomicBool,
     /// The application distrusts its state, so reads and commands are rejected.
     pub(crate) suspended: AtomicBool,
-    pub(crate) bulletins: Bulletins,
+    pub(crate) health_updates: HealthUpdates,
     /// Free disk space in bytes.
     pub(crate) disk_free: AtomicU64,
     /// Free space is below the threshold of the warning, but not low yet.
@@ -160,7 +160,7 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
             self.0.set_leaving_until(Some(until));
             return;
         }
-        if self.0.bulletins.receive(from, &payload) {
+        if self.0.health_updates.receive(from, &payload) {
             return;
         }
         if !self.0.inbox.put_message(from, payload) {
@@ -196,9 +196,9 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
         }
     }
 
-    fn excluded(&self, witness: &str) {
+    fn excluded(&self, rejecting_peer: &str) {
         let reason = format!(
-            "{witness} rejects this process, because its data directory is a copy or was restored \
+            "{rejecting_peer} rejects this process, because its data directory is a copy or was restored \
              from an older snapshot: the replica checks this again at its next start, and does \
              not serve requests if it is still the case"
         );

@@ -23,7 +23,7 @@ use super::{JOB_QUEUE_CAPACITY, addresses};
 use crate::client_sessions::ReplicatedState;
 use crate::core::{APPEND_WINDOW_BYTES, Core, CoreConfig, Input, Leadership, reconcile};
 use crate::folder::DataFolder;
-use crate::group::health::Bulletins;
+use crate::group::health::HealthUpdates;
 use crate::group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError, Timers};
 use crate::log::{FileLog, LogStore};
 use crate::members::GroupRecord;
@@ -117,7 +117,7 @@ pub(crate) async fn start<M: StateMachine>(
         disk_low: AtomicBool::new(false),
         disk_slow: AtomicBool::new(false),
         suspended: AtomicBool::new(false),
-        bulletins: Bulletins::default(),
+        health_updates: HealthUpdates::default(),
         disk_free: AtomicU64::new(u64::MAX),
         disk_filling: AtomicBool::new(false),
         snapshot_bytes: AtomicU64::new(0),

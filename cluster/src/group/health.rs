@@ -1,6 +1,6 @@
 //! What the application says about the health of its replica, to the core and to the peers.
 //!
-//! A *bulletin* is opaque here. It passes neither the log nor the core, so it also arrives from a
+//! A health update is opaque here. It passes neither the log nor the core, so it also arrives from a
 //! replica that can commit nothing.
 
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ use crate::net::Lane;
 use crate::state_machine::StateMachine;
 use crate::types::ReplicaId;
 
-/// A bulletin must be repeated within this time.
-const BULLETIN_LIFETIME: Duration = Duration::from_secs(5);
+/// A health update must be repeated within this time.
+const HEALTH_UPDATE_LIFETIME: Duration = Duration::from_secs(5);
 /// The protobuf key of field 101 with wire type LEN.
 const KEY: [u8; 2] = [0xaa, 0x06];
 
 /// Older releases ignore it, as a [`crate::core::message::PeerMessage`] of an unknown kind.
 #[derive(Clone, PartialEq, prost::Message)]
-struct BulletinMessage {
+struct HealthUpdateMessage {
     #[prost(bytes = "bytes", optional, tag = "101")]
     content: Option<Bytes>,
 }
@@ -35,18 +35,19 @@ struct Received {
     at: Instant,
 }
 
-/// The last bulletin of each peer.
+/// The last health update of each peer.
 #[derive(Default)]
-pub(crate) struct Bulletins(Mutex<BTreeMap<ReplicaId, Received>>);
+pub(crate) struct HealthUpdates(Mutex<BTreeMap<ReplicaId, Received>>);
 
-impl Bulletins {
+impl HealthUpdates {
     /// Returns false if the payload is another message.
     pub(crate) fn receive(&self, from: ReplicaId, payload: &Bytes) -> bool {
         if !payload.starts_with(&KEY) {
             return false;
         }
         // Decoding a slice copies the content, which would otherwise keep the connection's buffer.
-        if let Ok(BulletinMessage { content: Some(content) }) = BulletinMessage::decode(&**payload)
+        if let Ok(HealthUpdateMessage { content: Some(content) }) =
+            HealthUpdateMessage::decode(&**payload)
         {
             self.current().insert(from, Received { content, at: Instant::now() });
         }
@@ -55,24 +56,25 @@ impl Bulletins {
 
     fn current(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Received>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, received| received.at.elapsed() < BULLETIN_LIFETIME);
+        all.retain(|_, received| received.at.elapsed() < HEALTH_UPDATE_LIFETIME);
         all
     }
 }
 
 impl<M: StateMachine> Group<M> {
-    /// Sends a bulletin to all connected members. It must be small, as it shares its connection with
+    /// Sends a health update to all connected members.
+    /// It must be small, as it shares its connection with
     /// Raft's heartbeats.
-    pub fn publish_bulletin(&self, content: Bytes) {
-        let payload = Bytes::from(BulletinMessage { content: Some(content) }.encode_to_vec());
+    pub fn publish_health_update(&self, content: Bytes) {
+        let payload = Bytes::from(HealthUpdateMessage { content: Some(content) }.encode_to_vec());
         for id in self.record().members.keys().filter(|id| **id != self.inner.shared.me) {
             let _repeated_soon = self.inner.peers.send(*id, Lane::Control, payload.clone());
         }
     }
 
-    /// The bulletin that a peer has sent within the last seconds.
-    pub fn bulletin_of(&self, peer: ReplicaId) -> Option<Bytes> {
-        let all = self.inner.shared.bulletins.current();
+    /// The health update that a peer has sent within the last seconds.
+    pub fn health_update_of(&self, peer: ReplicaId) -> Option<Bytes> {
+        let all = self.inner.shared.health_updates.current();
         all.get(&peer).map(|received| received.content.clone())
     }
 

@@ -167,9 +167,9 @@ pub(crate) struct ProcessInfo {
     pub(crate) listener: String,
 }
 
-/// A [`crate::copies::Testimony`].
+/// A [`crate::copies::PeerRecord`].
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct TestimonyInfo {
+pub(crate) struct PeerRecordInfo {
     #[prost(fixed64, tag = "1")]
     pub(crate) replica: u64,
     #[prost(fixed64, tag = "2")]
@@ -211,7 +211,7 @@ pub(crate) struct InfoResponse {
     #[prost(message, optional, tag = "9")]
     pub(crate) process: Option<ProcessInfo>,
     #[prost(message, repeated, tag = "10")]
-    pub(crate) testimonies: Vec<TestimonyInfo>,
+    pub(crate) peer_records: Vec<PeerRecordInfo>,
     /// Where this replica reaches the replica of the requester.
     #[prost(string, repeated, tag = "11")]
     pub(crate) requester_addresses: Vec<String>,

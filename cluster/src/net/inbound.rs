@@ -9,22 +9,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::Lane;
 use crate::copies::{
-    Admission, Caller, KnownReplicas, Namesake, Newcomers, Objection, Occupant, SILENCE_MAX,
-    Testimony,
+    Admission, Caller, ExistingMember, KnownReplicas, Newcomers, PeerRecord, RejectionReason,
+    Responder, SILENCE_MAX,
 };
 use crate::types::ReplicaId;
 
 /// One copy of every member.
-const SIGHTINGS_MAX: usize = 32;
+const REJECTED_PEERS_MAX: usize = 32;
 /// A process that is kept out calls again within a few seconds.
-const SIGHTING_LIFETIME: Duration = Duration::from_secs(10);
+const REJECTED_PEER_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exclusion {
     Copy,
     OldData,
     /// It has an empty data directory, and the name of a member that responds.
-    Namesake,
+    DuplicateName,
 }
 
 /// A process that has the data directory or the name of a member, and takes no part in the group.
@@ -36,7 +36,7 @@ pub struct ExcludedProcess {
     pub exclusion: Exclusion,
 }
 
-struct Sighting {
+struct RejectedPeer {
     exclusion: Exclusion,
     first: Duration,
     last: Duration,
@@ -52,7 +52,7 @@ struct Table {
     known: KnownReplicas,
     newcomers: Newcomers,
     current: BTreeMap<(ReplicaId, Lane), CancellationToken>,
-    sightings: BTreeMap<(ReplicaId, String), Sighting>,
+    rejected_peers: BTreeMap<(ReplicaId, String), RejectedPeer>,
 }
 
 impl Table {
@@ -91,7 +91,7 @@ impl InboundConnections {
         &self,
         caller: Caller,
         lane: Lane,
-    ) -> Result<CancellationToken, Objection> {
+    ) -> Result<CancellationToken, RejectionReason> {
         let mut table = self.lock();
         let is_new_process = !table.known.is_current(caller);
         table.known.admit(caller, self.now())?;
@@ -118,37 +118,38 @@ impl InboundConnections {
         self.lock().known.note_closed(caller);
     }
 
-    pub(super) fn testimonies(&self) -> Vec<Testimony> {
-        self.lock().known.testimonies(self.now()).collect()
+    pub(super) fn peer_records(&self) -> Vec<PeerRecord> {
+        self.lock().known.peer_records(self.now()).collect()
     }
 
-    pub(super) fn adopt(&self, testimony: Testimony) {
-        self.lock().known.adopt(testimony, self.now());
+    pub(super) fn adopt(&self, peer_record: PeerRecord) {
+        self.lock().known.adopt(peer_record, self.now());
     }
 
     pub(super) fn judge_newcomer(
         &self,
         nonce: &str,
         id: ReplicaId,
-        occupant: Occupant,
+        responder: Responder,
         replace_after: Duration,
     ) -> Admission {
         let now = self.now();
         let mut table = self.lock();
         let silence = now.saturating_sub(table.known.last_message(id).unwrap_or_default());
-        table.newcomers.judge(nonce, Namesake { id, occupant, silence }, replace_after, now)
+        table.newcomers.judge(nonce, ExistingMember { id, responder, silence }, replace_after, now)
     }
 
     pub(super) fn note_excluded(&self, process: ExcludedProcess) {
         let ExcludedProcess { replica, address, exclusion } = process;
         let now = self.now();
-        let sightings = &mut self.lock().sightings;
-        sightings.retain(|_, sighting| now < sighting.last + SIGHTING_LIFETIME);
+        let rejected_peers = &mut self.lock().rejected_peers;
+        rejected_peers.retain(|_, rejected| now < rejected.last + REJECTED_PEER_LIFETIME);
 
         let key = (replica, address);
-        let first = sightings.get(&key).map(|sighting| sighting.first);
-        if first.is_some() || sightings.len() < SIGHTINGS_MAX {
-            sightings.insert(key, Sighting { exclusion, first: first.unwrap_or(now), last: now });
+        let first = rejected_peers.get(&key).map(|rejected| rejected.first);
+        if first.is_some() || rejected_peers.len() < REJECTED_PEERS_MAX {
+            rejected_peers
+                .insert(key, RejectedPeer { exclusion, first: first.unwrap_or(now), last: now });
         }
     }
 
@@ -156,10 +157,10 @@ impl InboundConnections {
     pub(super) fn excluded(&self) -> Vec<ExcludedProcess> {
         let now = self.now();
         let mut excluded = Vec::new();
-        for ((replica, address), sighting) in &self.lock().sightings {
-            let is_lasting = sighting.last > sighting.first + SILENCE_MAX;
-            if is_lasting && now < sighting.last + SIGHTING_LIFETIME {
-                let exclusion = sighting.exclusion;
+        for ((replica, address), rejected) in &self.lock().rejected_peers {
+            let is_lasting = rejected.last > rejected.first + SILENCE_MAX;
+            if is_lasting && now < rejected.last + REJECTED_PEER_LIFETIME {
+                let exclusion = rejected.exclusion;
                 let address = address.clone();
                 excluded.push(ExcludedProcess { replica: *replica, address, exclusion });
             }

@@ -10,10 +10,10 @@ use tokio::time::timeout;
 use super::connection::{self, ConnectionError};
 use super::hello::{InfoRequest, InfoResponse, NO_REPLICA};
 use super::{ExcludedProcess, Exclusion, Peers};
-use crate::copies::{Admission, Occupant, Phase};
+use crate::copies::{Admission, Phase, Responder};
 use crate::types::GroupMember;
 
-const OCCUPANT_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a member has not reported its status.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -120,28 +120,28 @@ impl Peers {
         member: &GroupMember,
         replace_after: Duration,
     ) -> Admission {
-        let occupant = self.occupant(member).await;
+        let responder = self.responder(member).await;
         let inbound = &self.shared.inbound;
-        let admission = inbound.judge_newcomer(newcomer.nonce, member.id, occupant, replace_after);
+        let admission = inbound.judge_newcomer(newcomer.nonce, member.id, responder, replace_after);
         if admission == Admission::MemberResponds {
             let address = newcomer.source.to_owned();
             inbound.note_excluded(ExcludedProcess {
                 replica: member.id,
                 address,
-                exclusion: Exclusion::Namesake,
+                exclusion: Exclusion::DuplicateName,
             });
         }
         admission
     }
 
-    async fn occupant(&self, member: &GroupMember) -> Occupant {
+    async fn responder(&self, member: &GroupMember) -> Responder {
         if member.id == self.shared.connections.local.me {
-            return Occupant::Member;
+            return Responder::Member;
         }
-        match self.request_status(member, OCCUPANT_TIMEOUT).await {
-            Ok(_) | Err(NoStatus::Starting) => Occupant::Member,
-            Err(NoStatus::Empty | NoStatus::Outdated) => Occupant::Newcomer,
-            Err(_) => Occupant::Nothing,
+        match self.request_status(member, RESPONDER_TIMEOUT).await {
+            Ok(_) | Err(NoStatus::Starting) => Responder::Member,
+            Err(NoStatus::Empty | NoStatus::Outdated) => Responder::Newcomer,
+            Err(_) => Responder::Nothing,
         }
     }
 }

@@ -17,13 +17,13 @@ use tokio_util::task::TaskTracker;
 use super::connection::{self, Channel, ConnectionError};
 use super::frame::{Frame, FrameKind};
 use super::hello::{
-    Hello, HelloRejection, InfoRequest, InfoResponse, PROTOCOL, ProcessInfo, Reason, TestimonyInfo,
-    Welcome,
+    Hello, HelloRejection, InfoRequest, InfoResponse, PROTOCOL, PeerRecordInfo, ProcessInfo,
+    Reason, Welcome,
 };
 use super::inbound::{self, ExcludedProcess, Exclusion, InboundConnections};
 use super::peer_connections::PeerConnections;
 use super::{Lane, MAX_PAYLOAD, progress, tls};
-use crate::copies::{Caller, Objection, Phase, ProcessId};
+use crate::copies::{Caller, Phase, ProcessId, RejectionReason};
 use crate::types::{GroupId, ReplicaId};
 
 /// Maximum number of unauthenticated connections. A new one replaces the oldest, so that idle
@@ -257,10 +257,10 @@ impl PeerListener {
             && requester.group == response.group
         {
             self.note_requester(requester, source);
-            let mut testimonies = self.inbound.testimonies();
-            testimonies.retain(|testimony| self.connections.is_member(testimony.replica));
+            let mut peer_records = self.inbound.peer_records();
+            peer_records.retain(|peer_record| self.connections.is_member(peer_record.replica));
             response.process = Some(self.connections.process_info());
-            response.testimonies = testimonies.into_iter().map(TestimonyInfo::from).collect();
+            response.peer_records = peer_records.into_iter().map(PeerRecordInfo::from).collect();
             response.requester_addresses =
                 self.connections.addresses_of(ReplicaId(requester.replica));
         }
@@ -333,9 +333,9 @@ impl PeerListener {
                 let all = Arc::clone(&self.inbound);
                 return Ok(InboundConnection { all, process, lane, replaced });
             }
-            Err(Objection::OldData) => (Reason::OldData, Exclusion::OldData),
-            Err(Objection::OldIncarnation) => (Reason::OldIncarnation, Exclusion::Copy),
-            Err(Objection::OtherProcess) => (Reason::OtherProcess, Exclusion::Copy),
+            Err(RejectionReason::OldData) => (Reason::OldData, Exclusion::OldData),
+            Err(RejectionReason::OldIncarnation) => (Reason::OldIncarnation, Exclusion::Copy),
+            Err(RejectionReason::OtherProcess) => (Reason::OtherProcess, Exclusion::Copy),
         };
 
         let address = inbound::address_of(source, &hello.listener);

@@ -97,8 +97,8 @@ pub trait PeerEvents: Send + Sync + 'static {
     }
     /// A peer has reported this [`LogExtent::stored`].
     fn peer_stored(&self, _index: u64) {}
-    /// By what `witness` says, this process is a copy or has old data.
-    fn excluded(&self, _witness: &str) {}
+    /// According to `rejecting_peer`, this process is a copy or has old data.
+    fn excluded(&self, _rejecting_peer: &str) {}
     /// `peer`, a release before 0.6.0, has accepted a later incarnation of this replica instead.
     fn newer_incarnation_seen(&self, _peer: ReplicaId) {}
     /// `peer` reports that its group has replaced the group of this replica.

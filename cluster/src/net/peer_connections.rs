@@ -14,7 +14,7 @@ use super::dialler::Dialler;
 use super::hello::{Hello, PROTOCOL, ProcessInfo, Reason};
 use super::peer_addresses::PeerAddresses;
 use super::send_queue::{Route, SendQueue};
-use super::start_check::Place;
+use super::start_check::ProbeTarget;
 use super::{Lane, LocalReplica};
 use crate::copies::Phase;
 use crate::types::{GroupMember, ReplicaId};
@@ -270,19 +270,20 @@ impl PeerConnections {
     }
 
     /// Every recorded or configured address of a member, including this replica.
-    pub(super) fn all_places(&self) -> BTreeSet<Place> {
+    pub(super) fn probe_targets(&self) -> BTreeSet<ProbeTarget> {
         let table = self.read();
-        let mut places = BTreeSet::new();
+        let mut targets = BTreeSet::new();
         for member in table.peers.values().map(|peer| &peer.member).chain([&table.me]) {
-            places.insert(Place { name: member.name.clone(), address: member.address.clone() });
+            targets
+                .insert(ProbeTarget { name: member.name.clone(), address: member.address.clone() });
         }
         for (name, addresses) in &self.configured_addresses {
             for address in addresses {
-                places.insert(Place { name: name.clone(), address: address.clone() });
+                targets.insert(ProbeTarget { name: name.clone(), address: address.clone() });
             }
         }
-        places.retain(|place| !place.address.is_empty());
-        places
+        targets.retain(|target| !target.address.is_empty());
+        targets
     }
 
     pub(super) fn hello(&self, peer: ReplicaId, lane: Lane) -> Hello {

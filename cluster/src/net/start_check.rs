@@ -8,10 +8,10 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::hello::{InfoRequest, InfoResponse, TestimonyInfo};
+use super::hello::{InfoRequest, InfoResponse, PeerRecordInfo};
 use super::peer_connections::PeerConnections;
 use super::{Exclusion, Peers, connection};
-use crate::copies::{Answer, Phase, ProcessId, StartCheck, Testimony, Verdict};
+use crate::copies::{Answer, PeerRecord, Phase, ProcessId, StartCheck, StartDecision};
 use crate::folder::{DataFolder, FolderError};
 use crate::group::ExclusionHandler;
 use crate::types::ReplicaId;
@@ -33,16 +33,16 @@ const ADDRESSES_MAX: usize = 256;
 
 /// Where to ask, and the name in the certificate there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ProbeTarget {
     pub(super) name: String,
     pub(super) address: String,
 }
 
-/// The answers of one round, each with its place.
+/// The answers of one round, each with its target.
 #[derive(Default)]
 struct Round {
     answers: Vec<Answer>,
-    places: Vec<Place>,
+    targets: Vec<ProbeTarget>,
     asked: usize,
 }
 
@@ -72,14 +72,14 @@ impl Peers {
                 connections.set_phase(Phase::Copy);
                 let reason = copy_reason(folder, &original);
                 report(Exclusion::Copy, reason, &mut last_reason, on_excluded);
-                connections.ask_everybody().await;
+                connections.probe_peers().await;
                 sleep(EXCLUDED_PAUSE).await;
                 continue;
             }
 
-            let round = connections.ask_everybody().await;
+            let round = connections.probe_peers().await;
             match check.judge(&round.answers) {
-                Verdict::Start => {
+                StartDecision::Start => {
                     if round.is_inconclusive(local.process) {
                         let repetition = Arc::clone(connections).repeat_start_check();
                         let stop = self.shared.stop.clone();
@@ -87,26 +87,26 @@ impl Peers {
                             stop.run_until_cancelled(repetition).await;
                         });
                     }
-                    let testimonies = round.answers.into_iter().flat_map(|it| it.testimonies);
-                    for testimony in testimonies.filter(|it| it.replica != local.me) {
-                        self.shared.inbound.adopt(testimony);
+                    let peer_records = round.answers.into_iter().flat_map(|it| it.peer_records);
+                    for peer_record in peer_records.filter(|it| it.replica != local.me) {
+                        self.shared.inbound.adopt(peer_record);
                     }
                     return Ok(());
                 }
-                Verdict::Wait => {
+                StartDecision::Wait => {
                     connections.set_phase(Phase::Starting);
                     sleep(WAITING_PAUSE).await;
                 }
-                Verdict::OldData { witness } => {
+                StartDecision::OldData { rejecting_peer } => {
                     connections.set_phase(Phase::OldData);
-                    let reason = old_data_reason(&connections.name_of(witness));
+                    let reason = old_data_reason(&connections.name_of(rejecting_peer));
                     report(Exclusion::OldData, reason, &mut last_reason, on_excluded);
                     sleep(EXCLUDED_PAUSE).await;
                 }
-                Verdict::Copy { answer } => {
+                StartDecision::Copy { answer } => {
                     // Without the mark, a copy would take over while its original restarts.
-                    let place = round.places.get(answer);
-                    folder.mark_as_copy(place.map_or("", |place| &place.address))?;
+                    let target = round.targets.get(answer);
+                    folder.mark_as_copy(target.map_or("", |target| &target.address))?;
                 }
             }
         }
@@ -120,56 +120,58 @@ impl PeerConnections {
         let started = Instant::now();
         while !self.is_alone() || started.elapsed() < LATE_NETWORK_MAX {
             sleep(REPETITION_PAUSE).await;
-            let round = self.ask_everybody().await;
+            let round = self.probe_peers().await;
             if round.is_inconclusive(local.process) {
                 continue;
             }
 
             let log_end = local.events.log_extent().end;
             match StartCheck::new(local.me, local.process, log_end).judge(&round.answers) {
-                Verdict::Start | Verdict::Wait => (),
-                Verdict::OldData { witness } => local.events.excluded(&self.name_of(witness)),
-                Verdict::Copy { .. } => local.events.excluded("the original"),
+                StartDecision::Start | StartDecision::Wait => (),
+                StartDecision::OldData { rejecting_peer } => {
+                    local.events.excluded(&self.name_of(rejecting_peer));
+                }
+                StartDecision::Copy { .. } => local.events.excluded("the original"),
             }
             return;
         }
     }
 
-    async fn ask_everybody(&self) -> Round {
+    async fn probe_peers(&self) -> Round {
         let name = &self.local.name;
-        let known = self.all_places();
-        let mut asked: BTreeSet<Place> = known.clone();
+        let known = self.probe_targets();
+        let mut asked: BTreeSet<ProbeTarget> = known.clone();
         let mut questions: FuturesUnordered<_> =
-            known.iter().cloned().map(|place| self.ask(place)).collect();
+            known.iter().cloned().map(|target| self.ask(target)).collect();
 
         let started = Instant::now();
         let mut deadline = started + ANSWER_TIMEOUT;
         let mut round = Round::default();
-        while let Ok(Some((place, response))) = timeout_at(deadline, questions.next()).await {
+        while let Ok(Some((target, response))) = timeout_at(deadline, questions.next()).await {
             let Some(response) = response else { continue };
 
             // The original may have moved since the copy was made.
             for address in &response.requester_addresses {
-                let further = Place { name: name.clone(), address: address.clone() };
+                let further = ProbeTarget { name: name.clone(), address: address.clone() };
                 if asked.len() < ADDRESSES_MAX && asked.insert(further.clone()) {
                     questions.push(self.ask(further));
                 }
             }
 
-            let is_at_own_address = place.name == *name && known.contains(&place);
+            let is_at_own_address = target.name == *name && known.contains(&target);
             let Some(answer) = self.answer_in(&response, is_at_own_address) else { continue };
             if answer.phase == Phase::Running {
                 deadline = deadline.min(Instant::now() + FURTHER_ANSWERS_TIMEOUT);
             }
             round.answers.push(answer);
-            round.places.push(place);
+            round.targets.push(target);
         }
         round.asked = asked.len();
         round
     }
 
     /// No response counts unless it comes from the same group.
-    async fn ask(&self, place: Place) -> (Place, Option<InfoResponse>) {
+    async fn ask(&self, target: ProbeTarget) -> (ProbeTarget, Option<InfoResponse>) {
         let local = &self.local;
         let request = InfoRequest {
             requester: local.name.clone(),
@@ -178,27 +180,27 @@ impl PeerConnections {
             process: Some(self.process_info()),
         };
         let response = connection::request_info(
-            &place.address,
+            &target.address,
             &local.resolver,
-            &place.name,
+            &target.name,
             local.tls.as_ref(),
             &request,
             ANSWER_TIMEOUT,
         );
         let response = response.await.ok();
-        (place, response.filter(|response| response.group == local.group.0.to_be_bytes()))
+        (target, response.filter(|response| response.group == local.group.0.to_be_bytes()))
     }
 
     fn answer_in(&self, response: &InfoResponse, is_at_own_address: bool) -> Option<Answer> {
         let local = &self.local;
-        let testimonies = response.testimonies.iter().copied().map(Testimony::from).collect();
+        let peer_records = response.peer_records.iter().copied().map(PeerRecord::from).collect();
         if let Some(process) = &response.process {
             return Some(Answer {
                 replica: ReplicaId(process.replica),
                 process: ProcessId(process.id),
                 phase: process.phase(),
                 is_at_own_address,
-                testimonies,
+                peer_records,
             });
         }
 
@@ -210,7 +212,7 @@ impl PeerConnections {
             process: ProcessId::UNKNOWN,
             phase: Phase::Running,
             is_at_own_address,
-            testimonies,
+            peer_records,
         })
     }
 }
@@ -232,26 +234,26 @@ fn copy_reason(folder: &DataFolder, original: &str) -> String {
     )
 }
 
-fn old_data_reason(witness: &str) -> String {
+fn old_data_reason(rejecting_peer: &str) -> String {
     format!(
         "the data directory is outdated (restored from an older snapshot?), and is missing log \
-         entries that {witness} knows it had stored: if it is a copy, stop this process; with \
+         entries that {rejecting_peer} knows it had stored: if it is a copy, stop this process; with \
          --auto-join, the replica is replaced while the group has a quorum; otherwise follow the \
          runbook \"Restored volumes\""
     )
 }
 
-impl From<TestimonyInfo> for Testimony {
-    fn from(info: TestimonyInfo) -> Testimony {
-        let TestimonyInfo { replica, process, incarnation, is_present, stored } = info;
+impl From<PeerRecordInfo> for PeerRecord {
+    fn from(info: PeerRecordInfo) -> PeerRecord {
+        let PeerRecordInfo { replica, process, incarnation, is_present, stored } = info;
         let replica = ReplicaId(replica);
-        Testimony { replica, process: ProcessId(process), incarnation, is_present, stored }
+        PeerRecord { replica, process: ProcessId(process), incarnation, is_present, stored }
     }
 }
 
-impl From<Testimony> for TestimonyInfo {
-    fn from(testimony: Testimony) -> TestimonyInfo {
-        let Testimony { replica, process, incarnation, is_present, stored } = testimony;
-        TestimonyInfo { replica: replica.0, process: process.0, incarnation, is_present, stored }
+impl From<PeerRecord> for PeerRecordInfo {
+    fn from(peer_record: PeerRecord) -> PeerRecordInfo {
+        let PeerRecord { replica, process, incarnation, is_present, stored } = peer_record;
+        PeerRecordInfo { replica: replica.0, process: process.0, incarnation, is_present, stored }
     }
 }

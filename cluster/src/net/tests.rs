@@ -64,8 +64,8 @@ impl PeerEvents for Recorder {
     fn superseded(&self, peer: &GroupMember) {
         self.push(RecordedEvent::Superseded(peer.id));
     }
-    fn excluded(&self, witness: &str) {
-        self.push(RecordedEvent::Excluded(witness.to_owned()));
+    fn excluded(&self, rejecting_peer: &str) {
+        self.push(RecordedEvent::Excluded(rejecting_peer.to_owned()));
     }
     fn log_extent(&self) -> LogExtent {
         *self.log.lock().unwrap()
@@ -403,7 +403,7 @@ async fn invalid_hellos_are_rejected_with_a_reason() {
     }
 
     a.peers.close().await;
-    until("a is gone", || !b.peers.shared.inbound.testimonies()[0].is_present).await;
+    until("a is gone", || !b.peers.shared.inbound.peer_records()[0].is_present).await;
     let mut channel = dial(&members[1], None).await;
     let welcome: Welcome =
         connection::request(&mut channel, FrameKind::Hello, &sound, FrameKind::Welcome)
@@ -427,7 +427,7 @@ async fn a_copy_that_has_passed_its_start_check_is_rejected_and_reported() {
         start_two(ReplicaOptions::new(1, None), ReplicaOptions::new(2, None)).await;
     *a.events.log.lock().unwrap() = LogExtent { end: 9, stored: 9 };
     let inbound = &b.peers.shared.inbound;
-    until("the report", || inbound.testimonies().iter().any(|known| known.stored == 9)).await;
+    until("the report", || inbound.peer_records().iter().any(|known| known.stored == 9)).await;
 
     let elsewhere = listener().await;
     let address = elsewhere.local_addr().unwrap().to_string();

@@ -4,12 +4,12 @@
 //! A new group has one replica, its only voter; others join with empty data folders. Its log starts
 //! after the highest index and term of the previous group, so that clients never see them decrease.
 
+mod empty_replica;
 pub mod outdated;
 mod swap;
 #[cfg(test)]
 mod tests;
 mod unfinished;
-mod vacancy;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry};
@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+pub use self::empty_replica::{BootstrapBlocker, Claim, EmptyReplica};
 pub use self::unfinished::discard_unfinished;
-pub use self::vacancy::{Claim, Obstacle, Vacancy};
 use crate::bootstrap::{BootstrapRecord, replica_id};
 use crate::client_sessions::{EntryError, ReplicatedState, StateSnapshot};
 use crate::core::{CoreError, last_conf, reconcile};

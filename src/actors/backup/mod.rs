@@ -25,7 +25,7 @@ use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_cluster::types::{GroupId, Timestamp};
-use muster_replica::health::{Check, Problem, ProblemKind, lacks_majority};
+use muster_replica::health::{Check, HealthProblem, ProblemKind, lacks_majority};
 use muster_state::State;
 use tokio::time::{Instant, timeout};
 
@@ -507,10 +507,10 @@ fn public_cause(error: &BackupError) -> &'static str {
     CAUSES.into_iter().find(|cause| text.contains(cause)).unwrap_or_default()
 }
 
-fn unwritable(cause: &str) -> Problem {
+fn unwritable(cause: &str) -> HealthProblem {
     let cause = if cause.is_empty() { "see \"backup failed\" in its log" } else { cause };
     let text = format!("it cannot write backups: {cause}; check its access to the destination");
-    Problem::new(ProblemKind::BackupsUnwritable, text)
+    HealthProblem::new(ProblemKind::BackupsUnwritable, text)
 }
 
 fn set_due_gauge(seconds: Option<i64>) {

@@ -11,7 +11,7 @@ use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_backup::{BackupError, BackupName, BackupStore, StoredBackup};
 use muster_base::runtime::supervisor;
 use muster_log::{FleetEventKind, IncidentKind};
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use tokio::time::Instant;
 
 use super::{BackupActor, Backups};
@@ -157,7 +157,8 @@ impl Handler<CheckPresence> for BackupActor {
             let is_first_finding = finding.is_some() && !presence.had_finding;
             presence.had_finding = finding.is_some();
             if !is_first_finding {
-                let problem = finding.map(|text| Problem::new(ProblemKind::BackupsMissing, text));
+                let problem =
+                    finding.map(|text| HealthProblem::new(ProblemKind::BackupsMissing, text));
                 server.replica.report(Check::StoredBackups, problem);
             }
         }))

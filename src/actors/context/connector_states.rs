@@ -13,7 +13,7 @@ use futures::future::join_all;
 use muster_identity::connectors::{CheckReport, Connector, ConnectorOptions};
 use muster_identity::validation::callback_url;
 use muster_log as log;
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::secret::token_digest;
 use muster_state::{LogTime, State};
 use parking_lot::Mutex;
@@ -73,8 +73,8 @@ impl Entry {
 }
 
 /// The problem leaves out the error, which can name hosts and accounts of the directory.
-fn failing_problem(connector: &str) -> Problem {
-    Problem::about(ProblemKind::ConnectorFailing, connector, |id| {
+fn failing_problem(connector: &str) -> HealthProblem {
+    HealthProblem::about(ProblemKind::ConnectorFailing, connector, |id| {
         format!(
             "logins through the connector {id} fail: see \"connector fails\" in the log, and check \
              the connector and the route to its identity provider"
@@ -84,7 +84,7 @@ fn failing_problem(connector: &str) -> Problem {
 
 /// One problem for each failing issuer of job tokens. It is named after the first of its connectors,
 /// because anybody can read a problem, and the issuer may be an internal host.
-fn issuer_problems(entries: &BTreeMap<String, Entry>) -> impl Iterator<Item = Problem> {
+fn issuer_problems(entries: &BTreeMap<String, Entry>) -> impl Iterator<Item = HealthProblem> {
     let mut by_issuer = BTreeMap::new();
     for (id, entry) in entries.iter().filter(|(_, entry)| entry.failed_last_check()) {
         let Some(CheckResult { token_issuer: Some(issuer), prevents_logins, .. }) = &entry.result
@@ -99,15 +99,15 @@ fn issuer_problems(entries: &BTreeMap<String, Entry>) -> impl Iterator<Item = Pr
         let describe = |id: &str| {
             format!("the issuer of the connector {id} does not serve its keys, so {effect}")
         };
-        by_issuer.entry(issuer).or_insert_with(|| Problem::about(kind, id, describe));
+        by_issuer.entry(issuer).or_insert_with(|| HealthProblem::about(kind, id, describe));
     }
     by_issuer.into_values()
 }
 
 /// Its object has a digest of the error, so that it excuses only the same error at a peer.
-fn disproved_problem(connector: &str, error: &str) -> Problem {
+fn disproved_problem(connector: &str, error: &str) -> HealthProblem {
     let digest = hex::encode(token_digest(error).get(..4).unwrap_or_default());
-    Problem::about(
+    HealthProblem::about(
         ProblemKind::ConnectorCheckUnreliable,
         &format!("{digest} {connector}"),
         |object| {

@@ -1,14 +1,14 @@
 //! The address at which users and clusters reach the shared port, through whatever is in front of it.
 
 use muster_base::net::address::Address;
-use muster_base::net::failover::visit::{self, Outcome, Visit};
+use muster_base::net::failover::probe::{self, AddressProbe, Outcome};
 
 use super::ServerContext;
 
-/// One look at each IP address of the public address.
-pub struct PublicVisit {
+/// One probe of each IP address of the public address.
+pub struct PublicAddressProbe {
     pub address: Address,
-    pub visits: Vec<Visit>,
+    pub probes: Vec<AddressProbe>,
     server_id: String,
 }
 
@@ -22,18 +22,18 @@ impl ServerContext {
     }
 
     /// `None` without a public address. A drill has that of the real group, and leaves it alone.
-    pub async fn visit_public_address(&self) -> Option<PublicVisit> {
+    pub async fn probe_public_address(&self) -> Option<PublicAddressProbe> {
         let address = self.public_address().filter(|_| !self.config.drill)?;
-        let visits = visit::all(&address).await;
+        let probes = probe::all(&address).await;
         let server_id = self.reader.with_local(|state| state.server().cluster_id.clone());
-        Some(PublicVisit { address, visits, server_id })
+        Some(PublicAddressProbe { address, probes, server_id })
     }
 }
 
-impl PublicVisit {
-    /// Why this visit has found no replica of this server; `None` if it has found one.
-    pub fn failure_of<'a>(&self, visit: &'a Visit) -> Option<&'a str> {
-        match &visit.outcome {
+impl PublicAddressProbe {
+    /// Why this probe has found no replica of this server; `None` if it has found one.
+    pub fn failure_of<'a>(&self, probe: &'a AddressProbe) -> Option<&'a str> {
+        match &probe.outcome {
             Outcome::Replica { server_id, .. } if *server_id == self.server_id => None,
             Outcome::Replica { .. } => Some("another server answers there"),
             Outcome::NoReplica(reason) | Outcome::Silence(reason) => Some(reason),
@@ -43,7 +43,7 @@ impl PublicVisit {
     /// Why no IP address leads to a replica; `None` if one does.
     pub fn failure(&self) -> Option<&str> {
         let failures: Option<Vec<&str>> =
-            self.visits.iter().map(|it| self.failure_of(it)).collect();
+            self.probes.iter().map(|it| self.failure_of(it)).collect();
         Some(failures?.first().copied().unwrap_or("its name has no usable address"))
     }
 }

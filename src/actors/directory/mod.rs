@@ -11,8 +11,8 @@ pub mod gaps;
 mod problems;
 pub mod reported;
 mod round;
+pub mod scan;
 mod sign_outs;
-pub mod survey;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

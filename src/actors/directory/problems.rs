@@ -6,7 +6,7 @@ use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
 use muster_log::DirectoryStatus;
 use muster_monitoring::gauges::replaced_series::{self, Source};
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::State;
 use muster_state::directory::coverage::Gap;
 
@@ -62,10 +62,10 @@ impl Report {
         }
     }
 
-    fn problems(&self) -> Vec<Problem> {
+    fn problems(&self) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         if self.held > 0 {
-            problems.push(Problem::about(ProblemKind::RemovalsHeld, &self.connector, |id| {
+            problems.push(HealthProblem::about(ProblemKind::RemovalsHeld, &self.connector, |id| {
                 format!(
                     "connector {id}: a mass removal is waiting for approval, so the affected \
                      users keep their access: review it with muster directory describe {id}"
@@ -74,24 +74,28 @@ impl Report {
         }
 
         if self.is_polled && self.status.failed_rounds > TOLERATED_FAILED_ROUNDS {
-            problems.push(Problem::about(ProblemKind::DirectoryFailing, &self.connector, |id| {
-                format!(
-                    "connector {id}: the checks of its directory fail, so leavers keep their \
+            problems.push(HealthProblem::about(
+                ProblemKind::DirectoryFailing,
+                &self.connector,
+                |id| {
+                    format!(
+                        "connector {id}: the checks of its directory fail, so leavers keep their \
                      access: see the cause with muster directory describe {id}"
-                )
-            }));
+                    )
+                },
+            ));
         }
 
         for gap in &self.faults {
             let Some(kind) = problem_of(gap.kind) else { continue };
             let text = wording(gap).text;
-            problems.push(Problem::about(kind, &self.connector, |id| {
+            problems.push(HealthProblem::about(kind, &self.connector, |id| {
                 format!("connector {id}: {text} See muster directory describe {id}")
             }));
         }
 
         if self.is_polled && self.fails_here {
-            problems.push(Problem::about(
+            problems.push(HealthProblem::about(
                 ProblemKind::DirectoryUnreachable,
                 &self.connector,
                 |id| format!("this replica cannot query the directory of the connector {id}"),

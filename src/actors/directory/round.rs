@@ -1,14 +1,14 @@
 //! One round of questions to an LDAP directory. It asks about all users first. Groups cost more, so
 //! a large directory has them read over several rounds.
 //!
-//! The module `survey` explains *finding* and *news*. A round only records findings; the actor
+//! The module `scan` explains *finding* and *news*. A round only records findings; the actor
 //! removes access later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use muster_identity::connectors::ConnectorError;
-use muster_identity::connectors::directory::Question;
+use muster_identity::connectors::directory::LookupScope;
 use muster_log::{Absence, Account, AccountSample, Finding, Internal, RecordFindings, RoundResult};
 use muster_replica::CallError;
 use muster_state::directory::brake::ALWAYS_ALLOWED;
@@ -18,7 +18,7 @@ use muster_state::{LogTime, State, limits};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
-use super::survey::{GROUP_STEP, Survey};
+use super::scan::{DirectoryScan, GROUP_STEP};
 use super::{COMMAND_BYTES_TARGET, FollowedConnector};
 use crate::context::ServerContext;
 use crate::own_call;
@@ -48,12 +48,12 @@ enum RoundError {
 pub(super) struct Round {
     server: &'static ServerContext,
     followed: FollowedConnector,
-    /// The wait before the directory is asked again about a doubtful finding.
+    /// The wait before the directory is asked again about an unconfirmed finding.
     second_look_delay: Duration,
     progress: GroupProgress,
     result: RoundResult,
     /// The user IDs of the accounts whose findings wait, because the server may lag.
-    doubted: BTreeSet<String>,
+    possibly_stale: BTreeSet<String>,
 }
 
 impl Round {
@@ -70,7 +70,7 @@ impl Round {
             second_look_delay,
             progress,
             result: RoundResult::default(),
-            doubted: BTreeSet::new(),
+            possibly_stale: BTreeSet::new(),
         }
     }
 
@@ -102,12 +102,12 @@ impl Round {
         self.check_users().await?;
         self.check_groups().await?;
 
-        if !self.doubted.is_empty() && self.result.error.is_empty() {
+        if !self.possibly_stale.is_empty() && self.result.error.is_empty() {
             let server = self.result.server.clone().unwrap_or_default().name;
             self.result.error = format!(
                 "the changes of {} account(s) wait, because the server {server} may lag behind the \
                  one that answered before",
-                self.doubted.len()
+                self.possibly_stale.len()
             );
         }
         Ok(())
@@ -129,16 +129,17 @@ impl Round {
     async fn check_users(&mut self) -> Result<(), RoundError> {
         let asked_at = self.server.now();
         let state = self.server.reader.local();
-        let survey = survey(&self.followed, &state, asked_at);
+        let scan = scan(&self.followed, &state, asked_at);
 
-        let mut answers = survey.ask(&survey.accounts(), Question::Users).await?;
+        let mut answers = scan.ask(&scan.accounts(), LookupScope::Users).await?;
         if state.has(Feature::DirectoryCoverage) {
             let total = u64::try_from(answers.unreadable.len()).unwrap_or(u64::MAX);
             answers.unreadable.truncate(limits::SAMPLED_ACCOUNTS_MAX);
             self.result.unreadable = Some(AccountSample { total, addresses: answers.unreadable });
             self.result.server = answers.server;
         }
-        self.doubted.extend(answers.doubted.into_iter().map(|finding| finding.user_id));
+        self.possibly_stale
+            .extend(answers.possibly_stale.into_iter().map(|finding| finding.user_id));
 
         for changes in answers.entry_changes.chunks(limits::ENTRY_CHANGES_PER_COMMAND_MAX) {
             let entry_changes = changes.to_vec();
@@ -149,8 +150,8 @@ impl Round {
         self.record_replicated(&answers.replicated, asked_at).await?;
 
         let mut findings = answers.findings;
-        findings.retain(|finding| survey.is_news(finding));
-        self.confirm_and_record(&survey, findings, Question::Users, asked_at).await?;
+        findings.retain(|finding| scan.is_news(finding));
+        self.confirm_and_record(&scan, findings, LookupScope::Users, asked_at).await?;
         self.result.users_checked_us = asked_at.0;
         Ok(())
     }
@@ -158,18 +159,19 @@ impl Round {
     async fn check_groups(&mut self) -> Result<(), RoundError> {
         let asked_at = self.server.now();
         let state = self.server.reader.local();
-        let survey = survey(&self.followed, &state, asked_at);
-        let accounts = survey.accounts_with_groups();
+        let scan = scan(&self.followed, &state, asked_at);
+        let accounts = scan.accounts_with_groups();
         // The accounts are ordered by ID.
         let done = accounts.partition_point(|account| account.id <= self.progress.last_done_id);
         if done == 0 {
             self.progress.started = asked_at;
         }
 
-        let reading = read_groups(&survey, &accounts, done).await?;
-        self.confirm_and_record(&survey, reading.news, Question::Groups, asked_at).await?;
+        let reading = read_groups(&scan, &accounts, done).await?;
+        self.confirm_and_record(&scan, reading.news, LookupScope::Groups, asked_at).await?;
         self.record_replicated(&reading.replicated, asked_at).await?;
-        self.doubted.extend(reading.doubted.into_iter().map(|finding| finding.user_id));
+        self.possibly_stale
+            .extend(reading.possibly_stale.into_iter().map(|finding| finding.user_id));
 
         if let Some(error) = reading.error {
             self.result.error = format!("cannot read the groups of some users: {error}");
@@ -185,24 +187,24 @@ impl Round {
     /// access counts only if a second look agrees, or if the user's entry is disabled or expired.
     async fn confirm_and_record(
         &self,
-        survey: &Survey<'_>,
+        scan: &DirectoryScan<'_>,
         findings: Vec<Finding>,
-        question: Question,
+        scope: LookupScope,
         asked_at: LogTime,
     ) -> Result<(), RoundError> {
-        let (mut doubtful, certain): (Vec<_>, Vec<_>) =
+        let (mut unconfirmed, certain): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|finding| ends_access(finding) && !is_certain(finding));
         self.record(certain, asked_at).await?;
-        if doubtful.is_empty() {
+        if unconfirmed.is_empty() {
             return Ok(());
         }
 
         sleep(self.second_look_delay).await;
-        let accounts: Vec<_> = doubtful.iter().filter_map(|it| survey.account_of(it)).collect();
-        let second = survey.ask(&accounts, question).await?.findings;
+        let accounts: Vec<_> = unconfirmed.iter().filter_map(|it| scan.account_of(it)).collect();
+        let second = scan.ask(&accounts, scope).await?.findings;
         let by_user: BTreeMap<_, _> = second.iter().map(|it| (&it.user_id, it)).collect();
-        doubtful.retain(|first| by_user.get(&first.user_id) == Some(&first));
-        Ok(self.record(doubtful, asked_at).await?)
+        unconfirmed.retain(|first| by_user.get(&first.user_id) == Some(&first));
+        Ok(self.record(unconfirmed, asked_at).await?)
     }
 
     async fn record(&self, findings: Vec<Finding>, asked_at: LogTime) -> Result<(), CallError> {
@@ -240,14 +242,14 @@ impl Round {
     }
 }
 
-fn survey<'a>(followed: &'a FollowedConnector, state: &'a State, now: LogTime) -> Survey<'a> {
-    Survey { state, id: &followed.record.id, connector: &followed.connector, now }
+fn scan<'a>(followed: &'a FollowedConnector, state: &'a State, now: LogTime) -> DirectoryScan<'a> {
+    DirectoryScan { state, id: &followed.record.id, connector: &followed.connector, now }
 }
 
 #[derive(Default)]
 struct GroupReading {
     news: Vec<Finding>,
-    doubted: Vec<Finding>,
+    possibly_stale: Vec<Finding>,
     replicated: Vec<String>,
     error: Option<ConnectorError>,
     /// The ID of the last account that was read, unless that is the last one of all.
@@ -257,14 +259,14 @@ struct GroupReading {
 impl GroupReading {
     async fn add(
         &mut self,
-        survey: &Survey<'_>,
+        scan: &DirectoryScan<'_>,
         accounts: &[&Account],
     ) -> Result<(), ConnectorError> {
-        let mut answers = survey.ask(accounts, Question::Groups).await?;
+        let mut answers = scan.ask(accounts, LookupScope::Groups).await?;
         // Users who have vanished meanwhile are left to the next round, which asks about all users.
-        answers.findings.retain(|it| it.absence() != Absence::NotFound && survey.is_news(it));
+        answers.findings.retain(|it| it.absence() != Absence::NotFound && scan.is_news(it));
         self.news.extend(answers.findings);
-        self.doubted.extend(answers.doubted);
+        self.possibly_stale.extend(answers.possibly_stale);
         self.replicated.extend(answers.replicated);
         if answers.error.is_some() {
             self.error = answers.error;
@@ -282,7 +284,7 @@ impl GroupReading {
 /// Reads the groups of the accounts after the first `done`, up to the limits of a round. A mass
 /// change lifts the limits, and has the first accounts read again.
 async fn read_groups(
-    survey: &Survey<'_>,
+    scan: &DirectoryScan<'_>,
     accounts: &[&Account],
     done: usize,
 ) -> Result<GroupReading, ConnectorError> {
@@ -292,7 +294,7 @@ async fn read_groups(
     let mut count = 0;
 
     for step in remaining.chunks(GROUP_STEP) {
-        reading.add(survey, step).await?;
+        reading.add(scan, step).await?;
         count += step.len();
         let is_enough = count >= GROUP_LISTS_PER_ROUND || Instant::now() > deadline;
         if is_enough && count < remaining.len() && !reading.is_mass_change() {
@@ -301,7 +303,7 @@ async fn read_groups(
         }
     }
     if reading.is_mass_change() {
-        reading.add(survey, earlier).await?;
+        reading.add(scan, earlier).await?;
     }
     Ok(reading)
 }

@@ -27,7 +27,7 @@ use muster_state::State;
 use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
-use self::outside_view::{CheckPublicAddress, OutsideView, SearchSurroundings};
+use self::outside_view::{CheckPublicAddress, CheckReachability, OutsideView};
 use self::replica_health::{Compare, ReplicaHealth, UpdateIncidents, WatchHealth};
 pub use self::server_events::{BackupFailed, BackupWritten};
 use self::server_events::{ServerEvents, WriteEvents};
@@ -90,7 +90,7 @@ impl ReplicaActor for MonitorActor {
         self.server.monitor.every(TICK, On::AllReplicas, UpdateIncidents, self.server, context);
         self.server.monitor.every(TICK, On::AllReplicas, Compare, self.server, context);
         self.server.monitor.every(TICK, On::AllReplicas, CheckPublicAddress, self.server, context);
-        self.server.monitor.every(TICK, On::AllReplicas, SearchSurroundings, self.server, context);
+        self.server.monitor.every(TICK, On::AllReplicas, CheckReachability, self.server, context);
     }
 }
 

@@ -7,17 +7,19 @@ use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use futures::future::{join, join_all};
 use muster_base::net::address::Address;
-use muster_base::net::failover::visit::{self, Outcome, ServedCertificate, Trust, Visit};
+use muster_base::net::failover::probe::{
+    self, AddressProbe, CertificateTrust, Outcome, ServedCertificate,
+};
 use muster_base::runtime::clock;
 use muster_replica::Expiry;
-use muster_replica::health::{FailingRoute, PublicAddress, Sighting, Surroundings};
+use muster_replica::health::{EndpointStatus, FailingRoute, PublicAddress, Reachability};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::MonitorActor;
 use crate::context::ServerContext;
 use crate::context::notes::Note;
-use crate::context::public_address::PublicVisit;
+use crate::context::public_address::PublicAddressProbe;
 
 const NOTE: &str = "public-address.json";
 /// If clients arrive although the check has failed for this long, the route is blocked on purpose.
@@ -26,7 +28,7 @@ const PERMANENT_BLOCK: Duration = Duration::from_hours(1);
 const SEARCH_DELAY: Duration = Duration::from_millis(1500);
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 /// A balancer sends each connection to another replica, so a search makes several.
-const VISITS_PER_SEARCH: usize = 4;
+const PROBES_PER_SEARCH: usize = 4;
 /// The texts of a problem are limited, and that of an error is not.
 const REASON_CHARS_MAX: usize = 160;
 
@@ -36,7 +38,7 @@ pub(super) struct CheckPublicAddress;
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub(super) struct SearchSurroundings;
+pub(super) struct CheckReachability;
 
 #[derive(Default)]
 pub(super) struct OutsideView {
@@ -83,7 +85,7 @@ impl Handler<CheckPublicAddress> for MonitorActor {
 }
 
 async fn check(server: &ServerContext) -> PublicAddress {
-    let Some(public) = server.visit_public_address().await else { return PublicAddress::default() };
+    let Some(public) = server.probe_public_address().await else { return PublicAddress::default() };
     let history = History::of(server, &public.address).await;
 
     if let Some(failure) = public.failure() {
@@ -112,7 +114,7 @@ async fn check(server: &ServerContext) -> PublicAddress {
         };
     }
 
-    let reached = public.visits.iter().filter(|visit| public.failure_of(visit).is_none());
+    let reached = public.probes.iter().filter(|probe| public.failure_of(probe).is_none());
     let certificates: Vec<ServedCertificate> = reached
         .filter_map(|it| it.certificate(&public.address, &server.connectors.roots))
         .collect();
@@ -150,19 +152,19 @@ fn failing_route(server: &ServerContext, address: &Address) -> Option<FailingRou
     Some(FailingRoute { host: host.clone(), bypassed_since })
 }
 
-fn unreached(public: &PublicVisit) -> Vec<String> {
-    let is_reached = |visit: &Visit| public.failure_of(visit).is_none();
+fn unreached(public: &PublicAddressProbe) -> Vec<String> {
+    let is_reached = |probe: &AddressProbe| public.failure_of(probe).is_none();
     let mut unreached = Vec::new();
-    for visit in &public.visits {
-        let Some(reason) = public.failure_of(visit) else { continue };
-        let Some(socket) = visit.socket else {
+    for probe in &public.probes {
+        let Some(reason) = public.failure_of(probe) else { continue };
+        let Some(socket) = probe.socket else {
             unreached.push(shorten(reason));
             continue;
         };
 
         // Many hosts have no route for IPv6, and `localhost` has an address of each family.
         let mut other_family =
-            public.visits.iter().filter(|it| it.socket.is_some_and(|it| it.is_ipv4()));
+            public.probes.iter().filter(|it| it.socket.is_some_and(|it| it.is_ipv4()));
         if socket.is_ipv4() || !other_family.any(is_reached) {
             unreached.push(format!("{}: {}", socket.ip(), shorten(reason)));
         }
@@ -174,13 +176,13 @@ fn unreached(public: &PublicVisit) -> Vec<String> {
 fn defect(served: &ServedCertificate, earlier: &History) -> Option<String> {
     let needs_intermediates = served.is_from_public_ca || earlier.had_intermediates;
     match &served.trust {
-        Trust::Invalid(reason) => Some(format!("{}; install the right one", shorten(reason))),
-        Trust::UnknownIssuer if needs_intermediates && !served.has_intermediates => Some(
+        CertificateTrust::Invalid(reason) => Some(format!("{}; install the right one", shorten(reason))),
+        CertificateTrust::UnknownIssuer if needs_intermediates && !served.has_intermediates => Some(
             "its chain is incomplete; add the intermediate certificates, or, if a private root has \
              issued it, add that root to issuer-ca"
                 .to_owned(),
         ),
-        Trust::UnknownIssuer | Trust::Trusted | Trust::Expired => None,
+        CertificateTrust::UnknownIssuer | CertificateTrust::Trusted | CertificateTrust::Expired => None,
     }
 }
 
@@ -188,15 +190,16 @@ fn shorten(reason: &str) -> String {
     reason.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX).collect()
 }
 
-impl Handler<SearchSurroundings> for MonitorActor {
+impl Handler<CheckReachability> for MonitorActor {
     type Result = ResponseActFuture<Self, ()>;
 
-    fn handle(&mut self, _: SearchSurroundings, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: CheckReachability, _: &mut Self::Context) -> Self::Result {
         let server = self.server;
         let replica = &server.replica;
-        if server.config.drill || replica.peers().is_empty() || !replica.needs_surroundings() {
+        if server.config.drill || replica.peers().is_empty() || !replica.needs_reachability_check()
+        {
             self.outside.next_search = None;
-            replica.set_surroundings(None);
+            replica.set_reachability(None);
             return Box::pin(actix::fut::ready(()));
         }
 
@@ -207,33 +210,33 @@ impl Handler<SearchSurroundings> for MonitorActor {
         let search = join(search_public_address(server), search_voters(server));
         Box::pin(search.into_actor(self).map(move |(public, voters), this, _| {
             this.outside.next_search = Some(Instant::now() + SEARCH_PAUSE);
-            replica.set_surroundings(Some(Surroundings { public, voters }));
+            replica.set_reachability(Some(Reachability { public, voters }));
         }))
     }
 }
 
-async fn search_public_address(server: &ServerContext) -> Option<Vec<Sighting>> {
+async fn search_public_address(server: &ServerContext) -> Option<Vec<EndpointStatus>> {
     let has_worked = History::of(server, &server.public_address()?).await.is_some();
-    let rounds = join_all((0..VISITS_PER_SEARCH).map(|_| server.visit_public_address())).await;
-    let rounds: Vec<PublicVisit> = rounds.into_iter().collect::<Option<_>>()?;
+    let rounds = join_all((0..PROBES_PER_SEARCH).map(|_| server.probe_public_address())).await;
+    let rounds: Vec<PublicAddressProbe> = rounds.into_iter().collect::<Option<_>>()?;
 
-    let sighting_of = |visit: &Visit| match visit.outcome {
-        Outcome::NoReplica(_) if !has_worked => Sighting::Silence,
+    let status_of = |probe: &AddressProbe| match probe.outcome {
+        Outcome::NoReplica(_) if !has_worked => EndpointStatus::Silence,
         Outcome::Replica { .. } | Outcome::NoReplica(_) | Outcome::Silence(_) => {
-            sighting(server, visit)
+            endpoint_status(server, probe)
         }
     };
-    let visits = || rounds.iter().flat_map(|round| &round.visits);
+    let probes = || rounds.iter().flat_map(|round| &round.probes);
     // Behind a balancer, some connections may go to a dead host. An address is silent only if all are.
-    let has_answered = |silent: &Visit| {
-        visits().any(|it| it.socket == silent.socket && !matches!(it.outcome, Outcome::Silence(_)))
+    let has_answered = |silent: &AddressProbe| {
+        probes().any(|it| it.socket == silent.socket && !matches!(it.outcome, Outcome::Silence(_)))
     };
     let telling =
-        visits().filter(|it| !matches!(it.outcome, Outcome::Silence(_)) || !has_answered(it));
-    Some(telling.map(sighting_of).collect())
+        probes().filter(|it| !matches!(it.outcome, Outcome::Silence(_)) || !has_answered(it));
+    Some(telling.map(status_of).collect())
 }
 
-async fn search_voters(server: &ServerContext) -> Vec<Sighting> {
+async fn search_voters(server: &ServerContext) -> Vec<EndpointStatus> {
     let status = server.replica.group().status();
     let addresses = server.replica.api_addresses();
     let scheme = if server.config.api_tls.is_some() { "grpcs" } else { "grpc" };
@@ -243,31 +246,33 @@ async fn search_voters(server: &ServerContext) -> Vec<Sighting> {
         let address = addresses.get(&voter.member.id.to_string());
         let Some(Ok(address)) = address.map(|it| format!("{scheme}://{it}").parse::<Address>())
         else {
-            return Sighting::Silence;
+            return EndpointStatus::Silence;
         };
 
-        let visits = visit::all(&address).await;
-        let answer = visits.iter().find(|it| matches!(it.outcome, Outcome::Replica { .. }));
-        answer.or(visits.first()).map_or(Sighting::Silence, |visit| sighting(server, visit))
+        let probes = probe::all(&address).await;
+        let answer = probes.iter().find(|it| matches!(it.outcome, Outcome::Replica { .. }));
+        answer
+            .or(probes.first())
+            .map_or(EndpointStatus::Silence, |probe| endpoint_status(server, probe))
     });
     join_all(searches).await
 }
 
 /// A restored group has the same server ID, and counts as this one: it serves the same clients.
-fn sighting(server: &ServerContext, visit: &Visit) -> Sighting {
+fn endpoint_status(server: &ServerContext, probe: &AddressProbe) -> EndpointStatus {
     let own_id = server.reader.with_local(|state| state.server().cluster_id.clone());
-    match &visit.outcome {
-        Outcome::Silence(_) => Sighting::Silence,
+    match &probe.outcome {
+        Outcome::Silence(_) => EndpointStatus::Silence,
         Outcome::Replica { server_id, discovery }
             if *server_id == own_id && discovery.has_quorum =>
         {
             if discovery.is_ready {
-                Sighting::Serving(discovery.name.clone())
+                EndpointStatus::Serving(discovery.name.clone())
             } else {
-                Sighting::Unready
+                EndpointStatus::Unready
             }
         }
-        Outcome::Replica { .. } | Outcome::NoReplica(_) => Sighting::NoService,
+        Outcome::Replica { .. } | Outcome::NoReplica(_) => EndpointStatus::NoService,
     }
 }
 
@@ -282,7 +287,7 @@ mod tests {
             end: 1,
             has_intermediates: false,
             is_from_public_ca: false,
-            trust: Trust::UnknownIssuer,
+            trust: CertificateTrust::UnknownIssuer,
         };
         let first_time = History::default();
         let after_a_chain = History { had_intermediates: true, ..History::default() };
@@ -292,7 +297,7 @@ mod tests {
         let public = ServedCertificate { is_from_public_ca: true, ..lone.clone() };
         assert!(defect(&public, &first_time).is_some());
         assert_eq!(
-            defect(&ServedCertificate { trust: Trust::Trusted, ..lone }, &after_a_chain),
+            defect(&ServedCertificate { trust: CertificateTrust::Trusted, ..lone }, &after_a_chain),
             None
         );
     }

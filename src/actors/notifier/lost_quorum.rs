@@ -15,7 +15,7 @@ use futures::future::join_all;
 use muster_log::ReceiverRecord;
 use muster_notifications::message::{self, SendError};
 use muster_notifications::quorum_alarm::QuorumAlarm;
-use muster_replica::health::Surroundings;
+use muster_replica::health::Reachability;
 use muster_state::notifications::{name_of, urls_of};
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
@@ -62,9 +62,9 @@ impl QuorumWatch {
     async fn step(mut self, server: &'static ServerContext) -> QuorumWatch {
         let now = Instant::now();
         let status = server.replica.group().status();
-        let surroundings = server.replica.surroundings();
+        let reachability = server.replica.reachability();
         let has_quorum = status.leader.is_some()
-            || surroundings.as_ref().is_some_and(Surroundings::has_quorum_elsewhere);
+            || reachability.as_ref().is_some_and(Reachability::has_quorum_elsewhere);
         if has_quorum || status.superseded {
             self.leaderless_since = None;
         } else {
@@ -78,8 +78,8 @@ impl QuorumWatch {
             if has_quorum && !self.unresolved.is_empty() {
                 self.resolve(server).await;
                 self.next_attempt = Some(Instant::now() + server.delays().retry());
-            } else if let Some(surroundings) = surroundings.filter(|_| self.is_due(server, now)) {
-                self.raise(server, &surroundings).await;
+            } else if let Some(reachability) = reachability.filter(|_| self.is_due(server, now)) {
+                self.raise(server, &reachability).await;
                 self.next_attempt = Some(Instant::now() + server.delays().retry());
             }
         }
@@ -118,13 +118,13 @@ impl QuorumWatch {
         self.leaderless_since.is_some_and(|since| now - since >= delay)
     }
 
-    async fn raise(&mut self, server: &ServerContext, surroundings: &Surroundings) {
+    async fn raise(&mut self, server: &ServerContext, reachability: &Reachability) {
         let state = server.reader.local();
         if self.alerted.is_empty() {
             self.since = state.time();
             self.claimed.clear();
         }
-        let alarm = if surroundings.may_serve_without_this_replica() {
+        let alarm = if reachability.may_serve_without_this_replica() {
             QuorumAlarm::cut_off(server.replica.name(), self.since)
         } else {
             QuorumAlarm::raised(server.replica.name(), self.since)

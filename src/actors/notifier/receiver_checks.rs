@@ -15,7 +15,7 @@ use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use futures::future::join_all;
 use muster_log::ReceiverRecord;
 use muster_notifications::message::SendError;
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use muster_state::notifications::{name_of, recipients_of};
 use tokio::time::Instant;
 
@@ -37,10 +37,10 @@ pub(super) struct CheckReceivers;
 
 /// By the name of the receiver.
 #[derive(Default)]
-pub(super) struct ReceiverChecks(BTreeMap<String, Findings>);
+pub(super) struct ReceiverChecks(BTreeMap<String, ReceiverHealth>);
 
 #[derive(Default)]
-struct Findings {
+struct ReceiverHealth {
     /// Since when this replica's deliveries to each recipient have failed.
     failing_since: BTreeMap<Option<u32>, Instant>,
     /// A delivery since the last probe has found the receiver unavailable.
@@ -53,17 +53,17 @@ impl Handler<Attempted> for NotifierActor {
     type Result = ();
 
     fn handle(&mut self, Attempted { target, result }: Attempted, _: &mut Self::Context) {
-        let findings = self.checks.0.entry(target.name).or_default();
+        let health = self.checks.0.entry(target.name).or_default();
         match result {
             // A receiver that asks for a pause, or for no more messages, would ask the same of
             // every replica. So this replica is not at fault.
             Ok(()) | Err(SendError::Gone | SendError::Unavailable(_, Some(_))) => {
-                findings.failing_since.remove(&target.recipient);
+                health.failing_since.remove(&target.recipient);
             }
             Err(error) => {
-                findings.failing_since.entry(target.recipient).or_insert_with(Instant::now);
+                health.failing_since.entry(target.recipient).or_insert_with(Instant::now);
                 if matches!(error, SendError::Unavailable(..)) {
-                    findings.was_unavailable = true;
+                    health.was_unavailable = true;
                 }
             }
         }
@@ -81,7 +81,7 @@ impl Handler<CheckReceivers> for NotifierActor {
         });
         Box::pin(join_all(probes).into_actor(self).map(move |results, this, _| {
             for (receiver, is_reached) in results {
-                this.checks.findings_mut(&receiver).is_unreachable = !is_reached;
+                this.checks.health_mut(&receiver).is_unreachable = !is_reached;
             }
             server.replica.report(Check::Receivers, this.checks.problems(server));
         }))
@@ -89,7 +89,7 @@ impl Handler<CheckReceivers> for NotifierActor {
 }
 
 impl ReceiverChecks {
-    fn findings_mut(&mut self, receiver: &ReceiverRecord) -> &mut Findings {
+    fn health_mut(&mut self, receiver: &ReceiverRecord) -> &mut ReceiverHealth {
         self.0.entry(name_of(receiver).to_owned()).or_default()
     }
 
@@ -104,43 +104,43 @@ impl ReceiverChecks {
         let mut due = Vec::new();
         for receiver in server.reader.local().receivers().iter() {
             let problem = unreachable_problem(receiver);
-            let findings = self.findings_mut(receiver);
-            let is_suspect = findings.was_unavailable
-                || findings.is_unreachable
+            let health = self.health_mut(receiver);
+            let is_suspect = health.was_unavailable
+                || health.is_unreachable
                 || peers.iter().any(|peer| peer.has(&problem))
                 || server.replica.has_incident(&problem);
             let has_waited =
-                findings.probed_at.is_none_or(|at| at.elapsed() >= server.delays().retry());
+                health.probed_at.is_none_or(|at| at.elapsed() >= server.delays().retry());
             if is_suspect && has_waited {
-                findings.was_unavailable = false;
-                findings.probed_at = Some(Instant::now());
+                health.was_unavailable = false;
+                health.probed_at = Some(Instant::now());
                 due.push(Arc::clone(receiver));
             }
         }
         due
     }
 
-    fn problems(&mut self, server: &ServerContext) -> Vec<Problem> {
+    fn problems(&mut self, server: &ServerContext) -> Vec<HealthProblem> {
         let state = server.reader.local();
         self.0.retain(|name, _| state.receivers().get(name).is_some());
 
         let mut problems = Vec::new();
         for receiver in state.receivers().iter() {
-            let findings = self.findings_mut(receiver);
+            let health = self.health_mut(receiver);
             let deliveries_work = receiver.failing_since_us == 0 && receiver.skipped_us == 0;
             if deliveries_work {
-                findings.failing_since.clear();
+                health.failing_since.clear();
             }
             // A failure for only some recipients, such as a full inbox, is not due to this replica.
             let fails_for_all = recipients_of(receiver, &state).iter().all(|recipient| {
-                let since = findings.failing_since.get(recipient);
+                let since = health.failing_since.get(recipient);
                 since.is_some_and(|since| since.elapsed() >= server.delays().retry())
             });
 
-            if findings.is_unreachable {
+            if health.is_unreachable {
                 // The missing connection explains the failures. They are cleared, so that this
                 // replica may lead again once it reaches the receiver.
-                findings.failing_since.clear();
+                health.failing_since.clear();
                 problems.push(unreachable_problem(receiver));
             } else if fails_for_all {
                 problems.push(failing_problem(receiver));
@@ -150,14 +150,14 @@ impl ReceiverChecks {
     }
 }
 
-fn unreachable_problem(receiver: &ReceiverRecord) -> Problem {
-    Problem::about(ProblemKind::ReceiverUnreachable, name_of(receiver), |name| {
+fn unreachable_problem(receiver: &ReceiverRecord) -> HealthProblem {
+    HealthProblem::about(ProblemKind::ReceiverUnreachable, name_of(receiver), |name| {
         format!("cannot reach the receiver {name}: check the firewall, proxy, DNS and issuer-ca")
     })
 }
 
-fn failing_problem(receiver: &ReceiverRecord) -> Problem {
-    Problem::about(ProblemKind::DeliveriesFailing, name_of(receiver), |name| {
+fn failing_problem(receiver: &ReceiverRecord) -> HealthProblem {
+    HealthProblem::about(ProblemKind::DeliveriesFailing, name_of(receiver), |name| {
         format!("deliveries to the receiver {name} have failed: see muster notification list")
     })
 }

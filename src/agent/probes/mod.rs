@@ -54,24 +54,24 @@ pub struct ProbeSettings {
 
 /// A [`ProbeOutcome`] with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Finding {
+enum ProbeFinding {
     Passed,
     NotChecked(String),
     Warning(String),
     Failed(String),
 }
 
-impl Finding {
-    fn not_checked(reason: &str) -> Finding {
-        Finding::NotChecked(reason.to_owned())
+impl ProbeFinding {
+    fn not_checked(reason: &str) -> ProbeFinding {
+        ProbeFinding::NotChecked(reason.to_owned())
     }
 
     fn result_of(&self, probe: Probe) -> ProbeResult {
         let (outcome, detail) = match self {
-            Finding::Passed => (ProbeOutcome::Passed, ""),
-            Finding::NotChecked(reason) => (ProbeOutcome::NotChecked, reason.as_str()),
-            Finding::Warning(reason) => (ProbeOutcome::Warning, reason.as_str()),
-            Finding::Failed(reason) => (ProbeOutcome::Failed, reason.as_str()),
+            ProbeFinding::Passed => (ProbeOutcome::Passed, ""),
+            ProbeFinding::NotChecked(reason) => (ProbeOutcome::NotChecked, reason.as_str()),
+            ProbeFinding::Warning(reason) => (ProbeOutcome::Warning, reason.as_str()),
+            ProbeFinding::Failed(reason) => (ProbeOutcome::Failed, reason.as_str()),
         };
         ProbeResult {
             name: probe.name().to_owned(),
@@ -112,7 +112,7 @@ impl Probes {
         let url = async {
             match &self.url {
                 Some(probe) => probe.lock().await.run(now).await,
-                None => Finding::not_checked("the agent has no --url"),
+                None => ProbeFinding::not_checked("the agent has no --url"),
             }
         };
         let (login, storage, url) = tokio::join!(
@@ -123,9 +123,13 @@ impl Probes {
         vec![login, storage, url]
     }
 
-    async fn if_enabled(&self, probe: Probe, run: impl Future<Output = Finding>) -> ProbeResult {
+    async fn if_enabled(
+        &self,
+        probe: Probe,
+        run: impl Future<Output = ProbeFinding>,
+    ) -> ProbeResult {
         if self.disabled.contains(&probe) {
-            return Finding::not_checked(TURNED_OFF).result_of(probe);
+            return ProbeFinding::not_checked(TURNED_OFF).result_of(probe);
         }
         run.await.result_of(probe)
     }
@@ -135,7 +139,7 @@ impl Probes {
         let result = |probe| {
             let reason =
                 if self.disabled.contains(&probe) { TURNED_OFF } else { "pachd is not available" };
-            Finding::not_checked(reason).result_of(probe)
+            ProbeFinding::not_checked(reason).result_of(probe)
         };
         Probe::ALL.map(result).to_vec()
     }
@@ -148,7 +152,7 @@ mod tests {
     #[test]
     fn a_long_error_keeps_its_cause() {
         let error = format!("users cannot write files: {}: access denied", "é".repeat(300));
-        let detail = Finding::Failed(error).result_of(Probe::Storage).detail;
+        let detail = ProbeFinding::Failed(error).result_of(Probe::Storage).detail;
         assert!(
             detail.starts_with("users cannot") && detail.ends_with("access denied"),
             "{detail}"

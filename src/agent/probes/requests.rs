@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::Finding;
+use super::ProbeFinding;
 use crate::pachd::{AUTH_ERRORS, AUTH_NOT_ACTIVATED, is_unsupported, reason};
 
 /// For a request and its retry. A working pachd needs about a tenth of a second.
@@ -48,9 +48,9 @@ pub(crate) struct PachdSession {
 
 impl PachdSession {
     /// pachd contacts its issuer, and stores the login in etcd, where it expires after some minutes.
-    pub(super) async fn start_login(&self) -> Finding {
+    pub(super) async fn start_login(&self) -> ProbeFinding {
         if !self.has_auth {
-            return Finding::not_checked(AUTH_OFF);
+            return ProbeFinding::not_checked(AUTH_OFF);
         }
         let send = || async {
             let mut client = AuthClient::new(self.channel.clone());
@@ -60,9 +60,9 @@ impl PachdSession {
     }
 
     /// A file set belongs to no repo, needs no role, and expires after ten minutes.
-    pub(super) async fn write_file(&self, now: i64) -> Finding {
+    pub(super) async fn write_file(&self, now: i64) -> ProbeFinding {
         if self.has_auth && self.token.is_none() {
-            return Finding::not_checked("the agent has no token for pachd");
+            return ProbeFinding::not_checked("the agent has no token for pachd");
         }
 
         // For known content, pachd only checks that its object exists. So this uploads once an hour.
@@ -89,27 +89,27 @@ impl PachdSession {
 }
 
 /// Retries once, so that occasional errors do not make a cluster LATE again and again.
-async fn attempt_twice<F>(send: impl Fn() -> F, describe: fn(&Status) -> String) -> Finding
+async fn attempt_twice<F>(send: impl Fn() -> F, describe: fn(&Status) -> String) -> ProbeFinding
 where
     F: Future<Output = Result<(), Status>>,
 {
     let deadline = Instant::now() + TIMEOUT;
     let error = match timeout_at(deadline, send()).await {
-        Ok(Ok(())) => return Finding::Passed,
+        Ok(Ok(())) => return ProbeFinding::Passed,
         Ok(Err(error)) => error,
         Err(_) => {
             let text = format!("no response within {} s", TIMEOUT.as_secs());
-            return Finding::Failed(describe(&Status::deadline_exceeded(text)));
+            return ProbeFinding::Failed(describe(&Status::deadline_exceeded(text)));
         }
     };
     if let Some(reason) = why_it_cannot_run(&error) {
-        return Finding::not_checked(reason);
+        return ProbeFinding::not_checked(reason);
     }
 
     sleep(RETRY_DELAY).await;
     match timeout_at(deadline, send()).await {
-        Ok(Ok(())) => Finding::Passed,
-        Ok(Err(_)) | Err(_) => Finding::Failed(describe(&error)),
+        Ok(Ok(())) => ProbeFinding::Passed,
+        Ok(Err(_)) | Err(_) => ProbeFinding::Failed(describe(&error)),
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
 
     use super::*;
 
-    async fn storage(errors: Vec<Status>) -> Finding {
+    async fn storage(errors: Vec<Status>) -> ProbeFinding {
         let errors = RefCell::new(errors);
         let send = || std::future::ready(errors.borrow_mut().pop().map_or(Ok(()), Err));
         attempt_twice(send, storage_failure).await
@@ -168,9 +168,9 @@ mod tests {
     #[tokio::test]
     async fn a_single_error_passes_and_a_repeated_one_names_the_component() {
         let denied = Status::permission_denied("blob: not authorized to perform this operation");
-        assert_eq!(storage(vec![denied.clone()]).await, Finding::Passed);
+        assert_eq!(storage(vec![denied.clone()]).await, ProbeFinding::Passed);
         let expected = format!("users cannot write files (object store): {}", denied.message());
-        assert_eq!(storage(vec![denied; 2]).await, Finding::Failed(expected));
+        assert_eq!(storage(vec![denied; 2]).await, ProbeFinding::Failed(expected));
     }
 
     #[tokio::test]
@@ -184,7 +184,7 @@ mod tests {
             Status::internal("token expiration is in the past"),
         ] {
             let finding = storage(vec![error; 2]).await;
-            assert!(matches!(finding, Finding::NotChecked(_)), "{finding:?}");
+            assert!(matches!(finding, ProbeFinding::NotChecked(_)), "{finding:?}");
         }
     }
 }

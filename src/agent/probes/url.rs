@@ -10,7 +10,7 @@ use muster_base::net::handshake::{self, CertificateLifetime};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::Finding;
+use super::ProbeFinding;
 
 /// How long a heartbeat waits for the connection. After that, the next heartbeat gets its result.
 const WAIT: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ type Handshake = Result<Option<CertificateLifetime>, String>;
 pub(super) struct UrlProbe {
     address: Address,
     running: Option<JoinHandle<Handshake>>,
-    last: Option<Finding>,
+    last: Option<ProbeFinding>,
     /// `None` until a connection has succeeded.
     failures_since_success: Option<u32>,
 }
@@ -37,7 +37,7 @@ impl UrlProbe {
         UrlProbe { address, running: None, last: None, failures_since_success: None }
     }
 
-    pub(super) async fn run(&mut self, now: i64) -> Finding {
+    pub(super) async fn run(&mut self, now: i64) -> ProbeFinding {
         let address = self.address.clone();
         let connect = async move { handshake::connect(&address).await };
         let running = self.running.get_or_insert_with(|| tokio::spawn(connect));
@@ -47,7 +47,9 @@ impl UrlProbe {
             self.running = None;
             self.record(finished.unwrap_or_else(|error| Err(error.to_string())), now);
         }
-        self.last.get_or_insert_with(|| Finding::not_checked("it has not responded yet")).clone()
+        self.last
+            .get_or_insert_with(|| ProbeFinding::not_checked("it has not responded yet"))
+            .clone()
     }
 
     fn record(&mut self, handshake: Handshake, now: i64) {
@@ -55,35 +57,39 @@ impl UrlProbe {
         let finding = match (handshake, &mut self.failures_since_success) {
             (Ok(certificate), failures) => {
                 *failures = Some(0);
-                certificate.map_or(Finding::Passed, |it| certificate_finding(address, it, now))
+                certificate.map_or(ProbeFinding::Passed, |it| certificate_finding(address, it, now))
             }
             (Err(reason), None) => {
-                Finding::NotChecked(format!("the agent cannot reach {address}: {reason}"))
+                ProbeFinding::NotChecked(format!("the agent cannot reach {address}: {reason}"))
             }
             (Err(_), Some(failures)) if *failures < TOLERATED_FAILURES => {
                 *failures += 1;
                 return;
             }
             (Err(reason), Some(_)) => {
-                Finding::Warning(format!("the agent can no longer reach {address}: {reason}"))
+                ProbeFinding::Warning(format!("the agent can no longer reach {address}: {reason}"))
             }
         };
         self.last = Some(finding);
     }
 }
 
-fn certificate_finding(address: &Address, certificate: CertificateLifetime, now: i64) -> Finding {
+fn certificate_finding(
+    address: &Address,
+    certificate: CertificateLifetime,
+    now: i64,
+) -> ProbeFinding {
     let end = muster_text::format_time(certificate.end, 0).unwrap_or_default();
     if now > certificate.end {
-        Finding::Failed(format!(
+        ProbeFinding::Failed(format!(
             "users cannot connect: the certificate of {address} expired at {end}"
         ))
     } else if certificate.end - now
         < handshake::warning_seconds(certificate.end - certificate.start)
     {
-        Finding::Warning(format!("the certificate of {address} expires at {end}"))
+        ProbeFinding::Warning(format!("the certificate of {address} expires at {end}"))
     } else {
-        Finding::Passed
+        ProbeFinding::Passed
     }
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use muster_log::{FleetEventKind, Incident, ReceiverKind};
-use muster_notifications::problem::Problem;
+use muster_notifications::problem::ProblemDescription;
 use muster_notifications::summary::Summary;
 use muster_proto::v1::{DoctorFinding, HealthEffect, HealthFinding, HealthLevel};
 use muster_replica::health::{ProblemKind, RecordedProblem};
@@ -106,11 +106,11 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
         let incident = incidents.iter().find(|incident| is_about(incident, finding));
         let severity = incident.map_or(default_severity, |it| severity_name(it.severity()));
         let remedy = match (incident, ProblemKind::with_label(&finding.kind)) {
-            (Some(incident), _) => Problem::of_incident(incident).advice,
+            (Some(incident), _) => ProblemDescription::of_incident(incident).advice,
             (None, Some(kind)) => kind.wording().remedy,
             (None, None) if findings::is_cut_off(&health) => ProblemKind::CutOff.wording().remedy,
             (None, None) if finding.kind == findings::NO_QUORUM => {
-                Problem::of(FleetEventKind::QuorumLost).advice
+                ProblemDescription::of(FleetEventKind::QuorumLost).advice
             }
             (None, None) => "This command shows the details.",
         };
@@ -129,8 +129,11 @@ pub(super) fn problems(Facts { state, group, now, .. }: &Facts) -> Vec<DoctorFin
     let others = incidents.iter().filter(|it| !current.iter().any(|finding| is_about(it, finding)));
     let of_incidents = others.take(FINDINGS_MAX).map(|incident| DoctorFinding {
         severity: severity_name(incident.severity()).to_owned(),
-        text: with_title(incident, &Problem::sentence(incident, incident.problem(), *now)),
-        remedy: Problem::of_incident(incident).advice.to_owned(),
+        text: with_title(
+            incident,
+            &ProblemDescription::sentence(incident, incident.problem(), *now),
+        ),
+        remedy: ProblemDescription::of_incident(incident).advice.to_owned(),
         command: format!("muster incident describe {}", incident.id),
         added_in: String::new(),
     });

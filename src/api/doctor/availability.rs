@@ -6,7 +6,7 @@ use std::path::{Path, absolute};
 use futures::future::join_all;
 use muster_backup::Destination;
 use muster_base::net::address::Address;
-use muster_base::net::place::Place;
+use muster_base::net::resolved_endpoint::ResolvedEndpoint;
 use muster_base::release::Release;
 use muster_log::ManagedCluster;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
@@ -138,7 +138,7 @@ pub(super) async fn single_addresses(state: &State, group: &GroupStatus) -> Vec<
     if replicas.len() < 2 {
         return Vec::new();
     }
-    let replicas = join_all(replicas.iter().map(Place::of)).await;
+    let replicas = join_all(replicas.iter().map(ResolvedEndpoint::of)).await;
 
     let servers: BTreeSet<&str> =
         state.management().clusters().iter().filter_map(license_server).collect();
@@ -149,9 +149,9 @@ pub(super) async fn single_addresses(state: &State, group: &GroupStatus) -> Vec<
     found.into_iter().flatten().collect()
 }
 
-async fn if_single(text: String, replicas: &[Place]) -> Option<String> {
+async fn if_single(text: String, replicas: &[ResolvedEndpoint]) -> Option<String> {
     let address = Address::of_url(&text).or_else(|| text.parse().ok())?;
-    Place::of(&address).await.is_one_of(replicas).then_some(text)
+    ResolvedEndpoint::of(&address).await.is_one_of(replicas).then_some(text)
 }
 
 fn api_address(replica: &Report) -> Option<Address> {

@@ -1,7 +1,7 @@
 //! Refuses clients while a new group waits for its settings to activate auth.
 
 use muster_actors::context::ServerContext;
-use muster_replica::health::Opening;
+use muster_replica::health::ServingMode;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -19,8 +19,8 @@ const ALWAYS_SERVED: [&str; 8] = [
 const ACTIVATE_AUTH: &str = "/auth_v2.API/Activate";
 
 pub(crate) async fn check(server: &ServerContext, path: &str) -> Result<(), Status> {
-    let opening = server.reader.with_local(|state| server.replica.opening(state));
-    if opening == Opening::Open || ALWAYS_SERVED.contains(&path) {
+    let serving_mode = server.reader.with_local(|state| server.replica.serving_mode(state));
+    if serving_mode == ServingMode::Open || ALWAYS_SERVED.contains(&path) {
         return Ok(());
     }
     // Boxed, because it is large and rare.
@@ -31,10 +31,10 @@ pub(crate) async fn check(server: &ServerContext, path: &str) -> Result<(), Stat
 async fn check_current_state(server: &ServerContext, path: &str) -> Result<(), Status> {
     let deadline = Instant::now() + server.config.request_timeout;
     let state = server.reader.read_linearizable(deadline).await?;
-    match server.replica.opening(&state) {
-        Opening::Open => Ok(()),
-        Opening::OnlyToActivateAuth if path == ACTIVATE_AUTH => Ok(()),
-        Opening::OnlyToActivateAuth | Opening::Closed => Err(Status::unavailable(
+    match server.replica.serving_mode(&state) {
+        ServingMode::Open => Ok(()),
+        ServingMode::OnlyToActivateAuth if path == ACTIVATE_AUTH => Ok(()),
+        ServingMode::OnlyToActivateAuth | ServingMode::Closed => Err(Status::unavailable(
             "this new group rejects client requests until auth is activated: run muster status to \
              see what is missing",
         )),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use muster_actors::context::ServerContext;
 use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
 use muster_notifications::cloud_event::change_name;
-use muster_notifications::problem::Problem;
+use muster_notifications::problem::ProblemDescription;
 use muster_notifications::summary::{About, Summary};
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, AcknowledgeIncidentsResponse, DescribeIncidentRequest,
@@ -175,7 +175,7 @@ fn most_severe(
 
 /// Returns the new number of incidents with the same alert and severity.
 fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
-    let alert = Problem::of(incident.problem().kind()).alert;
+    let alert = ProblemDescription::of(incident.problem().kind()).alert;
     let severity = severity_name(incident.severity());
     if let Some(count) = counts.iter_mut().find(|it| it.alert == alert && it.severity == severity) {
         count.incidents += 1;
@@ -192,7 +192,7 @@ fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
 
 fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIncident {
     let event = incident.problem();
-    let problem = Problem::of_incident(incident);
+    let problem = ProblemDescription::of_incident(incident);
     let Summary { title, about } = Summary::of(incident);
     let (page, command) = page_and_command(&about);
     FleetIncident {
@@ -204,7 +204,7 @@ fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIn
         problem: problem.title.to_owned(),
         severity: severity_name(incident.severity()).to_owned(),
         subject: incident.subject.clone(),
-        message: Problem::sentence(incident, event, now),
+        message: ProblemDescription::sentence(incident, event, now),
         merged: incident.merged,
         finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
         finding_name: finding_names(state, incident),
@@ -260,7 +260,7 @@ fn page_and_command(about: &About) -> (String, String) {
 fn timeline_entry(incident: &Incident, update: &IncidentUpdate) -> IncidentTimelineEntry {
     let change = change_name(update.change());
     let mut event = event_message(update.event());
-    event.message = Problem::update_sentence(incident, update.event());
+    event.message = ProblemDescription::update_sentence(incident, update.event());
     IncidentTimelineEntry { change: change.to_owned(), event: Some(event) }
 }
 

@@ -11,7 +11,7 @@ pub mod handshake;
 pub mod http_client;
 pub mod metadata;
 pub mod outbound;
-pub mod place;
 pub mod proxy;
 pub mod rate_limits;
+pub mod resolved_endpoint;
 pub mod server_certificate;

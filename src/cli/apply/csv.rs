@@ -9,7 +9,7 @@ use muster_views::label;
 use super::document::Document;
 use super::duration::Duration;
 use super::kinds::{Cluster, Kind as _};
-use super::problem::{Place, Problem, Problems, Source};
+use super::problem::{EntryProblem, Problems, Source, SourceLocation};
 use crate::output;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -63,7 +63,12 @@ impl Column {
         !matches!(self, Column::Id | Column::Unused | Column::Unknown(_))
     }
 
-    fn read(&self, cell: &str, into: &mut Cluster, warn: &impl Fn(&str)) -> Result<(), Problem> {
+    fn read(
+        &self,
+        cell: &str,
+        into: &mut Cluster,
+        warn: &impl Fn(&str),
+    ) -> Result<(), EntryProblem> {
         let mut set_label = |key: &str, value: Option<String>| {
             let earlier = into.labels.get_or_insert_default().insert(key.to_owned(), value.clone());
             if earlier.is_some_and(|earlier| earlier != value) {
@@ -79,20 +84,25 @@ impl Column {
             Column::MuteReason => into.mute_reason = Some(value.unwrap_or_default()),
             Column::Interval => {
                 let interval = Duration::try_from(value.unwrap_or_else(|| "0".to_owned()));
-                into.interval = Some(interval.map_err(|text| Problem::new("interval", text))?);
+                into.interval = Some(interval.map_err(|text| EntryProblem::new("interval", text))?);
             }
             Column::Muted => {
                 into.muted = Some(match cell.to_lowercase().as_str() {
                     "true" | "yes" | "y" | "1" => true,
                     "false" | "no" | "n" | "0" | NONE => false,
-                    _ => return Err(Problem::new("muted", format!("{cell:?} must be yes or no"))),
+                    _ => {
+                        return Err(EntryProblem::new(
+                            "muted",
+                            format!("{cell:?} must be yes or no"),
+                        ));
+                    }
                 });
             }
             Column::Label(key) => set_label(key, value),
             Column::Labels => {
                 for pair in label::split(cell).filter(|pair| *pair != NONE) {
                     let (key, value) = label::parse(pair)
-                        .map_err(|rule| Problem::new("labels", format!("{pair:?} {rule}")))?;
+                        .map_err(|rule| EntryProblem::new("labels", format!("{pair:?} {rule}")))?;
                     set_label(&key, Some(value));
                 }
                 into.labels.get_or_insert_default();
@@ -208,13 +218,13 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
             problems.add(source, line, "the row has no ID");
             continue;
         };
-        let place = Place::new(source, line);
+        let location = SourceLocation::new(source, line);
         let warn = |text: &str| {
             output::write_stderr_line(&format!("warning: {}:{line}: {text}", source.name));
         };
         match cluster(&columns, &cells, &warn) {
-            Ok(cluster) => section.add(id, cluster, place, problems),
-            Err(problem) => problems.add_at(&place, &Cluster::title(id), &problem),
+            Ok(cluster) => section.add(id, cluster, location, problems),
+            Err(problem) => problems.add_at(&location, &Cluster::title(id), &problem),
         }
     }
 }
@@ -236,10 +246,14 @@ fn check_columns(source: &Source, header_line: u64, columns: &[Column]) -> Resul
     Ok(())
 }
 
-fn cluster(columns: &[Column], cells: &[String], warn: &impl Fn(&str)) -> Result<Cluster, Problem> {
+fn cluster(
+    columns: &[Column],
+    cells: &[String],
+    warn: &impl Fn(&str),
+) -> Result<Cluster, EntryProblem> {
     if cells.iter().skip(columns.len()).any(|cell| !cell.is_empty()) {
         let text = "the row has more cells than the header: put cells with the delimiter in quotes";
-        return Err(Problem::new("", text));
+        return Err(EntryProblem::new("", text));
     }
     let mut cluster = Cluster::default();
     for (column, cell) in columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty()) {

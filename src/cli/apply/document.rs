@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::kinds::{Client, Cluster, Connector, Kind, Maintenance, Policy, Receiver, RoleBinding};
-use super::problem::{Place, Problem, Problems};
+use super::problem::{EntryProblem, Problems, SourceLocation};
 
 /// Tells editors where the schema of a JSON file is.
 pub(super) const SCHEMA_KEY: &str = "$schema";
@@ -58,7 +58,7 @@ impl Document {
 
 /// The entries of one kind, by name.
 #[derive(Debug)]
-pub(super) struct Section<K>(pub(super) BTreeMap<String, (K, Place)>);
+pub(super) struct Section<K>(pub(super) BTreeMap<String, (K, SourceLocation)>);
 
 impl<K> Default for Section<K> {
     fn default() -> Self {
@@ -67,17 +67,23 @@ impl<K> Default for Section<K> {
 }
 
 impl<K: Kind> Section<K> {
-    pub(super) fn add(&mut self, name: &str, entry: K, place: Place, problems: &mut Problems) {
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        entry: K,
+        location: SourceLocation,
+        problems: &mut Problems,
+    ) {
         let problem = match self.0.entry(name.to_owned()) {
             _ if name.is_empty() => "the name is empty".to_owned(),
             _ if escape_line(name) != name => "the name has invisible characters".to_owned(),
             btree_map::Entry::Occupied(first) => format!("it is also defined at {}", first.get().1),
             btree_map::Entry::Vacant(free) => {
-                free.insert((entry, place));
+                free.insert((entry, location));
                 return;
             }
         };
-        problems.add_at(&place, &K::title(name), &Problem::new("", problem));
+        problems.add_at(&location, &K::title(name), &EntryProblem::new("", problem));
     }
 }
 

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use super::document::{Document, Section};
 use super::kinds::Kind;
 use super::plan::{Change, Plan, is_about_the_entry};
-use super::problem::{Place, Problems};
+use super::problem::{Problems, SourceLocation};
 use super::request::{Request, attributes, batches};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
@@ -97,7 +97,7 @@ async fn check_clusters(
     Ok(())
 }
 
-/// Reports a rejected change at its place in the files. Fails if the files do not define it.
+/// Reports a rejected change at its location in the files. Fails if the files do not define it.
 fn add_problem(
     server: &Server,
     document: &Document,
@@ -105,8 +105,10 @@ fn add_problem(
     status: Status,
     problems: &mut Problems,
 ) -> Result<(), Failure> {
-    let Some(place) = place(document, change) else { return Err(check_failure(server, &status)) };
-    problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
+    let Some(location) = location(document, change) else {
+        return Err(check_failure(server, &status));
+    };
+    problems.add_at(location, &format!("{} {}", change.kind, change.name), &status.into());
     Ok(())
 }
 
@@ -137,13 +139,16 @@ fn step(change: &Change) -> Option<(&Change, PlanStep)> {
     Some((change, PlanStep { request: Some(request) }))
 }
 
-fn place<'a>(document: &'a Document, change: &Change) -> Option<&'a Place> {
-    fn find<'a, K: Kind>(section: Option<&'a Section<K>>, change: &Change) -> Option<&'a Place> {
+fn location<'a>(document: &'a Document, change: &Change) -> Option<&'a SourceLocation> {
+    fn find<'a, K: Kind>(
+        section: Option<&'a Section<K>>,
+        change: &Change,
+    ) -> Option<&'a SourceLocation> {
         if change.kind != K::NOUN {
             return None;
         }
         let Section(entries) = section?;
-        entries.get(&change.name).map(|(_, place)| place)
+        entries.get(&change.name).map(|(_, location)| location)
     }
     find(document.clusters.as_ref(), change)
         .or_else(|| find(document.policies.as_ref(), change))

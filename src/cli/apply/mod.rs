@@ -35,7 +35,7 @@ use self::plan::{Action, Plan};
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
-use crate::fleet::side_effects::SpelledOut;
+use crate::fleet::side_effects::ExplicitChanges;
 use crate::output::{self, Exit, Failure};
 
 /// Update the server's configuration to match the given files.
@@ -129,13 +129,13 @@ fn question(document: &Document, plan: &Plan) -> Option<&'static str> {
     let mutes = attributes.any(|request| request.muted == Some(true));
     let mut effects = plan.effects.effects.iter();
     let starts_maintenance = effects.any(|effect| effect.kind() == EffectKind::MaintenanceBegins);
-    let spelled_out = SpelledOut {
+    let explicit_changes = ExplicitChanges {
         policies: names(document.policies.as_ref()),
         receivers: names(document.receivers.as_ref()),
         maintenance: names(document.maintenance.as_ref()),
         silences: mutes || starts_maintenance,
     };
-    spelled_out.needs_answer(&plan.effects).then_some("This will make the changes shown")
+    explicit_changes.needs_answer(&plan.effects).then_some("This will make the changes shown")
 }
 
 fn names<K>(section: Option<&Section<K>>) -> Vec<String> {

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::document::{Document, Section};
 use super::kinds::{Context, Kind, Target, read_failure};
-use super::problem::{Place, Problem, Problems};
+use super::problem::{EntryProblem, Problems, SourceLocation};
 use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
 use super::{dry_run, narrowing, restore};
@@ -214,49 +214,49 @@ impl Planner<'_> {
     /// Compares the entries of the files with `all` stored ones, and checks their total number.
     async fn plan_entries<K: Kind>(
         &mut self,
-        entries: &BTreeMap<String, (K, Place)>,
+        entries: &BTreeMap<String, (K, SourceLocation)>,
         all: &BTreeMap<String, K::Stored>,
     ) -> Result<(), Failure> {
         let context = &self.context;
-        let outcomes = stream::iter(entries).map(|(name, (entry, place))| {
+        let outcomes = stream::iter(entries).map(|(name, (entry, location))| {
             let stored = all.get(name);
             async move {
                 let outcome = if stored.is_some_and(|stored| K::exported(stored) == *entry) {
                     Ok(Outcome::Change(Change::default()))
                 } else {
-                    let target = Target { name, directory: place.directory(), stored };
+                    let target = Target { name, directory: location.directory(), stored };
                     Box::pin(entry.plan(context, target)).await
                 };
-                (name, place, stored, outcome)
+                (name, location, stored, outcome)
             }
         });
         let mut outcomes = outcomes.buffered(PARALLEL_REQUESTS);
 
         let mut count = all.len();
         let mut last_new = None;
-        while let Some((name, place, stored, outcome)) = outcomes.next().await {
+        while let Some((name, location, stored, outcome)) = outcomes.next().await {
             if stored.is_none() && matches!(outcome, Ok(Outcome::Change(_))) {
                 count += 1;
-                last_new = Some((name, place));
+                last_new = Some((name, location));
             }
             let action = if stored.is_some() { Action::Update } else { Action::Create };
             match outcome {
                 Ok(outcome) => self.plan.add::<K>(name, action, outcome),
-                Err(Problem::Server(status)) if !is_about_the_entry(&status) => {
-                    let what = format!("cannot check the {} ({place}) at", K::title(name));
+                Err(EntryProblem::Server(status)) if !is_about_the_entry(&status) => {
+                    let what = format!("cannot check the {} ({location}) at", K::title(name));
                     return Err(request_failure(context.server, &what, &status));
                 }
-                Err(problem) => self.problems.add_at(place, &K::title(name), &problem),
+                Err(problem) => self.problems.add_at(location, &K::title(name), &problem),
             }
         }
 
         if count > K::COUNT_MAX
-            && let Some((name, place)) = last_new
+            && let Some((name, location)) = last_new
         {
             let section = K::SECTION;
             let limit = K::COUNT_MAX;
             let text = format!("{section} would have {count} entries, but the limit is {limit}");
-            self.problems.add_at(place, &K::title(name), &Problem::new("", text));
+            self.problems.add_at(location, &K::title(name), &EntryProblem::new("", text));
         }
         Ok(())
     }
@@ -264,7 +264,7 @@ impl Planner<'_> {
     /// Prunes the stored entries that the files do not have.
     async fn plan_deletions<K: Kind>(
         &mut self,
-        entries: &BTreeMap<String, (K, Place)>,
+        entries: &BTreeMap<String, (K, SourceLocation)>,
         all: &BTreeMap<String, K::Stored>,
     ) -> Result<(), Failure> {
         let context = &self.context;

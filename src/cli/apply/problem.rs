@@ -1,4 +1,4 @@
-//! Mistakes in files, and their places.
+//! Errors in files, and their locations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,16 +24,16 @@ pub(super) struct Source {
 
 /// Where an entry is defined.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct SourceLocation {
     pub(super) source: Rc<Source>,
     pub(super) line: u64,
     /// The lines of its fields.
     pub(super) fields: BTreeMap<String, u64>,
 }
 
-impl Place {
-    pub(super) fn new(source: &Rc<Source>, line: u64) -> Place {
-        Place { source: Rc::clone(source), line, fields: BTreeMap::new() }
+impl SourceLocation {
+    pub(super) fn new(source: &Rc<Source>, line: u64) -> SourceLocation {
+        SourceLocation { source: Rc::clone(source), line, fields: BTreeMap::new() }
     }
 
     pub(super) fn directory(&self) -> &Directory {
@@ -41,7 +41,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.source.name, self.line)
     }
@@ -49,26 +49,26 @@ impl fmt::Display for Place {
 
 /// Why an entry cannot be planned.
 #[derive(Debug)]
-pub(super) enum Problem {
+pub(super) enum EntryProblem {
     /// The field, which may be empty, and what is wrong with it.
     Field(String, String),
     Server(Box<Status>),
 }
 
-impl Problem {
-    pub(super) fn new(field: &str, text: impl Into<String>) -> Problem {
-        Problem::Field(field.to_owned(), text.into())
+impl EntryProblem {
+    pub(super) fn new(field: &str, text: impl Into<String>) -> EntryProblem {
+        EntryProblem::Field(field.to_owned(), text.into())
     }
 }
 
-impl From<Status> for Problem {
-    fn from(status: Status) -> Problem {
-        Problem::Server(Box::new(status))
+impl From<Status> for EntryProblem {
+    fn from(status: Status) -> EntryProblem {
+        EntryProblem::Server(Box::new(status))
     }
 }
 
-impl From<Rejection> for Problem {
-    fn from(rejection: Rejection) -> Problem {
+impl From<Rejection> for EntryProblem {
+    fn from(rejection: Rejection) -> EntryProblem {
         Status::from(CallError::Rejected(rejection)).into()
     }
 }
@@ -82,15 +82,26 @@ impl Problems {
     }
 
     /// `entry` is the noun and the name.
-    pub(super) fn add_at(&mut self, place: &Place, entry: &str, problem: &Problem) {
+    pub(super) fn add_at(
+        &mut self,
+        location: &SourceLocation,
+        entry: &str,
+        problem: &EntryProblem,
+    ) {
         let (line, text) = match problem {
-            Problem::Field(field, text) if field.is_empty() => (None, text.clone()),
-            Problem::Field(field, text) => (place.fields.get(field), format!("{field}: {text}")),
-            Problem::Server(status) => {
-                (line_of_invalid_field(place, status.message()), status.message().to_owned())
+            EntryProblem::Field(field, text) if field.is_empty() => (None, text.clone()),
+            EntryProblem::Field(field, text) => {
+                (location.fields.get(field), format!("{field}: {text}"))
+            }
+            EntryProblem::Server(status) => {
+                (line_of_invalid_field(location, status.message()), status.message().to_owned())
             }
         };
-        self.add(&place.source, line.copied().unwrap_or(place.line), &format!("{entry}: {text}"));
+        self.add(
+            &location.source,
+            line.copied().unwrap_or(location.line),
+            &format!("{entry}: {text}"),
+        );
     }
 
     pub(super) fn into_result(mut self) -> Result<(), Failure> {
@@ -109,8 +120,8 @@ impl Problems {
 }
 
 /// The server's messages start like `invalid time zone: `, and have lists in the singular.
-fn line_of_invalid_field<'a>(place: &'a Place, message: &str) -> Option<&'a u64> {
+fn line_of_invalid_field<'a>(location: &'a SourceLocation, message: &str) -> Option<&'a u64> {
     let (named, _) = message.strip_prefix("invalid ")?.split_once(':')?;
     let named = named.to_lowercase().replace(' ', "_");
-    place.fields.get(&named).or_else(|| place.fields.get(&format!("{named}s")))
+    location.fields.get(&named).or_else(|| location.fields.get(&format!("{named}s")))
 }

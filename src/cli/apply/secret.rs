@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
 
-use super::problem::Problem;
+use super::problem::EntryProblem;
 
 /// Stands for a secret in a plan.
 pub(super) const HIDDEN: &str = "(secret)";
@@ -68,8 +68,8 @@ impl Secret {
         &self,
         field: &str,
         directory: &Directory,
-    ) -> Result<Option<String>, Problem> {
-        let (place, text) = match self {
+    ) -> Result<Option<String>, EntryProblem> {
+        let (location, text) = match self {
             Secret::Stored => return Ok(None),
             Secret::File(path) => (format!("the file {}", file_name(path)), directory.read(path)),
             Secret::Env(name) => {
@@ -86,7 +86,7 @@ impl Secret {
             Ok(text) => return Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
             Err(reason) => reason,
         };
-        Err(Problem::new(field, format!("cannot read {place}: {reason}")))
+        Err(EntryProblem::new(field, format!("cannot read {location}: {reason}")))
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::document::{Document, SCHEMA_KEY, Section};
 use super::kinds::{Kind, SECTIONS};
-use super::problem::{Place, Problem, Problems, Source};
+use super::problem::{EntryProblem, Problems, Source, SourceLocation};
 use super::yaml_tree::{Documents, Entry, Node};
 
 /// All other fields are texts, also if they look like numbers.
@@ -25,13 +25,13 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
         match documents.read() {
             Ok(Some((line, node))) => reader.document(line, node, into),
             Ok(None) => return,
-            Err(mistake) => return reader.add(mistake.line, &mistake.text),
+            Err(yaml_error) => return reader.add(yaml_error.line, &yaml_error.text),
         }
     }
 }
 
 /// `path` has the section, the name of the entry, and the keys that lead to the node.
-fn to_value(node: Node<'_>, path: &mut Vec<String>, place: &mut Place) -> Value {
+fn to_value(node: Node<'_>, path: &mut Vec<String>, location: &mut SourceLocation) -> Value {
     match node {
         Node::Null => Value::Null,
         Node::Plain(text) if !is_text(path) => {
@@ -41,13 +41,13 @@ fn to_value(node: Node<'_>, path: &mut Vec<String>, place: &mut Place) -> Value 
                 .unwrap_or_else(|| text.into())
         }
         Node::Plain(text) | Node::Text(text) => text.into(),
-        Node::List(items) => items.into_iter().map(|item| to_value(item, path, place)).collect(),
+        Node::List(items) => items.into_iter().map(|item| to_value(item, path, location)).collect(),
         Node::Map(entries) => {
             let mut fields = Map::new();
             for Entry { key, line, value } in entries {
                 path.push(key.to_string());
-                place.fields.insert(path.get(2..).unwrap_or_default().join("."), line);
-                fields.insert(key.into_owned(), to_value(value, path, place));
+                location.fields.insert(path.get(2..).unwrap_or_default().join("."), line);
+                fields.insert(key.into_owned(), to_value(value, path, location));
                 path.pop();
             }
             Value::Object(fields)
@@ -106,13 +106,13 @@ impl Reader<'_> {
             return self.add(given.line, &text);
         };
         for Entry { key: name, line, value } in entries {
-            let mut place = Place::new(self.source, line);
+            let mut location = SourceLocation::new(self.source, line);
             let mut path = vec![K::SECTION.to_owned(), name.to_string()];
-            match entry::<K>(to_value(value, &mut path, &mut place)) {
-                Ok(entry) => section.add(&name, entry, place, self.problems),
+            match entry::<K>(to_value(value, &mut path, &mut location)) {
+                Ok(entry) => section.add(&name, entry, location, self.problems),
                 Err(all) => {
                     for problem in all {
-                        self.problems.add_at(&place, &K::title(&name), &problem);
+                        self.problems.add_at(&location, &K::title(&name), &problem);
                     }
                 }
             }
@@ -120,17 +120,17 @@ impl Reader<'_> {
     }
 }
 
-fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<Problem>> {
+fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<EntryProblem>> {
     // serde would assign the items of a list to the fields.
     if value.is_array() != K::IS_LIST || value.is_null() {
         let expected = if K::IS_LIST { "a list" } else { "its fields, or {}" };
-        return Err(vec![Problem::new("", format!("expected {expected}"))]);
+        return Err(vec![EntryProblem::new("", format!("expected {expected}"))]);
     }
     if let Some(fields) = value.as_object_mut() {
         if let Some(field) =
             K::NARROWING_FIELDS.iter().find(|field| fields.get(**field) == Some(&Value::Null))
         {
-            return Err(vec![Problem::new(
+            return Err(vec![EntryProblem::new(
                 field,
                 "it has no value: give it one, or remove the line",
             )]);
@@ -152,10 +152,10 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<Problem>> {
     K::deserialize(&value).map_err(|error| {
         let of_field = |(field, value): (&String, &Value)| {
             let text = describe(&K::deserialize(json!({ field: value })).err()?);
-            (!text.starts_with("missing field")).then(|| Problem::new(field, text))
+            (!text.starts_with("missing field")).then(|| EntryProblem::new(field, text))
         };
         let all: Vec<_> = value.as_object().into_iter().flatten().filter_map(of_field).collect();
-        if all.is_empty() { vec![Problem::new("", describe(&error))] } else { all }
+        if all.is_empty() { vec![EntryProblem::new("", describe(&error))] } else { all }
     })
 }
 

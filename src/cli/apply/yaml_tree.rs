@@ -32,7 +32,7 @@ pub(super) struct Entry<'a> {
     pub(super) value: Node<'a>,
 }
 
-pub(super) struct Mistake {
+pub(super) struct YamlError {
     pub(super) line: u64,
     pub(super) text: String,
 }
@@ -59,7 +59,7 @@ impl<'a> Documents<'a> {
     }
 
     /// The next document, with its first line.
-    pub(super) fn read(&mut self) -> Result<Option<(u64, Node<'a>)>, Mistake> {
+    pub(super) fn read(&mut self) -> Result<Option<(u64, Node<'a>)>, YamlError> {
         self.anchors.clear();
         let Some(event) = self.next_node()? else { return Ok(None) };
         Ok(Some((self.line(), self.node(event, 0)?)))
@@ -69,19 +69,19 @@ impl<'a> Documents<'a> {
         u64::try_from(self.span.start.line()).unwrap_or(u64::MAX)
     }
 
-    fn mistake(&self, text: &str) -> Mistake {
-        Mistake { line: self.line(), text: text.to_owned() }
+    fn yaml_error(&self, text: &str) -> YamlError {
+        YamlError { line: self.line(), text: text.to_owned() }
     }
 
     /// The event that starts a node; none at the end of a list, a map or the text.
-    fn next_node(&mut self) -> Result<Option<Event<'a>>, Mistake> {
+    fn next_node(&mut self) -> Result<Option<Event<'a>>, YamlError> {
         while let Some(parsed) = self.parser.next() {
             let (event, span) = parsed.map_err(|error| {
                 self.span.start = *error.marker();
                 if matches!(error.kind(), ErrorKind::UnknownAnchor) {
-                    self.mistake("a value that starts with an asterisk must be in quotes")
+                    self.yaml_error("a value that starts with an asterisk must be in quotes")
                 } else {
-                    self.mistake(&error.info())
+                    self.yaml_error(&error.info())
                 }
             })?;
             self.span = span;
@@ -94,9 +94,9 @@ impl<'a> Documents<'a> {
         Ok(None)
     }
 
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node<'a>, Mistake> {
+    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node<'a>, YamlError> {
         if depth > DEPTH_MAX {
-            return Err(self.mistake("the document is nested too deeply"));
+            return Err(self.yaml_error("the document is nested too deeply"));
         }
 
         let anchor = event.anchor_id();
@@ -125,13 +125,13 @@ impl<'a> Documents<'a> {
         text: Cow<'a, str>,
         style: ScalarStyle,
         tag: Option<&str>,
-    ) -> Result<Node<'a>, Mistake> {
+    ) -> Result<Node<'a>, YamlError> {
         let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
         Ok(match tag {
             Some("null") => Node::Null,
             Some("binary") => {
                 let decoded = decode_binary(&text)
-                    .ok_or_else(|| self.mistake("it is not a text in Base64"))?;
+                    .ok_or_else(|| self.yaml_error("it is not a text in Base64"))?;
                 Node::Text(decoded.into())
             }
             Some("str") => Node::Text(text),
@@ -142,7 +142,7 @@ impl<'a> Documents<'a> {
     }
 
     /// The name of a tag such as `!!str`. Any other tag, or one that does not fit its node, is a mistake.
-    fn standard_tag(&self, event: &Event<'a>) -> Result<Option<&'static str>, Mistake> {
+    fn standard_tag(&self, event: &Event<'a>) -> Result<Option<&'static str>, YamlError> {
         let Some(tag) = event.tag() else { return Ok(None) };
         let known: &[&str] = if event.scalar().is_some() {
             &["binary", "bool", "float", "int", "merge", "null", "str", "timestamp"]
@@ -152,20 +152,22 @@ impl<'a> Documents<'a> {
         let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
         let found = known.iter().copied().find(|known| name.as_deref() == Some(known));
         found.map(Some).ok_or_else(|| {
-            self.mistake("a value that starts with an exclamation mark must be in quotes")
+            self.yaml_error("a value that starts with an exclamation mark must be in quotes")
         })
     }
 
-    fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node<'a>, Mistake> {
-        let node =
-            self.anchors.get(&anchor).ok_or_else(|| self.mistake("an alias refers to itself"))?;
+    fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node<'a>, YamlError> {
+        let node = self
+            .anchors
+            .get(&anchor)
+            .ok_or_else(|| self.yaml_error("an alias refers to itself"))?;
         let left = node.bytes(depth).and_then(|bytes| self.budget.checked_sub(bytes));
         self.budget =
-            left.ok_or_else(|| self.mistake("the aliases make the document too large"))?;
+            left.ok_or_else(|| self.yaml_error("the aliases make the document too large"))?;
         Ok(node.clone())
     }
 
-    fn map(&mut self, depth: usize) -> Result<Node<'a>, Mistake> {
+    fn map(&mut self, depth: usize) -> Result<Node<'a>, YamlError> {
         let mut entries = Vec::new();
         let mut merged = Vec::new();
         while let Some(event) = self.next_node()? {
@@ -177,7 +179,7 @@ impl<'a> Documents<'a> {
             if is_merge {
                 value
                     .merge_into(&mut merged)
-                    .ok_or_else(|| self.mistake("only maps can be merged"))?;
+                    .ok_or_else(|| self.yaml_error("only maps can be merged"))?;
             } else {
                 entries.push(Entry { key, line, value });
             }
@@ -185,7 +187,7 @@ impl<'a> Documents<'a> {
 
         entries.sort_by(|one, other| one.key.cmp(&other.key));
         if let Some([_, second]) = entries.array_windows().find(|[one, next]| one.key == next.key) {
-            return Err(Mistake { line: second.line, text: "duplicate key".to_owned() });
+            return Err(YamlError { line: second.line, text: "duplicate key".to_owned() });
         }
 
         // The first of equal keys stays.
@@ -195,18 +197,18 @@ impl<'a> Documents<'a> {
         Ok(Node::Map(entries))
     }
 
-    fn key(&mut self, event: Event<'a>, depth: usize) -> Result<Cow<'a, str>, Mistake> {
+    fn key(&mut self, event: Event<'a>, depth: usize) -> Result<Cow<'a, str>, YamlError> {
         let key = match self.node(event, depth)? {
             Node::Plain(key) | Node::Text(key) => key,
             Node::Null | Node::List(_) | Node::Map(_) => {
-                return Err(self.mistake("a key must be a text: put it in quotes"));
+                return Err(self.yaml_error("a key must be a text: put it in quotes"));
             }
         };
 
         // YAML reads `b` in `{a: x,b}` as a key with the value `null`.
         let rest = self.span.end.byte_offset().and_then(|end| self.text.get(end..));
         if rest.is_some_and(|rest| !rest.trim_start().starts_with(':')) {
-            return Err(self.mistake(
+            return Err(self.yaml_error(
                 "a key has no value: write key: value, and put a text with a comma in quotes",
             ));
         }

@@ -11,7 +11,7 @@ use muster_base::net::failover::KnownReplicas;
 
 use super::connect::{Invocation, Server};
 use super::connection::{Connection, Source};
-use super::dial::{self, Learning};
+use super::dial::{self, CacheScope};
 use super::remote::CONNECT_TIMEOUT;
 use super::target::{Target, context_target, target, warn_of_token_for_another_server};
 use crate::output::{self, Failure};
@@ -86,13 +86,14 @@ impl Choice<'_> {
         };
 
         let roots = flags.roots()?.unwrap_or(roots);
-        let learning = if is_redirected {
-            Learning::ForAddress(KnownReplicas::default())
+        let cache_scope = if is_redirected {
+            CacheScope::ForAddress(KnownReplicas::default())
         } else {
-            Learning::ForContext
+            CacheScope::ForContext
         };
         let dialed =
-            dial::any_replica(self.invocation, vec![address], roots, learning, self.limit()).await;
+            dial::any_replica(self.invocation, vec![address], roots, cache_scope, self.limit())
+                .await;
         let mut server = dialed.map_err(|error| self.failure(&error, Some(&context.name)))?;
         self.report(&server, &format!(" of the context {}", context.name));
 
@@ -183,7 +184,7 @@ impl Choice<'_> {
                 self.invocation,
                 given.clone(),
                 roots,
-                Learning::ForAddress(known.clone()),
+                CacheScope::ForAddress(known.clone()),
                 self.limit(),
             )
         };
@@ -223,7 +224,7 @@ impl Choice<'_> {
             self.invocation,
             vec![address],
             roots,
-            Learning::ForContext,
+            CacheScope::ForContext,
             COMPARISON_TIMEOUT,
         );
         let Ok(own) = own.await else { return is_named_together };

@@ -23,9 +23,9 @@ const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const PROXY_HINT: &str =
     "check that the replicas run, and that the proxy forwards gRPC to them";
 
-/// For what the learnt addresses are kept.
+/// Whether discovered replica addresses are cached for a context or for an address.
 #[derive(Debug)]
-pub(crate) enum Learning {
+pub(crate) enum CacheScope {
     ForContext,
     /// With what a context knows about the group at that address.
     ForAddress(KnownReplicas),
@@ -36,21 +36,21 @@ pub(crate) async fn any_replica(
     invocation: &Invocation,
     given: Vec<Address>,
     roots: TrustedCertificates,
-    learning: Learning,
+    cache_scope: CacheScope,
     limit: Duration,
 ) -> Result<Server, DialError> {
     let first = given.first().cloned().ok_or(DialError::NoAddress)?;
     let limit = time_limit(invocation, &first, limit);
     let mut cache = cache(&invocation.environment, &given);
     // A local port may be a tunnel, which has led to another group than the user means today.
-    if matches!(learning, Learning::ForAddress(_)) && first.is_local() {
+    if matches!(cache_scope, CacheScope::ForAddress(_)) && first.is_local() {
         let is_remote = |known: KnownReplicas| !known.addresses().iter().all(Address::is_local);
         cache.take_if(|cache| cache.read().is_some_and(is_remote));
     }
 
-    let known = match learning {
-        Learning::ForContext => KnownReplicas::default(),
-        Learning::ForAddress(known) => known,
+    let known = match cache_scope {
+        CacheScope::ForContext => KnownReplicas::default(),
+        CacheScope::ForAddress(known) => known,
     };
     let servers =
         Servers { given: given.clone(), roots: roots.clone(), known, cache, ..Servers::default() };

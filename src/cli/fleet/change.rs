@@ -10,7 +10,7 @@ use prost_types::Timestamp;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::side_effects::SpelledOut;
+use super::side_effects::ExplicitChanges;
 use super::{effects, fleet_failure};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
@@ -47,7 +47,7 @@ pub(super) struct Plan {
     /// The first ones, ordered by ID.
     pub(super) ids: Vec<String>,
     pub(super) effects: Effects,
-    pub(super) spelled_out: SpelledOut,
+    pub(super) explicit_changes: ExplicitChanges,
 }
 
 impl Plan {
@@ -145,7 +145,7 @@ impl ChangeOptions {
         current: impl Future<Output = Result<(Plan, T), Failure>>,
     ) -> Result<(Plan, T), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
-        let needs_answer = plan.clusters > 1 || plan.spelled_out.needs_answer(&plan.effects);
+        let needs_answer = plan.clusters > 1 || plan.explicit_changes.needs_answer(&plan.effects);
         if self.yes || !needs_answer {
             return Ok((plan, basis));
         }
@@ -228,10 +228,10 @@ async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
     let is_dry_run = request.dry_run;
-    let spelled_out = if request.maintenance_until.is_some() {
-        SpelledOut::maintenance(&request.maintenance_name)
+    let explicit_changes = if request.maintenance_until.is_some() {
+        ExplicitChanges::maintenance(&request.maintenance_name)
     } else {
-        SpelledOut { silences: request.muted == Some(true), ..SpelledOut::default() }
+        ExplicitChanges { silences: request.muted == Some(true), ..ExplicitChanges::default() }
     };
 
     let response = server.call(server.fleet().set_attributes(request)).await;
@@ -242,7 +242,7 @@ async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Fa
     } else {
         response.effects.unwrap_or_default()
     };
-    Ok(Plan { clusters: response.changed, ids: response.ids, effects, spelled_out })
+    Ok(Plan { clusters: response.changed, ids: response.ids, effects, explicit_changes })
 }
 
 /// Fails if nothing matches the filter, or one of its IDs is unknown.

@@ -17,7 +17,7 @@ use super::maintenance_format::{format_windows, windows_json};
 use super::maintenance_times::Times;
 use super::no_match;
 use super::set::{older_release, server_time};
-use super::side_effects::SpelledOut;
+use super::side_effects::ExplicitChanges;
 use super::{effects, fleet_failure};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
@@ -179,8 +179,8 @@ impl Start {
             return Err(older_release(server, "start a maintenance later"));
         }
 
-        let spelled_out = SpelledOut::maintenance(&self.name);
-        let plan = Plan { clusters: preview.clusters, effects, spelled_out, ..first };
+        let explicit_changes = ExplicitChanges::maintenance(&self.name);
+        let plan = Plan { clusters: preview.clusters, effects, explicit_changes, ..first };
         Ok((plan, Window { request, preview }))
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::sample;
 use crate::client::connect::{Server, with_timeout};
-use crate::status::Problem;
+use crate::status::StatusProblem;
 
 /// So that `muster status` responds within a few seconds.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,7 +62,7 @@ impl ManagementOverview {
         found.filter_map(|it| it.lock.as_ref()).map(|it| it.user.as_str()).collect()
     }
 
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    pub(crate) fn problems(&self) -> Vec<StatusProblem> {
         let mut problems = Vec::new();
 
         let cluster_checks = [
@@ -80,7 +80,7 @@ impl ManagementOverview {
         for (clusters, text, command) in cluster_checks {
             if sample::total(clusters) > 0 {
                 let text = format!("{text} {}", sample::text(clusters));
-                problems.push(Problem { text, command: command.to_owned() });
+                problems.push(StatusProblem { text, command: command.to_owned() });
             }
         }
 
@@ -97,7 +97,7 @@ impl ManagementOverview {
         for (names, text, command) in name_checks {
             if !names.is_empty() {
                 let text = format!("{text} in some managed clusters: {}", first_names(names));
-                problems.push(Problem { text, command: command.to_owned() });
+                problems.push(StatusProblem { text, command: command.to_owned() });
             }
         }
         problems

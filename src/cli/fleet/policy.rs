@@ -21,7 +21,7 @@ use super::no_match;
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, set_text, status_json,
 };
-use super::side_effects::SpelledOut;
+use super::side_effects::ExplicitChanges;
 use super::{effects, fleet_failure, sample};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::arguments::times;
@@ -258,8 +258,9 @@ pub(crate) fn loses_end(policy: &AccessPolicy, plan: &PolicyPlan) -> bool {
 fn question(name: &str, plan: &PolicyPlan, effects: &Effects) -> Option<String> {
     let samples = [&plan.added, &plan.removed, &plan.updated];
     let affected: u64 = samples.into_iter().map(|clusters| sample::total(clusters.as_ref())).sum();
-    let spelled_out = SpelledOut { policies: vec![name.to_owned()], ..SpelledOut::default() };
-    if affected == 0 && !spelled_out.needs_answer(effects) {
+    let explicit_changes =
+        ExplicitChanges { policies: vec![name.to_owned()], ..ExplicitChanges::default() };
+    if affected == 0 && !explicit_changes.needs_answer(effects) {
         return None;
     }
 

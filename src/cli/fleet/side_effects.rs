@@ -5,9 +5,9 @@ use muster_proto::v1::{Effect, EffectKind, Effects};
 
 use crate::arguments::confirm;
 
-/// What the arguments of a command, or its files, say themselves.
+/// The changes that the arguments or files of a command request explicitly.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct SpelledOut {
+pub(crate) struct ExplicitChanges {
     /// The names of the policies that it defines.
     pub(crate) policies: Vec<String>,
     pub(crate) receivers: Vec<String>,
@@ -16,9 +16,13 @@ pub(crate) struct SpelledOut {
     pub(crate) silences: bool,
 }
 
-impl SpelledOut {
-    pub(crate) fn maintenance(name: &str) -> SpelledOut {
-        SpelledOut { maintenance: vec![name.to_owned()], silences: true, ..SpelledOut::default() }
+impl ExplicitChanges {
+    pub(crate) fn maintenance(name: &str) -> ExplicitChanges {
+        ExplicitChanges {
+            maintenance: vec![name.to_owned()],
+            silences: true,
+            ..ExplicitChanges::default()
+        }
     }
 
     /// Whether a side effect changes roles or takes alerts away, and somebody can be asked.

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use muster_base::net::address::Address;
-use muster_base::net::place::Place;
+use muster_base::net::resolved_endpoint::ResolvedEndpoint;
 
 use crate::client::connect::Server;
 
@@ -15,11 +15,11 @@ pub(crate) async fn warnings(
     if addresses.len() < 2 {
         return Vec::new();
     }
-    let replicas = join_all(addresses.iter().map(Place::of)).await;
+    let replicas = join_all(addresses.iter().map(ResolvedEndpoint::of)).await;
 
     let mut warnings = Vec::new();
     if let Some(address) = license_server
-        && Place::of(address).await.is_one_of(&replicas)
+        && ResolvedEndpoint::of(address).await.is_one_of(&replicas)
     {
         warnings.push(format!(
             "{address} is the address of a single replica, and pachd cannot fail over: while that \
@@ -29,7 +29,7 @@ pub(crate) async fn warnings(
     }
     if let Some(issuer) = issuer
         && let Some(address) = Address::of_url(issuer)
-        && Place::of(&address).await.is_one_of(&replicas)
+        && ResolvedEndpoint::of(&address).await.is_one_of(&replicas)
     {
         warnings.push(format!(
             "the issuer {issuer} is on the host of a single replica: while that replica is down, \

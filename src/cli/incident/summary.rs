@@ -6,7 +6,7 @@ use muster_text::format_duration;
 use muster_views::group_health::findings::mentions_any;
 
 use crate::format::relative_time::milliseconds_between;
-use crate::status::Problem;
+use crate::status::StatusProblem;
 
 /// The rest of such an alert's name says what the cluster is, such as `Lost`.
 const CLUSTER_ALERT: &str = "MusterCluster";
@@ -15,7 +15,7 @@ const CLUSTER_ALERT: &str = "MusterCluster";
 pub(crate) fn incident_problems(
     response: &ListIncidentsResponse,
     findings: &mut Vec<&HealthFinding>,
-) -> Vec<Problem> {
+) -> Vec<StatusProblem> {
     response.counts.iter().map(|count| problem(count, response, findings)).collect()
 }
 
@@ -28,7 +28,7 @@ fn problem(
     count: &IncidentCount,
     response: &ListIncidentsResponse,
     findings: &mut Vec<&HealthFinding>,
-) -> Problem {
+) -> StatusProblem {
     let IncidentCount { alert, severity, incidents: total } = count;
     let listed = response.incidents.iter();
     let shown: Vec<_> =
@@ -62,7 +62,7 @@ fn problem(
         [only] if only.id != 0 => format!("muster incident describe {}", only.id),
         _ => "muster incident list".to_owned(),
     };
-    Problem { text, command }
+    StatusProblem { text, command }
 }
 
 /// Such as `2 clusters are LOST`, in the words of `muster incident list`.

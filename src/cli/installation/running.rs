@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use muster_base::net::address::Address;
 use muster_base::net::failover::Discovery;
-use muster_base::net::failover::visit::{self, Outcome};
+use muster_base::net::failover::probe::{self, Outcome};
 use muster_replica::health::UNUSED_KEY_LINE;
 use tokio::time::{Instant, sleep};
 use toml::Table;
@@ -133,7 +133,7 @@ impl LocalReplica {
 
     async fn discover(&self, host_and_port: &str) -> Option<Discovery> {
         let address: Address = format!("{}://{host_and_port}", self.scheme).parse().ok()?;
-        visit::all(&address).await.into_iter().find_map(|visit| match visit.outcome {
+        probe::all(&address).await.into_iter().find_map(|probe| match probe.outcome {
             Outcome::Replica { discovery, .. } => Some(discovery),
             Outcome::NoReplica(_) | Outcome::Silence(_) => None,
         })

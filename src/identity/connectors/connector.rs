@@ -8,7 +8,7 @@ use muster_state::identity::connector_type::ConnectorType;
 use serde_json::Value;
 
 use super::config_object::ConfigObject;
-use super::directory::{DirectorySettings, KnownAccount, Question, Standings};
+use super::directory::{AccountStatuses, DirectorySettings, KnownAccount, LookupScope};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::interface::{
     AssertionConnector, CheckRequest, IdentitySource, LoginMethod, PasswordConnector,
@@ -280,15 +280,15 @@ impl Connector {
     pub async fn look_up(
         &self,
         accounts: Vec<KnownAccount>,
-        question: Question,
-    ) -> Result<Standings, ConnectorError> {
+        scope: LookupScope,
+    ) -> Result<AccountStatuses, ConnectorError> {
         let directory = self.source().as_directory().ok_or_else(|| unsupported("LDAP"))?;
         self.directory().wait_for_turn().await;
-        let mut standings = directory.look_up(accounts, question).await?;
-        for (standing, _) in &mut standings.accounts {
-            *standing = self.0.restrictions.apply_to_standing(standing.clone());
+        let mut statuses = directory.look_up(accounts, scope).await?;
+        for (status, _) in &mut statuses.accounts {
+            *status = self.0.restrictions.apply_to_status(status.clone());
         }
-        Ok(standings)
+        Ok(statuses)
     }
 
     /// Whether users need one of the `allowedGroups`.

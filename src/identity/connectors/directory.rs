@@ -133,7 +133,7 @@ pub struct KnownAccount {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum LookupScope {
     /// Whether users exist and are enabled. One search answers that for many of them.
     Users,
     /// Also their groups, which takes at least one search for each user.
@@ -142,7 +142,7 @@ pub enum Question {
 
 /// What the directory says about one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum AccountStatus {
     Absent(Absence),
     Present {
         email: String,
@@ -152,7 +152,7 @@ pub enum Standing {
     Unknown(ConnectorError),
 }
 
-/// What the entry of an account tells besides its standing. The default stands for no entry.
+/// What the entry of an account tells besides its status. The default stands for no entry.
 #[derive(Clone, Debug, Default)]
 pub struct EntryFacts {
     /// Its ID, if `idAttr` is one that never changes.
@@ -165,9 +165,9 @@ pub struct EntryFacts {
 
 /// The answers of one server, in the order of the accounts.
 #[derive(Clone, Debug)]
-pub struct Standings {
+pub struct AccountStatuses {
     pub server: DirectoryServer,
-    pub accounts: Vec<(Standing, EntryFacts)>,
+    pub accounts: Vec<(AccountStatus, EntryFacts)>,
 }
 
 /// A directory that can be asked about users without their credentials.
@@ -177,6 +177,6 @@ pub(super) trait SearchableDirectory: Send + Sync {
     async fn look_up(
         &self,
         accounts: Vec<KnownAccount>,
-        question: Question,
-    ) -> Result<Standings, ConnectorError>;
+        scope: LookupScope,
+    ) -> Result<AccountStatuses, ConnectorError>;
 }

@@ -13,7 +13,7 @@ use muster_state::{LogTime, rejection};
 use super::authorization_request::Parameters;
 use super::login::{connector_identity, person_record};
 use super::transaction::Transaction;
-use super::{LoginError, Provider, ProviderView, Visitor};
+use super::{BrowserContext, LoginError, Provider, ProviderView};
 
 /// Bytes of the digest that stands for a connector: SAML limits the relay state to 80 bytes.
 const TAG_BYTES: usize = 12;
@@ -68,7 +68,7 @@ impl Provider {
         view: &ProviderView,
         relay_state: RelayState<'_>,
         response: &str,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<String, LoginError> {
         let RelayState { connector_id, login_id: state } = relay_state;
         let connector = self.open(view, connector_id).ok_or(LoginError::ConnectorUnknown)?;
@@ -98,7 +98,7 @@ impl Provider {
         };
 
         let command = AcceptAssertion { assertion: Some(assertion) };
-        match self.execute(command, &visitor.origin, visitor.deadline).await {
+        match self.execute(command, &browser.origin, browser.deadline).await {
             Ok(()) => Ok(format!("state={state}&assertion={id}&ticket={ticket}")),
             Err(CallError::Rejected(it)) if it.kind() == RejectionKind::GrantInvalid => {
                 Err(ConnectorError::Replayed.into())
@@ -112,9 +112,9 @@ impl Provider {
         &self,
         login: &Transaction,
         query: &Parameters,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<(ConnectorIdentity, AssertionTimes), LoginError> {
-        let view = self.current(visitor.deadline).await?.ok_or(LoginError::ConnectorUnknown)?;
+        let view = self.current(browser.deadline).await?.ok_or(LoginError::ConnectorUnknown)?;
         let assertions = &view.state.identity().sign_ins().assertions;
         let digest = ticket_digest(&login.id, query.get("ticket"));
         let record = assertions

@@ -11,7 +11,9 @@ use serde::Serialize;
 
 use super::authorization_request::AuthorizationRequest;
 use super::scopes::Scopes;
-use super::{LoginError, Provider, ProviderView, TokenError, TokenRequest, TokenResponse, Visitor};
+use super::{
+    BrowserContext, LoginError, Provider, ProviderView, TokenError, TokenRequest, TokenResponse,
+};
 
 /// Where the browser goes after the login.
 const CALLBACK: &str = "/device/callback";
@@ -123,10 +125,10 @@ impl Provider {
     pub async fn deny_device_login(
         &self,
         user_code: &str,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<(), LoginError> {
         let command = DenyDeviceLogin { user_code: user_code.to_owned() };
-        Ok(self.execute(command, &visitor.origin, visitor.deadline).await?)
+        Ok(self.execute(command, &browser.origin, browser.deadline).await?)
     }
 
     /// Answers a device that asks for its tokens.

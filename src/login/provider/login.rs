@@ -43,7 +43,7 @@ pub struct StartedTransaction {
 
 /// The browser of a request.
 #[derive(Debug)]
-pub struct Visitor {
+pub struct BrowserContext {
     pub origin: CallOrigin,
     pub deadline: Instant,
     /// Its session cookie; empty if it has none.
@@ -169,13 +169,13 @@ impl Provider {
         view: &ProviderView,
         connector: &str,
         mut request: AuthorizationRequest,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<StartedTransaction, LoginError> {
         if request.is_silent {
             return Err(view.login_required(&request));
         }
         // Otherwise the identity provider's own session would sign the user in again.
-        request.anew |= view.is_signed_out(&visitor.session);
+        request.anew |= view.is_signed_out(&browser.session);
         let transaction = Transaction::new(request, connector, self.0.server.replica.time());
         self.start_transaction(view, transaction).await
     }
@@ -227,7 +227,7 @@ impl Provider {
         login: &PendingLogin,
         name: &str,
         password: &str,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<Option<SignedIn>, LoginError> {
         let connector = self.connector(view, &login.transaction)?;
         let mut requirements = requirements_of_request(&login.transaction.request);
@@ -240,7 +240,7 @@ impl Provider {
         };
 
         let identity = ConnectorIdentity { authenticated_at: Some(self.now()), ..identity };
-        self.complete_login(view, &login.transaction, identity, AssertionTimes::default(), visitor)
+        self.complete_login(view, &login.transaction, identity, AssertionTimes::default(), browser)
             .await
             .map(Some)
     }
@@ -253,7 +253,7 @@ impl Provider {
         login: &PendingLogin,
         parameters: Parameters,
         proxy_headers: Option<Vec<(String, String)>>,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<CallbackOutcome, LoginError> {
         let login = &login.transaction;
         let connector = self.connector(view, login)?;
@@ -270,7 +270,7 @@ impl Provider {
             Err(ConnectorError::Denied("the identity provider refused the user"))
         } else {
             let (identity, assertion_times) =
-                self.fetch_assertion(login, &parameters, visitor).await?;
+                self.fetch_assertion(login, &parameters, browser).await?;
             times = assertion_times;
             Ok(identity)
         };
@@ -282,11 +282,11 @@ impl Provider {
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
 
-        let result = self.restrict(view, login, &connector, result, visitor).await;
+        let result = self.restrict(view, login, &connector, result, browser).await;
         let mut identity = view.check_denial(&login.request, result)?;
         self.enforce_max_age(view, &login.request, &connector, &mut identity)?;
 
-        let signed_in = self.complete_login(view, login, identity, times, visitor).await?;
+        let signed_in = self.complete_login(view, login, identity, times, browser).await?;
         Ok(CallbackOutcome::SignedIn(signed_in))
     }
 
@@ -320,20 +320,20 @@ impl Provider {
         login: &Transaction,
         connector: &Connector,
         result: Result<ConnectorIdentity, ConnectorError>,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<ConnectorIdentity, ConnectorError> {
         if let Err(ConnectorError::Denied(_)) = &result {
-            self.record_refusal_of_browser(view, &login.connector, visitor).await;
+            self.record_refusal_of_browser(view, &login.connector, browser).await;
         }
         if let Err(ConnectorError::SecondFactorMissing { user_id, email, reason }) = &result {
             let account = AccountRef { connector: &login.connector, user_id };
-            self.record_refusal_because(view, account, email, reason, &visitor.origin).await;
+            self.record_refusal_because(view, account, email, reason, &browser.origin).await;
         }
         let identity = result?;
         let result = connector.restrict(identity.clone());
         if let Err(ConnectorError::Denied(_)) = &result {
             let account = AccountRef { connector: &login.connector, user_id: &identity.user_id };
-            self.record_refusal(view, account, &identity.email, &visitor.origin).await;
+            self.record_refusal(view, account, &identity.email, &browser.origin).await;
         }
         result
     }
@@ -353,13 +353,13 @@ impl Provider {
         login: &Transaction,
         mut identity: ConnectorIdentity,
         times: AssertionTimes,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<SignedIn, LoginError> {
         let key = self.data_key()?;
         if identity.has_groups_overage {
             let resource = format!("login at {}: user:{}", login.connector, identity.email);
             let auditor = &self.0.server.auditor;
-            auditor.report_login(LoginProblem::GroupsOverage, &visitor.origin, resource);
+            auditor.report_login(LoginProblem::GroupsOverage, &browser.origin, resource);
         }
         let connectors = view.state.identity().connectors();
         drop_groups_of_other_connectors(&mut identity, &login.connector, connectors, key);
@@ -372,9 +372,9 @@ impl Provider {
         grant.person.get_or_insert_default().asserted_us = times.issued_us;
 
         let (cookie, session) =
-            self.renew_session(view, login, &grant, times.session_end, visitor)?.unzip();
+            self.renew_session(view, login, &grant, times.session_end, browser)?.unzip();
         grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
-        let url = self.issue_code(view, login, grant, session, visitor).await?;
+        let url = self.issue_code(view, login, grant, session, browser).await?;
         Ok(SignedIn { url, session: cookie.unwrap_or_default() })
     }
 
@@ -385,7 +385,7 @@ impl Provider {
         login: &Transaction,
         grant: Grant,
         session: Option<BrowserSession>,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<String, LoginError> {
         let request = &login.request;
         view.check_redirect_uri(request)?;
@@ -396,13 +396,13 @@ impl Provider {
                     view,
                     AccountRef::of_grant(&grant),
                     &person.email,
-                    &visitor.origin,
+                    &browser.origin,
                 )
                 .await;
             }
             return Err(LoginError::EmailUnverified);
         }
-        self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &visitor.origin).await;
+        self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &browser.origin).await;
 
         // A device already has its code, so the redirect contains none.
         let (code, digest, user_code) = if let Some(digest) = &request.device_code_digest {
@@ -421,7 +421,7 @@ impl Provider {
             user_code,
             job_run: String::new(),
         };
-        self.execute(command, &visitor.origin, visitor.deadline).await?;
+        self.execute(command, &browser.origin, browser.deadline).await?;
         Ok(request.success_url(&view.issuer, &code))
     }
 

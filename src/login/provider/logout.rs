@@ -7,7 +7,7 @@ use serde::Deserialize;
 use url::form_urlencoded;
 
 use super::authorization_request::{Parameters, is_one_of, with_query};
-use super::{LoginError, Provider, ProviderView, Visitor};
+use super::{BrowserContext, LoginError, Provider, ProviderView};
 
 /// The claims of an ID token that an application has sent back.
 #[derive(Deserialize)]
@@ -90,9 +90,9 @@ impl ProviderView {
 
 impl Provider {
     /// Ends a session and the tokens of its logins.
-    pub async fn end_session(&self, id: &str, visitor: &Visitor) -> Result<(), LoginError> {
+    pub async fn end_session(&self, id: &str, browser: &BrowserContext) -> Result<(), LoginError> {
         let command = EndSessions { ids: vec![id.to_owned()], user: String::new() };
-        self.execute(command, &visitor.origin, visitor.deadline).await?;
+        self.execute(command, &browser.origin, browser.deadline).await?;
         Ok(())
     }
 }

@@ -54,8 +54,8 @@ use tokio::time::Instant;
 
 pub use self::assertions::RelayState;
 pub use self::login::{
-    CallbackOutcome, ConnectorChoice, LoginError, PendingLogin, SignedIn, StartedTransaction,
-    Visitor,
+    BrowserContext, CallbackOutcome, ConnectorChoice, LoginError, PendingLogin, SignedIn,
+    StartedTransaction,
 };
 pub use self::sessions::SIGNED_OUT;
 pub use self::tokens::{TokenError, TokenRequest, TokenResponse};

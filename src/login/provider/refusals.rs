@@ -9,7 +9,7 @@ use muster_state::identity::grants::principal_of;
 use muster_state::level::Feature;
 use tokio::time::Instant;
 
-use super::{Provider, ProviderView, Visitor};
+use super::{BrowserContext, Provider, ProviderView};
 
 /// Time for the agents to learn that an address has a new owner.
 const HANDOVER_DELAY: Duration = Duration::from_secs(3);
@@ -94,10 +94,10 @@ impl Provider {
         &self,
         view: &ProviderView,
         connector: &str,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) {
         let session = view
-            .session_to_end(&visitor.session)
+            .session_to_end(&browser.session)
             .filter(|session| session.connector_id == connector);
         if let Some(session) = session
             && let Some(person) = &session.person
@@ -106,7 +106,7 @@ impl Provider {
                 view,
                 AccountRef::of_session(session),
                 &person.email,
-                &visitor.origin,
+                &browser.origin,
             )
             .await;
         }

@@ -15,7 +15,7 @@ use super::authorization_request::AuthorizationRequest;
 use super::login::{connector_identity, grant_of, requirements_of_request};
 use super::tokens::{id_lifetime, refresh_lifetime};
 use super::transaction::Transaction;
-use super::{LoginError, Provider, ProviderView, Visitor};
+use super::{BrowserContext, LoginError, Provider, ProviderView};
 use muster_actors::context::connector_cache::drop_groups_of_other_connectors;
 use muster_identity::subject::subject;
 
@@ -98,7 +98,7 @@ impl Provider {
         login: &Transaction,
         grant: &Grant,
         end: Option<LogTime>,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<Option<(String, BrowserSession)>, LoginError> {
         if !self.has_sessions(view) {
             return Ok(None);
@@ -113,7 +113,7 @@ impl Provider {
         }
 
         let configured_end = view.now.plus_seconds(self.0.server.config.sso_lifetime.as_secs());
-        let user_agent = visitor.user_agent.chars().filter(|c| !c.is_control());
+        let user_agent = browser.user_agent.chars().filter(|c| !c.is_control());
         let session = BrowserSession {
             connector_id: login.connector.clone(),
             connector_version: record.map_or(0, |it| it.version),
@@ -125,16 +125,16 @@ impl Provider {
             kept_us: configured_end
                 .plus_seconds(id_lifetime(view).max(refresh_lifetime(view)).as_secs())
                 .0,
-            address: visitor.address.clone(),
+            address: browser.address.clone(),
             user_agent: user_agent.take(USER_AGENT_CHARS_MAX).collect(),
             ..BrowserSession::default()
         };
 
         let is_continued =
-            view.session(&visitor.session).is_some_and(|current| has_same_user(current, &session));
-        let cookie = if is_continued { visitor.session.clone() } else { self.new_cookie(login)? };
+            view.session(&browser.session).is_some_and(|current| has_same_user(current, &session));
+        let cookie = if is_continued { browser.session.clone() } else { self.new_cookie(login)? };
         let id = session_id(&cookie);
-        let mut earlier_ids = self.earlier_sessions(view, visitor)?;
+        let mut earlier_ids = self.earlier_sessions(view, browser)?;
         earlier_ids.retain(|earlier| *earlier != id);
         Ok(Some((cookie, BrowserSession { id, earlier_ids, ..session })))
     }
@@ -150,19 +150,19 @@ impl Provider {
     fn earlier_sessions(
         &self,
         view: &ProviderView,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<Vec<String>, LoginError> {
         let mut ids = Vec::new();
         if !view.state.has(Feature::Accounts) {
             return Ok(ids);
         }
-        if let Some(last) = view.session_to_end(&visitor.session) {
+        if let Some(last) = view.session_to_end(&browser.session) {
             ids.extend(last.earlier_ids.iter().chain([&last.id]).cloned());
         }
         let key = self.data_key()?;
         let now = self.0.server.replica.time();
         for login in
-            visitor.logins.iter().filter_map(|sealed| Transaction::decrypt(sealed, key, now))
+            browser.logins.iter().filter_map(|sealed| Transaction::decrypt(sealed, key, now))
         {
             ids.push(session_id(&self.new_cookie(&login)?));
         }
@@ -177,9 +177,9 @@ impl Provider {
         connector: &str,
         request: &AuthorizationRequest,
         hint: &str,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) -> Result<Option<String>, LoginError> {
-        let Some(session) = view.session(&visitor.session) else { return Ok(None) };
+        let Some(session) = view.session(&browser.session) else { return Ok(None) };
         let can_resume = self.has_sessions(view)
             && session.connector_id == connector
             && view.is_accepted(session, request, hint);
@@ -197,7 +197,7 @@ impl Provider {
 
         let grant = grant_of(view, &login, identity, claimed, self.data_key()?)?;
         let grant = Grant { session_id: session.id.clone(), ..grant };
-        match self.issue_code(view, &login, grant, None, visitor).await {
+        match self.issue_code(view, &login, grant, None, browser).await {
             // The session has just ended, or the user's address has changed.
             Err(LoginError::Call(CallError::Rejected(it)))
                 if it.kind() == RejectionKind::GrantInvalid =>

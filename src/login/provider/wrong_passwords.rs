@@ -8,7 +8,7 @@ use muster_log::CountWrongPassword;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
-use super::{Provider, ProviderView, Visitor};
+use super::{BrowserContext, Provider, ProviderView};
 
 /// Associated data of the IDs of counts.
 const PURPOSE: &str = "login name";
@@ -41,7 +41,7 @@ impl Provider {
         connector: &str,
         name: &str,
         interval: Duration,
-        visitor: &Visitor,
+        browser: &BrowserContext,
     ) {
         if !view.has_sign_in_records() {
             return;
@@ -52,7 +52,7 @@ impl Provider {
         let interval_us = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
         let command = CountWrongPassword { id, interval_us };
         let deadline = Instant::now() + COUNT_TIMEOUT;
-        if let Err(error) = self.execute(command, &visitor.origin, deadline).await {
+        if let Err(error) = self.execute(command, &browser.origin, deadline).await {
             tracing::debug!(%error, "cannot record a failed login attempt in the group");
         }
     }

@@ -9,12 +9,12 @@ use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::severity_name;
 
-use muster_notifications::problem::Problem;
+use muster_notifications::problem::ProblemDescription;
 
 /// Sets all series that can exist, so that each one returns to zero.
 pub(super) fn publish_incidents(state: &State) {
     let mut counts: BTreeMap<(&str, Severity, bool), u64> = BTreeMap::new();
-    for problem in Problem::all() {
+    for problem in ProblemDescription::all() {
         for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
             counts.extend(
                 [false, true]
@@ -24,7 +24,7 @@ pub(super) fn publish_incidents(state: &State) {
     }
 
     for incident in state.open_incidents() {
-        let alert = Problem::of(incident.problem().kind()).alert;
+        let alert = ProblemDescription::of(incident.problem().kind()).alert;
         let series = (alert, incident.severity(), incident.acknowledgement().is_some());
         counts.entry(series).and_modify(|count| *count += 1);
     }

@@ -7,18 +7,52 @@
 use tokio::time::Instant;
 
 use super::member::{MemberHealth, most_voters};
-use super::{Problem, ProblemKind};
+use super::{HealthProblem, ProblemKind};
 
 /// The maximum difference between this machine's clock and the group's time, in milliseconds.
 pub const CLOCK_SKEW_MAX_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct ClockReport {
-    /// It differs from the group's time.
+    /// The clock differs from the group's time.
     #[prost(bool, tag = "1")]
-    is_off: bool,
+    is_skewed: bool,
+    /// The clock has jumped, or has not been known to be right since the process started.
     #[prost(bool, tag = "2")]
-    has_jumped: bool,
+    is_unsteady: bool,
+}
+
+/// What a [`ClockReport`] means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClockState {
+    /// Steady, and agrees with the group's time. Also assumed for a member without a report.
+    Synchronized,
+    /// Steady, but differs from the group's time, which may have followed wrong clocks.
+    SteadySkewed,
+    /// Unsteady, but agrees with the group's time, which may have followed this clock.
+    UnsteadyAligned,
+    /// Unsteady, and differs from the group's time.
+    UnsteadySkewed,
+}
+
+impl ClockState {
+    fn of(member: &MemberHealth) -> ClockState {
+        let report = member.observations.as_ref().map(|own| own.clock).unwrap_or_default();
+        match report {
+            ClockReport { is_skewed: false, is_unsteady: false } => ClockState::Synchronized,
+            ClockReport { is_skewed: true, is_unsteady: false } => ClockState::SteadySkewed,
+            ClockReport { is_skewed: false, is_unsteady: true } => ClockState::UnsteadyAligned,
+            ClockReport { is_skewed: true, is_unsteady: true } => ClockState::UnsteadySkewed,
+        }
+    }
+
+    fn is_skewed(self) -> bool {
+        matches!(self, ClockState::SteadySkewed | ClockState::UnsteadySkewed)
+    }
+
+    fn is_unsteady(self) -> bool {
+        matches!(self, ClockState::UnsteadyAligned | ClockState::UnsteadySkewed)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -29,33 +63,43 @@ pub(super) struct ClockReading {
     pub(super) ahead_of_group_ms: i64,
 }
 
+impl ClockReading {
+    /// Whether the wall clock has kept pace with the monotonic clock since `earlier`.
+    fn is_steady_since(self, earlier: ClockReading) -> bool {
+        let wall_ms = (i128::from(self.wall_us) - i128::from(earlier.wall_us)) / 1000;
+        let elapsed_ms = (self.monotonic - earlier.monotonic).as_millis().cast_signed();
+        (wall_ms - elapsed_ms).abs() <= i128::from(CLOCK_SKEW_MAX_MS)
+    }
+}
+
+/// What this process knows about the history of its own clock.
 #[derive(Default)]
-pub(super) struct ClockWatch {
+pub(super) enum ClockWatch {
+    #[default]
+    Unread,
+    /// The first reading was skewed, and the clocks have not all agreed since.
+    Unverified,
     /// The last reading at which this clock was known to be right.
-    agreed: Option<ClockReading>,
-    has_been_read: bool,
+    Verified(ClockReading),
 }
 
 impl ClockWatch {
     pub(super) fn report(&mut self, now: ClockReading, peers: &[MemberHealth]) -> ClockReport {
-        let is_off = now.ahead_of_group_ms.abs() > CLOCK_SKEW_MAX_MS;
-        // A restart while a peer is off must not make this clock a suspect.
-        let is_first = !std::mem::replace(&mut self.has_been_read, true);
-        if !is_off && (is_first || peers.iter().all(|peer| !clock_of(peer).is_off)) {
-            self.agreed = Some(now);
+        let is_skewed = now.ahead_of_group_ms.abs() > CLOCK_SKEW_MAX_MS;
+        if matches!(self, ClockWatch::Unread) {
+            // The first reading ignores the peers. Otherwise, a restart while a peer's clock is
+            // skewed would report this clock as unsteady.
+            *self = if is_skewed { ClockWatch::Unverified } else { ClockWatch::Verified(now) };
+        } else if !is_skewed && count_skewed(peers) == 0 {
+            *self = ClockWatch::Verified(now);
         }
 
-        let is_steady = self.agreed.is_some_and(|agreed| {
-            let wall_ms = (i128::from(now.wall_us) - i128::from(agreed.wall_us)) / 1000;
-            let elapsed_ms = (now.monotonic - agreed.monotonic).as_millis().cast_signed();
-            (wall_ms - elapsed_ms).abs() <= i128::from(CLOCK_SKEW_MAX_MS)
-        });
-        ClockReport { is_off, has_jumped: !is_steady }
+        let is_unsteady = match *self {
+            ClockWatch::Unread | ClockWatch::Unverified => true,
+            ClockWatch::Verified(earlier) => !now.is_steady_since(earlier),
+        };
+        ClockReport { is_skewed, is_unsteady }
     }
-}
-
-fn clock_of(member: &MemberHealth) -> ClockReport {
-    member.observations.as_ref().map(|own| own.clock).unwrap_or_default()
 }
 
 /// `members` includes `own`.
@@ -63,48 +107,56 @@ pub(super) fn problem(
     own: &MemberHealth,
     ahead_ms: i64,
     members: &[MemberHealth],
-) -> Option<Problem> {
-    // That problem has the right remedy.
+) -> Option<HealthProblem> {
+    // `TimeBehind` already explains the skew, and has the right remedy.
     if members.iter().any(|member| member.has_kind(ProblemKind::TimeBehind)) {
         return None;
     }
 
-    let clock = clock_of(own);
-    let is_left_behind = |clock: ClockReport| clock.is_off && !clock.has_jumped;
-    let has_majority_jumped = most_voters(members, |voter| clock_of(voter).has_jumped);
-    let steady_peer = members.iter().find(|member| is_left_behind(clock_of(member)));
-
-    let text = if has_majority_jumped && is_left_behind(clock) {
-        return None;
-    } else if clock.is_off {
-        let seconds = ahead_ms.unsigned_abs() / 1000;
-        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        format!(
-            "the machine's clock is {seconds} s {direction} the group's time, which is based on \
-             the clocks of most voters: check the clock of every voter against a time server"
-        )
-    } else if has_majority_jumped && clock.has_jumped {
-        format!(
-            "the machine's clock has jumped relative to that of {}, and has shifted the group's \
-             time with it: correct the clock",
-            steady_peer?.name
-        )
-    } else {
-        return None;
+    let is_majority_unsteady = most_voters(members, |voter| ClockState::of(voter).is_unsteady());
+    let text = match ClockState::of(own) {
+        // This clock is right: the group's time has followed the wrong clocks of the majority.
+        ClockState::SteadySkewed if is_majority_unsteady => return None,
+        ClockState::SteadySkewed | ClockState::UnsteadySkewed => {
+            let seconds = ahead_ms.unsigned_abs() / 1000;
+            let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+            format!(
+                "the machine's clock is {seconds} s {direction} the group's time, which is based on \
+                 the clocks of most voters: check the clock of every voter against a time server"
+            )
+        }
+        // This clock is one of the wrong ones, provided that a steady clock contradicts it.
+        ClockState::UnsteadyAligned if is_majority_unsteady => {
+            let steady_peer =
+                members.iter().find(|member| ClockState::of(member) == ClockState::SteadySkewed)?;
+            format!(
+                "the machine's clock has jumped relative to that of {}, and has shifted the group's \
+                 time with it: correct the clock",
+                steady_peer.name
+            )
+        }
+        ClockState::Synchronized | ClockState::UnsteadyAligned => return None,
     };
-    Some(Problem::new(ProblemKind::ClockSkew, text))
+    Some(HealthProblem::new(ProblemKind::ClockSkew, text))
 }
 
 /// Whether the group's time is a better guess of the real time than this machine's clock.
 pub(super) fn is_outlier(own: &MemberHealth, members: &[MemberHealth]) -> bool {
-    let are_most_right = most_voters(members, |voter| {
-        voter.has_reported && clock_of(voter) == ClockReport::default()
+    let is_majority_synchronized = most_voters(members, |voter| {
+        voter.has_reported && ClockState::of(voter) == ClockState::Synchronized
     });
-    clock_of(own).is_off && (are_most_right || clock_of(own).has_jumped && is_only_off(members))
+    match ClockState::of(own) {
+        ClockState::Synchronized | ClockState::UnsteadyAligned => false,
+        ClockState::SteadySkewed => is_majority_synchronized,
+        ClockState::UnsteadySkewed => {
+            let is_only_skewed_clock = members.len() > 1 && count_skewed(members) == 1;
+            is_majority_synchronized || is_only_skewed_clock
+        }
+    }
 }
 
-fn is_only_off(members: &[MemberHealth]) -> bool {
-    members.len() > 1 && members.iter().filter(|member| clock_of(member).is_off).count() == 1
+fn count_skewed(members: &[MemberHealth]) -> usize {
+    members.iter().filter(|member| ClockState::of(member).is_skewed()).count()
 }
 
 #[cfg(test)]

@@ -3,26 +3,26 @@
 use muster_cluster::group::GroupStatus;
 use muster_cluster::net::{ExcludedProcess, Exclusion};
 
-use super::{Problem, ProblemKind};
+use super::{HealthProblem, ProblemKind};
 
-/// A copy of five replicas is named completely, and bulletins stay small.
+/// A copy of five replicas is named completely, and health updates stay small.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Vec<Problem> {
+pub(super) fn problems(status: &GroupStatus, excluded: &[ExcludedProcess]) -> Vec<HealthProblem> {
     let mut problems = Vec::new();
-    if let Some(copies) = list(status, excluded, &[Exclusion::Copy, Exclusion::Namesake]) {
+    if let Some(copies) = list(status, excluded, &[Exclusion::Copy, Exclusion::DuplicateName]) {
         let text = format!(
             "a copy of a replica is running, and the group rejects it ({copies}): stop it, and \
              test backups with --drill instead"
         );
-        problems.push(Problem::new(ProblemKind::CopyRunning, text));
+        problems.push(HealthProblem::new(ProblemKind::CopyRunning, text));
     }
     if let Some(replicas) = list(status, excluded, &[Exclusion::OldData]) {
         let text = format!(
             "a replica was started with outdated data, and the group rejects it ({replicas}): \
              stop it if it is a copy, and otherwise follow the runbook \"Restored volumes\""
         );
-        problems.push(Problem::new(ProblemKind::OldData, text));
+        problems.push(HealthProblem::new(ProblemKind::OldData, text));
     }
     problems
 }
@@ -37,7 +37,7 @@ fn list(
     for process in excluded.iter().filter(|process| wanted.contains(&process.exclusion)) {
         let member = status.members.iter().find(|it| it.member.id == process.replica);
         let name = member.map_or("a former replica", |it| &it.member.name);
-        let copied = if process.exclusion == Exclusion::Namesake { "name" } else { "data of" };
+        let copied = if process.exclusion == Exclusion::DuplicateName { "name" } else { "data of" };
         // Behind a sidecar, every caller has a loopback address.
         let is_local = |address: &str| address.starts_with("127.") || address.starts_with("[::1]");
         let mut place = process.address.clone();

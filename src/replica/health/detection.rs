@@ -9,8 +9,8 @@ use muster_cluster::group::GroupStatus;
 use muster_log::IncidentKind;
 use muster_state::State;
 
-use super::Surroundings;
-use super::{Problem, ProblemKind as Kind};
+use super::Reachability;
+use super::{HealthProblem, ProblemKind as Kind};
 use crate::Replica;
 
 /// An election must not remove all endpoints from the load balancer.
@@ -22,18 +22,18 @@ const API_TICK_AGE_MAX: Duration = Duration::from_secs(5);
 const LAG_MAX: u64 = 10_000;
 
 impl Replica {
-    pub(super) fn process_problems(&self) -> Vec<Problem> {
+    pub(super) fn process_problems(&self) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         if self.is_draining() {
-            problems.push(Problem::new(Kind::Draining, "draining"));
+            problems.push(HealthProblem::new(Kind::Draining, "draining"));
         }
         if !self.flags.is_ready.load(Ordering::Relaxed) {
-            problems.push(Problem::new(Kind::Starting, "starting"));
+            problems.push(HealthProblem::new(Kind::Starting, "starting"));
         }
 
         let root_reported_until = *self.flags.health.root_reported_until.lock();
         if root_reported_until.is_some_and(|until| tokio::time::Instant::now() < until) {
-            problems.push(Problem::new(
+            problems.push(HealthProblem::new(
                 Kind::RootTokenUsed,
                 "recent requests have used or replaced the root token",
             ));
@@ -47,22 +47,22 @@ impl Replica {
             let text = format!(
                 "the API has been blocked for {seconds} s: check the CPU load, or restart this replica"
             );
-            problems.push(Problem::new(Kind::ApiBlocked, text));
+            problems.push(HealthProblem::new(Kind::ApiBlocked, text));
         }
         if let Some(task) = self.flags.supervisor.recently_restarted() {
             let text =
                 format!("the task {task} panicked and was restarted: report the panic in the log");
-            problems.push(Problem::new(Kind::TaskRestarted, text));
+            problems.push(HealthProblem::new(Kind::TaskRestarted, text));
         }
         problems
     }
 
-    pub(super) fn state_problems(&self, state: &State) -> Vec<Problem> {
+    pub(super) fn state_problems(&self, state: &State) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         if self.code_cipher.is_undecryptable(state) {
             let text = "stored secrets cannot be decrypted: give this replica the --data-key-file \
                         with which the group has stored them";
-            problems.push(Problem::new(Kind::LicenseUndecryptable, text));
+            problems.push(HealthProblem::new(Kind::LicenseUndecryptable, text));
         }
         // Until then, the state may be an early one from the log.
         if self.flags.is_ready.load(Ordering::Relaxed) {
@@ -71,19 +71,19 @@ impl Replica {
         if state.is_unregistered() {
             let text = "Muster lacks its own registration, so it refuses all users except \
                         administrators: run muster license activate";
-            problems.push(Problem::new(Kind::Unregistered, text));
+            problems.push(HealthProblem::new(Kind::Unregistered, text));
         }
 
         if state.incidents().find_open(IncidentKind::Backup, "").is_some() {
             let text =
                 "the scheduled backup was not written: see \"backup failed\" in the leader's log";
-            problems.push(Problem::new(Kind::BackupsFailing, text));
+            problems.push(HealthProblem::new(Kind::BackupsFailing, text));
         }
         problems
     }
 
     /// It reads all clients, so probes use an earlier result.
-    pub(super) fn secret_problems(&self) -> Vec<Problem> {
+    pub(super) fn secret_problems(&self) -> Vec<HealthProblem> {
         let counts = self.group.with_local(|state| self.code_cipher.count_secrets(state));
         let mut problems = Vec::new();
         if counts.unreadable > 0 {
@@ -93,20 +93,20 @@ impl Replica {
                  --previous-data-key-file, or set them again",
                 counts.unreadable
             );
-            problems.push(Problem::new(Kind::SecretsUndecryptable, text));
+            problems.push(HealthProblem::new(Kind::SecretsUndecryptable, text));
         }
         if counts.previous > 0 {
             let text = format!(
                 "secrets encrypted with a previous data key: {}; run muster data-key reencrypt",
                 counts.previous
             );
-            problems.push(Problem::new(Kind::PreviousKeyUsed, text));
+            problems.push(HealthProblem::new(Kind::PreviousKeyUsed, text));
         }
         problems
     }
 }
 
-pub(super) fn time_problem(status: &GroupStatus) -> Option<Problem> {
+pub(super) fn time_problem(status: &GroupStatus) -> Option<HealthProblem> {
     let clocks = status.unaccepted_clock?;
     let text = format!(
         "the clocks of the voters show {}, more than a week ahead of the group's time, so new ID \
@@ -114,29 +114,29 @@ pub(super) fn time_problem(status: &GroupStatus) -> Option<Problem> {
          --accept-clock with a time shortly after the present",
         prost_types::Timestamp { nanos: 0, ..clock::to_message(clocks) }
     );
-    Some(Problem::new(Kind::TimeBehind, text))
+    Some(HealthProblem::new(Kind::TimeBehind, text))
 }
 
 pub(super) fn contact_problems(
     status: &GroupStatus,
-    surroundings: Option<&Surroundings>,
-) -> Vec<Problem> {
+    reachability: Option<&Reachability>,
+) -> Vec<HealthProblem> {
     let mut problems = Vec::new();
     if status.superseded {
         let text = "superseded: a copy of the data directory was started later, so peers reject this \
              process; stop the copy and restart this replica";
-        problems.push(Problem::new(Kind::Superseded, text));
+        problems.push(HealthProblem::new(Kind::Superseded, text));
     }
 
     let leads = status.leader == Some(status.me);
-    let is_left_behind = surroundings.is_some_and(Surroundings::may_serve_without_this_replica);
+    let is_left_behind = reachability.is_some_and(Reachability::may_serve_without_this_replica);
     let age_max = if is_left_behind { LEFT_BEHIND_MAX } else { LEADERLESS_MAX };
     let has_leader = leads || status.leader_age.is_some_and(|age| age <= age_max);
     if !has_leader {
-        problems.push(Problem::new(Kind::NoLeader, "no leader"));
+        problems.push(HealthProblem::new(Kind::NoLeader, "no leader"));
         if is_left_behind {
             let text = "cannot reach the other voters, which may still be serving: first run muster status in another region or on another host";
-            problems.push(Problem::new(Kind::CutOff, text));
+            problems.push(HealthProblem::new(Kind::CutOff, text));
         }
     } else if status.time_since_leader_contact > UNHEARD_MAX {
         let text = format!(
@@ -144,39 +144,39 @@ pub(super) fn contact_problems(
              here to the leader",
             status.time_since_leader_contact.as_secs()
         );
-        problems.push(Problem::new(Kind::Unheard, text));
+        problems.push(HealthProblem::new(Kind::Unheard, text));
     }
 
     let lag = status.missing_entries.max(status.commit.saturating_sub(status.applied));
     if lag > LAG_MAX {
         let text = format!("lagging: {lag} entries behind the leader; check its disk and network");
-        problems.push(Problem::new(Kind::Lagging, text));
+        problems.push(HealthProblem::new(Kind::Lagging, text));
     }
     problems
 }
 
-pub(super) fn disk_problems(status: &GroupStatus) -> Vec<Problem> {
+pub(super) fn disk_problems(status: &GroupStatus) -> Vec<HealthProblem> {
     let mut problems = Vec::new();
     if status.disk == DiskHealth::Full {
-        problems.push(Problem::new(Kind::DiskFull, "disk full: free some space"));
+        problems.push(HealthProblem::new(Kind::DiskFull, "disk full: free some space"));
     } else if status.disk == DiskHealth::Low {
         let text = "little free disk space: free some space; logins and cluster registrations fail if \
              all voters are this low on space";
-        problems.push(Problem::new(Kind::DiskLow, text));
+        problems.push(HealthProblem::new(Kind::DiskLow, text));
     } else if status.is_disk_filling {
         let text = "disk space is running out: free some space, because logins and new clusters \
                     will fail when the disks of all voters are almost full";
-        problems.push(Problem::new(Kind::DiskFilling, text));
+        problems.push(HealthProblem::new(Kind::DiskFilling, text));
     }
 
     // A very slow disk seems to stall during each write, which must not toggle the readiness.
     if status.is_disk_slow {
         let text = "the disk needs more than half a second for each write: check its load, or use \
                     a faster one";
-        problems.push(Problem::new(Kind::DiskSlow, text));
+        problems.push(HealthProblem::new(Kind::DiskSlow, text));
     } else if status.disk == DiskHealth::Stalled {
         let text = "disk writes are not completing: check the disk";
-        problems.push(Problem::new(Kind::DiskStalled, text));
+        problems.push(HealthProblem::new(Kind::DiskStalled, text));
     }
     problems
 }

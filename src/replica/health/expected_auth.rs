@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 
-use super::{Problem, ProblemKind};
+use super::{HealthProblem, ProblemKind};
 use crate::Replica;
 
 /// What the settings contribute to the activation. A file counts even while it is missing or empty.
@@ -20,7 +20,7 @@ pub struct ExpectedAuth {
 
 /// Whom a replica serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Opening {
+pub enum ServingMode {
     Open,
     /// The settings have no root token, so a person must activate auth.
     OnlyToActivateAuth,
@@ -47,32 +47,32 @@ impl Replica {
         Some(expected)
     }
 
-    pub fn opening(&self, state: &State) -> Opening {
-        let Some(expected) = self.missing_auth(state) else { return Opening::Open };
+    pub fn serving_mode(&self, state: &State) -> ServingMode {
+        let Some(expected) = self.missing_auth(state) else { return ServingMode::Open };
         // Auth needs a license, which a person must then bring.
         let awaits_license = !expected.has_license && state.enterprise().registration().is_none();
 
         // Refusing the clusters of a group that has long run without auth would end their licenses.
         if has_clusters(state) || awaits_license {
-            Opening::Open
+            ServingMode::Open
         } else if expected.has_root_token {
-            Opening::Closed
+            ServingMode::Closed
         } else {
-            Opening::OnlyToActivateAuth
+            ServingMode::OnlyToActivateAuth
         }
     }
 
-    pub(super) fn auth_problem(&self, state: &State) -> Option<Problem> {
+    pub(super) fn auth_problem(&self, state: &State) -> Option<HealthProblem> {
         let expected = self.missing_auth(state)?;
-        if self.opening(state) == Opening::Closed {
+        if self.serving_mode(state) == ServingMode::Closed {
             let text = "client requests are rejected until auth is activated: check that the root token \
                  file contains a token, and check the log for an invalid license";
-            return Some(Problem::new(ProblemKind::AuthPending, text));
+            return Some(HealthProblem::new(ProblemKind::AuthPending, text));
         }
 
         let text = "auth is off despite ACTIVATE_AUTH: set LICENSE_KEY and AUTH_ROOT_TOKEN, or run \
                     muster license activate and muster auth activate";
-        expected.is_permanent.then(|| Problem::new(ProblemKind::AuthOff, text))
+        expected.is_permanent.then(|| HealthProblem::new(ProblemKind::AuthOff, text))
     }
 }
 

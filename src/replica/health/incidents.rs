@@ -10,7 +10,7 @@ use muster_state::incidents::IncidentExt as _;
 use tokio::time::Instant;
 
 use super::rule::Alarm;
-use super::{Concern, Delays, Episodes, MemberHealth, Problem, ProblemKind};
+use super::{Concern, Delays, Episodes, HealthProblem, MemberHealth, ProblemKind};
 
 /// The timers of one leader, by the subjects of incidents.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub struct ProblemIncidents {
 }
 
 /// An incident that opens if its problem is present for the delay, within one window.
-struct Wanted {
+struct WantedIncident {
     incident: LastingProblem,
     /// The subject that it would have if all replicas had the problem.
     common_subject: String,
@@ -62,7 +62,7 @@ impl ProblemIncidents {
         for incident in state.incidents().open_of(IncidentKind::ReplicaProblem) {
             let subject = &incident.subject;
             let mut concerned =
-                members.iter().filter(|member| Problem::concerns(subject, &member.name));
+                members.iter().filter(|member| HealthProblem::concerns(subject, &member.name));
             if concerned.clone().next().is_none() {
                 changes.removed.push(subject.clone());
                 continue;
@@ -89,13 +89,13 @@ impl ProblemIncidents {
     /// The incidents that have been wanted for long enough, and are not open with their severity.
     fn due(
         &mut self,
-        wanted: BTreeMap<String, Wanted>,
+        wanted: BTreeMap<String, WantedIncident>,
         state: &State,
         delays: Delays,
         now: Instant,
     ) -> Vec<LastingProblem> {
         let key_of =
-            |wanted: &Wanted| (wanted.incident.subject.clone(), wanted.incident.severity());
+            |wanted: &WantedIncident| (wanted.incident.subject.clone(), wanted.incident.severity());
         let keys = wanted.values().map(key_of).collect();
         observe(&mut self.wanted, &keys, delays, now);
         // Bad time that an incident has reported must not open the next one.
@@ -141,17 +141,17 @@ fn observe<K: Clone + Ord>(
 }
 
 fn incident_for(
-    problem: &Problem,
+    problem: &HealthProblem,
     member: &MemberHealth,
     members: &[MemberHealth],
     delays: Delays,
-) -> Option<Wanted> {
+) -> Option<WantedIncident> {
     if is_consequence(problem.kind, member) {
         return None;
     }
     let common_subject = problem.subject(None);
     let voters = members.iter().filter(|member| member.is_voter && member.has_reported);
-    let degrees: Option<Vec<&Problem>> = voters
+    let degrees: Option<Vec<&HealthProblem>> = voters
         .map(|voter| voter.problems.iter().find(|own| own.subject(None) == common_subject))
         .collect();
     let have_all = degrees.is_some();
@@ -198,7 +198,7 @@ fn incident_for(
     if problem.kind == ProblemKind::ConnectorFailing && replica.is_none() {
         incident.connector.clone_from(&problem.object);
     }
-    Some(Wanted { incident, common_subject, delay })
+    Some(WantedIncident { incident, common_subject, delay })
 }
 
 /// Whether a wrong data key explains the problem. That incident has the right remedy.

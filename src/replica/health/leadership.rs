@@ -10,7 +10,7 @@ use muster_cluster::group::RaftRole;
 use muster_cluster::impairment::Impairment;
 use tokio::time::Instant;
 
-use super::{Delays, Problem};
+use super::{Delays, HealthProblem};
 
 /// By the topic and object of each problem.
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct Observation {
 impl RecentProblems {
     pub(super) fn weigh(
         &mut self,
-        problems: &[Problem],
+        problems: &[HealthProblem],
         role: RaftRole,
         delays: Delays,
         now: Instant,
@@ -60,7 +60,7 @@ mod tests {
         let weights = |role, sick: std::ops::Range<u64>| {
             let mut recent = RecentProblems::default();
             (0..300).map(move |second| {
-                let problem = Problem::new(ProblemKind::ReceiverUnreachable, "");
+                let problem = HealthProblem::new(ProblemKind::ReceiverUnreachable, "");
                 let problems = Vec::from_iter(sick.contains(&second).then_some(problem));
                 let now = start + Duration::from_secs(second);
                 recent.weigh(&problems, role, Delays::new(Duration::from_mins(1)), now)

@@ -8,7 +8,7 @@ use prost::Message as _;
 use super::certificates::ExpiringCertificate;
 use super::clocks::ClockReport;
 use super::rule::Readiness;
-use super::{Problem, ProblemKind};
+use super::{HealthProblem, ProblemKind};
 
 /// A digest of each setting that all voters should share, by its name. Zero means "not set".
 pub type SharedSettings = BTreeMap<String, u32>;
@@ -33,9 +33,9 @@ pub struct MemberHealth {
     pub(super) is_voter: bool,
     /// It answers this replica's messages.
     pub(super) responds: bool,
-    /// Without a recent bulletin, the following fields are empty.
+    /// Without a recent health update, the following fields are empty.
     pub(super) has_reported: bool,
-    pub(super) problems: Vec<Problem>,
+    pub(super) problems: Vec<HealthProblem>,
     pub(super) settings: SharedSettings,
     pub(super) digest: Option<StateDigest>,
     pub(super) api_port: u16,
@@ -62,7 +62,7 @@ pub(super) struct Observations {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Bulletin {
+struct HealthUpdate {
     #[prost(message, repeated, tag = "1")]
     problems: Vec<ReportedProblem>,
     #[prost(btree_map = "string, fixed32", tag = "2")]
@@ -86,38 +86,38 @@ struct ReportedProblem {
 }
 
 impl MemberHealth {
-    pub(super) fn bulletin(&self) -> Bytes {
+    pub(super) fn health_update(&self) -> Bytes {
         let problems = self.problems.iter().map(|problem| ReportedProblem {
             label: problem.kind.label().to_owned(),
             object: problem.object.clone(),
             text: problem.text.clone(),
         });
-        let bulletin = Bulletin {
+        let health_update = HealthUpdate {
             problems: problems.collect(),
             settings: self.settings.clone(),
             digest: self.digest.clone(),
             api_port: self.api_port.into(),
             observations: self.observations.clone(),
         };
-        bulletin.encode_to_vec().into()
+        health_update.encode_to_vec().into()
     }
 
     /// Problems that only a newer release knows are left out.
-    pub(super) fn read_bulletin(&mut self, encoded: Bytes) {
-        let Ok(bulletin) = Bulletin::decode(encoded) else { return };
+    pub(super) fn read_health_update(&mut self, encoded: Bytes) {
+        let Ok(health_update) = HealthUpdate::decode(encoded) else { return };
         self.has_reported = true;
-        self.settings = bulletin.settings;
-        self.digest = bulletin.digest;
-        self.observations = bulletin.observations;
-        self.api_port = bulletin.api_port.try_into().unwrap_or_default();
-        for ReportedProblem { label, object, text } in bulletin.problems {
+        self.settings = health_update.settings;
+        self.digest = health_update.digest;
+        self.observations = health_update.observations;
+        self.api_port = health_update.api_port.try_into().unwrap_or_default();
+        for ReportedProblem { label, object, text } in health_update.problems {
             if let Some(kind) = ProblemKind::with_label(&label) {
-                self.problems.push(Problem { kind, object, text });
+                self.problems.push(HealthProblem { kind, object, text });
             }
         }
     }
 
-    pub fn has(&self, problem: &Problem) -> bool {
+    pub fn has(&self, problem: &HealthProblem) -> bool {
         self.problems.iter().any(|own| own.is_same(problem))
     }
 
@@ -141,7 +141,7 @@ impl MemberHealth {
 
     /// Whether it can take over clients. An older release, which reports nothing, counts as healthy.
     pub(super) fn serves(&self) -> bool {
-        let is_disabling = |problem: &Problem| {
+        let is_disabling = |problem: &HealthProblem| {
             matches!(
                 problem.kind.rule().readiness,
                 Readiness::Unready | Readiness::UnreadyIfAnyServes
@@ -163,7 +163,7 @@ impl MemberHealth {
             is_voter: true,
             responds: true,
             has_reported: true,
-            problems: kinds.iter().map(|kind| Problem::new(*kind, "text")).collect(),
+            problems: kinds.iter().map(|kind| HealthProblem::new(*kind, "text")).collect(),
             ..MemberHealth::default()
         }
     }

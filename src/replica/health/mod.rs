@@ -3,7 +3,7 @@
 //! ```text
 //! status, state ───┐              ┌─► readiness
 //! checks of actors ┼─► problems ──┼─► impairment ─► choice of the leader
-//! peers' bulletins ┘              ├─► bulletin ───► peers ─► incidents, by the leader
+//! peers' updates ──┘              ├─► update ─────► peers ─► incidents, by the leader
 //!                                 └─► status, console, metrics
 //! ```
 //!
@@ -22,11 +22,11 @@ mod leadership;
 mod member;
 mod problem;
 mod public_address;
+mod reachability;
 mod readiness;
 mod rule;
 mod settings;
 mod states;
-mod surroundings;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -43,16 +43,16 @@ pub use self::certificates::{CertificateIncidents, INSTALLATION, PUBLIC_ADDRESS}
 pub use self::clocks::CLOCK_SKEW_MAX_MS;
 pub use self::delays::Delays;
 pub use self::episodes::Episodes;
-pub use self::expected_auth::{ExpectedAuth, Opening};
+pub use self::expected_auth::{ExpectedAuth, ServingMode};
 pub use self::incidents::ProblemIncidents;
 pub use self::kinds::ProblemKind;
 pub use self::member::{MemberHealth, SharedSettings, StateDigest};
-pub use self::problem::{Problem, RecordedProblem};
+pub use self::problem::{HealthProblem, RecordedProblem};
 pub use self::public_address::{FailingRoute, PublicAddress};
+pub use self::reachability::{EndpointStatus, Reachability};
 use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
 pub use self::settings::lacks_majority;
-pub use self::surroundings::{Sighting, Surroundings};
 pub use self::watch::HealthWatch;
 use crate::Replica;
 
@@ -83,8 +83,8 @@ pub enum Check {
 }
 
 #[derive(Default)]
-pub(crate) struct Findings {
-    problems: Mutex<BTreeMap<Check, Vec<Problem>>>,
+pub(crate) struct HealthResults {
+    problems: Mutex<BTreeMap<Check, Vec<HealthProblem>>>,
     digest: Mutex<Option<StateDigest>>,
     /// Other replicas do better, which makes this one unready if that lasts.
     has_better_peers: AtomicBool,
@@ -92,7 +92,7 @@ pub(crate) struct Findings {
     is_clock_outlier: AtomicBool,
     public_address: Mutex<PublicAddress>,
     bundle: Mutex<String>,
-    surroundings: Mutex<Option<Surroundings>>,
+    reachability: Mutex<Option<Reachability>>,
     alerted_receivers: Mutex<Vec<u64>>,
     expected_auth: OnceLock<ExpectedAuth>,
     has_seen_auth: AtomicBool,
@@ -100,7 +100,7 @@ pub(crate) struct Findings {
     root_reported_until: Mutex<Option<Instant>>,
     /// The last reported port of each peer by its name, which outlasts a partition.
     api_ports: Mutex<BTreeMap<String, u16>>,
-    /// The content of this replica's last bulletin.
+    /// The content of this replica's last health update.
     published: Mutex<Option<MemberHealth>>,
     /// When each peer announced its shutdown, by its name, unless it has reported again since.
     shutdowns: Mutex<BTreeMap<String, Instant>>,
@@ -110,7 +110,7 @@ pub(crate) struct Findings {
 
 impl Replica {
     /// Replaces the problems that a check has found.
-    pub fn report(&self, check: Check, problems: impl IntoIterator<Item = Problem>) {
+    pub fn report(&self, check: Check, problems: impl IntoIterator<Item = HealthProblem>) {
         let problems = problems.into_iter().take(PROBLEMS_PER_CHECK_MAX).collect();
         self.flags.health.problems.lock().insert(check, problems);
     }
@@ -134,19 +134,19 @@ impl Replica {
     }
 
     /// All problems of this replica, the most important first, without those that another one causes.
-    pub fn problems(&self) -> Vec<Problem> {
+    pub fn problems(&self) -> Vec<HealthProblem> {
         self.report(Check::Secrets, self.secret_problems());
         let all = self.known_problems();
-        let is_caused = |problem: &Problem| {
+        let is_caused = |problem: &HealthProblem| {
             problem.cause().is_some_and(|cause| all.iter().any(|it| it.is_same(&cause)))
         };
         all.iter().filter(|problem| !is_caused(problem)).cloned().collect()
     }
 
-    fn known_problems(&self) -> Vec<Problem> {
+    fn known_problems(&self) -> Vec<HealthProblem> {
         let status = self.group.status();
         let mut problems = self.process_problems();
-        problems.extend(detection::contact_problems(&status, self.surroundings().as_ref()));
+        problems.extend(detection::contact_problems(&status, self.reachability().as_ref()));
         problems.extend(detection::disk_problems(&status));
         problems.extend(copies::problems(&status, &self.group.excluded_processes()));
         problems.extend(detection::time_problem(&status));
@@ -157,31 +157,31 @@ impl Replica {
     }
 
     /// Why load balancers should not send clients to this replica.
-    pub fn unready_reason(&self) -> Option<Problem> {
+    pub fn unready_reason(&self) -> Option<HealthProblem> {
         let peers = self.peers();
         let is_outdone = self.flags.health.is_outdone.load(Ordering::Relaxed);
         readiness::unready_reason(&self.known_problems(), &peers, is_outdone)
     }
 
     /// Whether this replica should find out if others can take its clients.
-    pub fn needs_surroundings(&self) -> bool {
+    pub fn needs_reachability_check(&self) -> bool {
         let has_better_peers = self.flags.health.has_better_peers.load(Ordering::Relaxed);
         let is_leaderless = self.group.status().leader.is_none();
         has_better_peers || is_leaderless || self.unready_reason().is_some()
     }
 
     /// `None` until a search has ended, and while none is needed.
-    pub fn surroundings(&self) -> Option<Surroundings> {
-        self.flags.health.surroundings.lock().clone()
+    pub fn reachability(&self) -> Option<Reachability> {
+        self.flags.health.reachability.lock().clone()
     }
 
-    pub fn set_surroundings(&self, surroundings: Option<Surroundings>) {
-        *self.flags.health.surroundings.lock() = surroundings;
+    pub fn set_reachability(&self, reachability: Option<Reachability>) {
+        *self.flags.health.reachability.lock() = reachability;
     }
 
     /// Why this replica should close its shared port, so that its clients use other replicas.
-    pub fn reason_to_step_aside(&self) -> Option<Problem> {
-        if self.is_draining() || !self.surroundings()?.should_step_aside(self.name()) {
+    pub fn reason_to_step_aside(&self) -> Option<HealthProblem> {
+        if self.is_draining() || !self.reachability()?.should_step_aside(self.name()) {
             return None;
         }
         self.unready_reason()
@@ -226,7 +226,7 @@ impl Replica {
     }
 
     /// Whether the group counts as healthy despite the problem.
-    pub(crate) fn is_notice(&self, problem: &Problem) -> bool {
+    pub(crate) fn is_notice(&self, problem: &HealthProblem) -> bool {
         let alarm = problem.kind.rule().alarm;
         if alarm == Alarm::WarningUnlessAll {
             let peers = self.peers();
@@ -248,8 +248,8 @@ impl Replica {
                 responds: other.round_trip.is_some() || status.leader == Some(other.member.id),
                 ..MemberHealth::default()
             };
-            if let Some(bulletin) = self.group.bulletin_of(other.member.id) {
-                peer.read_bulletin(bulletin);
+            if let Some(health_update) = self.group.health_update_of(other.member.id) {
+                peer.read_health_update(health_update);
                 self.flags.health.api_ports.lock().insert(peer.name.clone(), peer.api_port);
                 self.note_shutdown(&peer);
             }
@@ -258,11 +258,11 @@ impl Replica {
         peers
     }
 
-    /// Tells the peers that this replica stops on purpose. Its timers send no further bulletin.
+    /// Tells the peers that this replica stops on purpose. Its timers send no further health update.
     pub fn announce_shutdown(&self) {
         let Some(mut own) = self.flags.health.published.lock().clone() else { return };
         own.problems = self.known_problems();
-        self.group.publish_bulletin(own.bulletin());
+        self.group.publish_health_update(own.health_update());
     }
 
     fn note_shutdown(&self, peer: &MemberHealth) {
@@ -295,7 +295,7 @@ impl Replica {
     }
 
     /// Whether an open incident says that this replica has the problem, which it forgets at a restart.
-    pub fn has_incident(&self, problem: &Problem) -> bool {
+    pub fn has_incident(&self, problem: &HealthProblem) -> bool {
         let subjects = [problem.subject(Some(self.name())), problem.subject(None)];
         self.group.with_local(|state| {
             let open = |subject| state.incidents().find_open(IncidentKind::ReplicaProblem, subject);

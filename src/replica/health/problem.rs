@@ -8,13 +8,13 @@ use muster_text::escape::escape_line;
 
 use super::ProblemKind;
 
-/// Names of users are shortened to this, so that bulletins and statuses stay small.
+/// Names of users are shortened to this, so that health updates and statuses stay small.
 const OBJECT_CHARS_MAX: usize = 64;
 /// No replica can have this name.
 const ALL_REPLICAS: &str = "all replicas";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Problem {
+pub struct HealthProblem {
     pub kind: ProblemKind,
     /// The connector or receiver that it concerns; empty for other kinds.
     pub(super) object: String,
@@ -33,7 +33,7 @@ pub struct RecordedProblem<'a> {
 }
 
 impl RecordedProblem<'_> {
-    /// The inverse of [`Problem::subject`]. `None` for other incidents, and for the problems of a
+    /// The inverse of [`HealthProblem::subject`]. `None` for other incidents, and for the problems of a
     /// newer release.
     pub fn of(incident: &Incident) -> Option<RecordedProblem<'_>> {
         if incident.kind() != IncidentKind::ReplicaProblem {
@@ -54,27 +54,32 @@ impl RecordedProblem<'_> {
     }
 }
 
-impl Problem {
-    pub fn new(kind: ProblemKind, text: impl Into<String>) -> Problem {
-        Problem { kind, object: String::new(), text: text.into() }
+impl HealthProblem {
+    pub fn new(kind: ProblemKind, text: impl Into<String>) -> HealthProblem {
+        HealthProblem { kind, object: String::new(), text: text.into() }
     }
 
     /// `describe` gets the name of the object in a form that is safe to show.
-    pub fn about(kind: ProblemKind, object: &str, describe: impl Fn(&str) -> String) -> Problem {
+    pub fn about(
+        kind: ProblemKind,
+        object: &str,
+        describe: impl Fn(&str) -> String,
+    ) -> HealthProblem {
         let object: String = escape_line(object).chars().take(OBJECT_CHARS_MAX).collect();
-        Problem { kind, text: describe(&object), object }
+        HealthProblem { kind, text: describe(&object), object }
     }
 
     /// Whether both are one problem, although their texts may have other figures.
-    pub(super) fn is_same(&self, other: &Problem) -> bool {
+    pub(super) fn is_same(&self, other: &HealthProblem) -> bool {
         self.kind == other.kind && self.object == other.object
     }
 
     /// The problem that explains this one if both are present.
-    pub(super) fn cause(&self) -> Option<Problem> {
+    pub(super) fn cause(&self) -> Option<HealthProblem> {
         let needs_connector =
             matches!(self.kind, ProblemKind::DirectoryFailing | ProblemKind::DirectoryUnreachable);
-        needs_connector.then(|| Problem { kind: ProblemKind::ConnectorFailing, ..self.clone() })
+        needs_connector
+            .then(|| HealthProblem { kind: ProblemKind::ConnectorFailing, ..self.clone() })
     }
 
     /// The subject of its incident: for the replica with this name, or for the whole group.
@@ -89,7 +94,7 @@ impl Problem {
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for HealthProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }

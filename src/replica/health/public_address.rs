@@ -3,7 +3,7 @@
 
 use tokio::time::Instant;
 
-use super::{Delays, MemberHealth, Problem, ProblemKind};
+use super::{Delays, HealthProblem, MemberHealth, ProblemKind};
 use crate::{Expiry, Replica};
 
 /// The result of the regular check of the address that clients use.
@@ -29,7 +29,7 @@ pub struct FailingRoute {
 }
 
 impl PublicAddress {
-    pub(super) fn problems(&self, members: &[MemberHealth]) -> Vec<Problem> {
+    pub(super) fn problems(&self, members: &[MemberHealth]) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         // If a peer or a client gets through, only the route of this replica is at fault.
         if let Some(failure) = &self.failure
@@ -39,11 +39,11 @@ impl PublicAddress {
                 "no health check or client request has arrived through the public address: \
                  {failure}"
             );
-            problems.push(Problem::new(ProblemKind::PublicAddressFailing, text));
+            problems.push(HealthProblem::new(ProblemKind::PublicAddressFailing, text));
         }
         if let Some(defect) = &self.certificate_defect {
             let text = format!("the public address has an invalid certificate: {defect}");
-            problems.push(Problem::new(ProblemKind::PublicCertificateInvalid, text));
+            problems.push(HealthProblem::new(ProblemKind::PublicCertificateInvalid, text));
         }
         problems
     }

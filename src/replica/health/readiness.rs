@@ -1,17 +1,17 @@
 //! Whether a replica leaves its clients to its peers. It does so only if they can do better, so a
 //! problem that all replicas have leaves all of them in service.
 
-use super::Problem;
+use super::HealthProblem;
 use super::member::{MemberHealth, most_voters};
 use super::rule::Readiness;
 
 /// The first problem that makes the replica unready. `is_outdone` says whether [`most_do_better`]
 /// has held for some time.
 pub(super) fn unready_reason(
-    problems: &[Problem],
+    problems: &[HealthProblem],
     peers: &[MemberHealth],
     is_outdone: bool,
-) -> Option<Problem> {
+) -> Option<HealthProblem> {
     let reason = problems.iter().find(|problem| match problem.kind.rule().readiness {
         Readiness::Ready => false,
         Readiness::UnreadyIfMostServe => is_outdone,
@@ -37,7 +37,7 @@ pub(super) fn does_better(other: &MemberHealth, own: &MemberHealth) -> bool {
         && partial_failures(own).any(|problem| !other.has(problem))
 }
 
-fn partial_failures(member: &MemberHealth) -> impl Iterator<Item = &Problem> {
+fn partial_failures(member: &MemberHealth) -> impl Iterator<Item = &HealthProblem> {
     let problems = member.problems.iter();
     problems.filter(|problem| problem.kind.rule().readiness == Readiness::UnreadyIfMostServe)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::member::{MemberHealth, SharedSettings};
-use super::{Delays, Problem, ProblemKind};
+use super::{Delays, HealthProblem, ProblemKind};
 
 const BACKUP_SCHEDULE: &str = "backup-schedule";
 
@@ -23,7 +23,7 @@ impl SettingsComparison {
         members: &[MemberHealth],
         delays: Delays,
         now: Instant,
-    ) -> Vec<Problem> {
+    ) -> Vec<HealthProblem> {
         self.update(members, now);
         let names = own.settings.iter().filter(|(name, value)| self.differs(name, **value));
         let names: Vec<&str> = names.map(|(name, _)| name.as_str()).collect();
@@ -38,11 +38,11 @@ impl SettingsComparison {
             "these settings differ from those of other voters: {}; give all voters the same values",
             names.join(", ")
         );
-        let mut problems = vec![Problem::new(kind, text)];
+        let mut problems = vec![HealthProblem::new(kind, text)];
         if names.contains(&BACKUP_SCHEDULE) && own.settings.get(BACKUP_SCHEDULE) == Some(&0) {
             let text = "it would write no backups if it became the leader: set backup-schedule and \
                  backup-to";
-            problems.push(Problem::new(ProblemKind::BackupsUnscheduled, text));
+            problems.push(HealthProblem::new(ProblemKind::BackupsUnscheduled, text));
         }
         problems
     }

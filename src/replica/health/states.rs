@@ -1,25 +1,25 @@
 //! Judges the state of a replica by the digests of its peers.
 
 use super::member::{MemberHealth, StateDigest, most_voters};
-use super::{Problem, ProblemKind};
+use super::{HealthProblem, ProblemKind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum DigestComparison {
     Equal,
     DiffersFromMajority,
     NoMajority,
 }
 
-impl Verdict {
-    /// `None` while the digests decide nothing; the previous verdict then stands.
-    pub(super) fn of(own: &StateDigest, members: &[MemberHealth]) -> Option<Verdict> {
+impl DigestComparison {
+    /// `None` while the digests decide nothing; the previous result then stands.
+    pub(super) fn of(own: &StateDigest, members: &[MemberHealth]) -> Option<DigestComparison> {
         let has_majority = |wanted: &StateDigest| {
             most_voters(members, |voter| {
                 voter.digest.as_ref().is_some_and(|digest| digest.sha256 == wanted.sha256)
             })
         };
         if has_majority(own) {
-            return Some(Verdict::Equal);
+            return Some(DigestComparison::Equal);
         }
 
         // Another release may encode an equal state differently, so only this release contradicts.
@@ -30,22 +30,23 @@ impl Verdict {
             .clone()
             .filter(|digest| digest.version == own.version && digest.sha256 != own.sha256);
         if contradicting.clone().any(has_majority) {
-            return Some(Verdict::DiffersFromMajority);
+            return Some(DigestComparison::DiffersFromMajority);
         }
 
         let have_all_finished = current.count() == voters.count();
-        (have_all_finished && contradicting.next().is_some()).then_some(Verdict::NoMajority)
+        (have_all_finished && contradicting.next().is_some())
+            .then_some(DigestComparison::NoMajority)
     }
 
-    pub(super) fn problem(self) -> Option<Problem> {
+    pub(super) fn problem(self) -> Option<HealthProblem> {
         match self {
-            Verdict::Equal => None,
-            Verdict::DiffersFromMajority => Some(Problem::new(
+            DigestComparison::Equal => None,
+            DigestComparison::DiffersFromMajority => Some(HealthProblem::new(
                 ProblemKind::StateDiffers,
                 "its state differs from that of the majority, so it has stopped serving: keep its \
                  data directory for a bug report, and replace the replica as after a lost disk",
             )),
-            Verdict::NoMajority => Some(Problem::new(
+            DigestComparison::NoMajority => Some(HealthProblem::new(
                 ProblemKind::StatesDisagree,
                 "the states of the replicas differ, and none has a majority: start any missing \
                  voters, or else keep the data directories for a bug report and restore a backup",
@@ -56,11 +57,11 @@ impl Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{DiffersFromMajority, Equal, NoMajority};
+    use super::DigestComparison::{DiffersFromMajority, Equal, NoMajority};
     use super::*;
 
     /// Each word is a voter: its index, its state and its release, or `-` if it is down.
-    fn verdict_of_first(voters: &str) -> Option<Verdict> {
+    fn compare_first(voters: &str) -> Option<DigestComparison> {
         let voter = |word: &str| {
             let mut voter = MemberHealth::voter("r", &[]);
             if let &[index, state, release] = word.as_bytes() {
@@ -71,7 +72,7 @@ mod tests {
             MemberHealth { has_reported: voter.digest.is_some(), ..voter }
         };
         let members: Vec<_> = voters.split(' ').map(voter).collect();
-        Verdict::of(members[0].digest.as_ref().unwrap(), &members)
+        DigestComparison::of(members[0].digest.as_ref().unwrap(), &members)
     }
 
     #[test]
@@ -89,7 +90,7 @@ mod tests {
             ("7aX 7bX 7bX - -", Some(NoMajority)),
             ("7aX - -", None),
         ] {
-            assert_eq!(verdict_of_first(voters), expected, "{voters}");
+            assert_eq!(compare_first(voters), expected, "{voters}");
         }
     }
 }

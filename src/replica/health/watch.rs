@@ -14,11 +14,11 @@ use super::certificates::ExpiringCertificate;
 use super::clocks::{self, ClockReading, ClockReport, ClockWatch};
 use super::leadership::RecentProblems;
 use super::member::Observations;
+use super::reachability::Alternative;
 use super::settings::SettingsComparison;
-use super::states::Verdict;
-use super::surroundings::Alternative;
+use super::states::DigestComparison;
 use super::{
-    Check, Delays, Episodes, MemberHealth, Problem, ProblemKind, SharedSettings, readiness,
+    Check, Delays, Episodes, HealthProblem, MemberHealth, ProblemKind, SharedSettings, readiness,
 };
 use crate::Replica;
 
@@ -30,7 +30,7 @@ const SECRETS_INTERVAL: Duration = Duration::from_secs(5);
 pub struct HealthWatch {
     recent: RecentProblems,
     settings: SettingsComparison,
-    verdict: Option<Verdict>,
+    digest_comparison: Option<DigestComparison>,
     secrets_counted: Option<Instant>,
     applied: u64,
     /// Since when entries after `applied` have waited.
@@ -85,9 +85,9 @@ impl HealthWatch {
         let problems = self.recent.weigh(&own.problems, status.role, delays, now);
         let link = self.weigh_link(&own, status.role, delays, now);
         replica.group.set_impairment([problems, link].into_iter().sum());
-        // An older release would take a bulletin for a sign that Raft works.
+        // An older release would take a health update for a sign that Raft works.
         if replica.group.with_local(|state| state.has(Feature::ReplicaProblems)) {
-            replica.group.publish_bulletin(own.bulletin());
+            replica.group.publish_health_update(own.health_update());
             *replica.flags.health.published.lock() = Some(own);
         }
         members
@@ -134,7 +134,7 @@ impl HealthWatch {
         let is_better = |name: &str| {
             members.iter().any(|other| other.name == name && readiness::does_better(other, own))
         };
-        let alternative = replica.surroundings().map(|found| found.alternative(is_better));
+        let alternative = replica.reachability().map(|found| found.alternative(is_better));
 
         if has_better_peers {
             self.outdone_since.get_or_insert(now);
@@ -144,9 +144,9 @@ impl HealthWatch {
         let has_lasted = self.outdone_since.is_some_and(|since| now - since >= delays.readiness());
         let is_outdone = has_lasted && alternative != Some(Alternative::None);
 
-        let findings = &replica.flags.health;
-        findings.has_better_peers.store(has_better_peers, Ordering::Relaxed);
-        findings.is_outdone.store(is_outdone, Ordering::Relaxed);
+        let results = &replica.flags.health;
+        results.has_better_peers.store(has_better_peers, Ordering::Relaxed);
+        results.is_outdone.store(is_outdone, Ordering::Relaxed);
     }
 
     /// Keeps leadership away from a follower whose link has failed recently, even in a preferred region.
@@ -171,7 +171,7 @@ impl HealthWatch {
         }
     }
 
-    fn stuck_log(&mut self, status: &GroupStatus, now: Instant) -> Option<Problem> {
+    fn stuck_log(&mut self, status: &GroupStatus, now: Instant) -> Option<HealthProblem> {
         let has_progressed = std::mem::replace(&mut self.applied, status.applied) != status.applied;
         let is_waiting = status.missing_entries > 0 || status.last_index > status.applied;
         if has_progressed || !is_waiting || status.leader.is_none() {
@@ -183,25 +183,26 @@ impl HealthWatch {
         let text = "its log makes no progress: check that large packets pass between the replicas \
                     (MTU), and check its disk";
         (waited >= STUCK_TIMEOUTS * status.election_timeout)
-            .then(|| Problem::new(ProblemKind::LogStuck, text))
+            .then(|| HealthProblem::new(ProblemKind::LogStuck, text))
     }
 
     fn judge_state(&mut self, replica: &Replica, own: &MemberHealth, members: &[MemberHealth]) {
         let was_suspended = replica.group.is_suspended();
         if members.len() == 1 {
-            self.verdict = Some(Verdict::Equal);
-        } else if let Some(verdict) = own.digest.as_ref().and_then(|own| Verdict::of(own, members))
+            self.digest_comparison = Some(DigestComparison::Equal);
+        } else if let Some(digest_comparison) =
+            own.digest.as_ref().and_then(|own| DigestComparison::of(own, members))
         {
             // The loss of a voter does not make an overruled state right.
-            if !(was_suspended && verdict == Verdict::NoMajority) {
-                self.verdict = Some(verdict);
+            if !(was_suspended && digest_comparison == DigestComparison::NoMajority) {
+                self.digest_comparison = Some(digest_comparison);
             }
         }
 
-        let problem = match self.verdict {
-            Some(verdict) => verdict.problem(),
+        let problem = match self.digest_comparison {
+            Some(digest_comparison) => digest_comparison.problem(),
             // After a restart, the incident stands until the next comparison.
-            None => Verdict::DiffersFromMajority
+            None => DigestComparison::DiffersFromMajority
                 .problem()
                 .filter(|problem| replica.has_incident(problem)),
         };

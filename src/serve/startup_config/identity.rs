@@ -17,7 +17,7 @@ use muster_pachyderm::identity_v2::IdpConnector;
 use muster_state::identity::{IdentityState, clients, connectors};
 use muster_state::limits;
 
-use super::plan::Mistake;
+use super::plan::SetupError;
 
 /// What is needed to check, encrypt and generate the configuration.
 pub(super) struct SetupContext<'a> {
@@ -29,7 +29,7 @@ pub(super) struct SetupContext<'a> {
 pub(super) struct IdentityPlan {
     /// It has only the valid parts.
     pub(super) command: BootstrapIdentity,
-    pub(super) mistakes: Vec<Mistake>,
+    pub(super) errors: Vec<SetupError>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl IdentityPlan {
         if let Some(settings) = &environment.settings {
             match validation::check_settings(settings.clone()) {
                 Ok(config) => plan.command.config = Some(config),
-                Err(error) => plan.mistakes.push(Mistake::invalid("IDP_CONFIG", &error)),
+                Err(error) => plan.errors.push(SetupError::invalid("IDP_CONFIG", &error)),
             }
         }
         if let Some(connectors) = &environment.connectors {
@@ -65,7 +65,7 @@ impl IdentityPlan {
             let checked = match check_connector(input, context) {
                 Ok(checked) => checked,
                 Err(error) => {
-                    self.mistakes.push(Mistake::invalid_entry("connector", id, &error));
+                    self.errors.push(SetupError::invalid_entry("connector", id, &error));
                     continue;
                 }
             };
@@ -83,7 +83,7 @@ impl IdentityPlan {
 
         if connectors.len() > limits::CONNECTORS_MAX {
             let error = format!("it has more than {} connectors", limits::CONNECTORS_MAX);
-            self.mistakes.push(Mistake::invalid("IDP_CONNECTORS", &error));
+            self.errors.push(SetupError::invalid("IDP_CONNECTORS", &error));
         }
         let connectors = connectors.into_values().take(limits::CONNECTORS_MAX).collect();
         self.command.connectors = Some(ConnectorRecords { connectors });
@@ -111,7 +111,7 @@ impl IdentityPlan {
             Ok(client) => {
                 self.command.clients.push(CreateClient { client: Some(client), secret_generated });
             }
-            Err(error) => self.mistakes.push(Mistake::invalid_entry("OIDC client", &id, &error)),
+            Err(error) => self.errors.push(SetupError::invalid_entry("OIDC client", &id, &error)),
         }
     }
 }
@@ -122,11 +122,11 @@ pub(super) fn mistyped_key(
     wanted: &IdpConnector,
     state: &IdentityState,
     context: &SetupContext<'_>,
-) -> Option<Mistake> {
+) -> Option<SetupError> {
     let after = validation::check_connector(wanted.clone(), context.options, context.key).ok()?;
     let Some(stored) = state.connectors().get(&wanted.id) else {
         let error = after.require_effective_restrictions().err()?;
-        return Some(Mistake::invalid_entry("connector", &wanted.id, &error));
+        return Some(SetupError::invalid_entry("connector", &wanted.id, &error));
     };
 
     let stored = IdpConnector {
@@ -138,13 +138,13 @@ pub(super) fn mistyped_key(
     let before = validation::check_connector(stored, context.options, context.key).ok()?;
     let mut ignored = after.connector.ignored_restrictions().iter();
     if let Some(new) = ignored.find(|it| !before.connector.ignored_restrictions().contains(it)) {
-        return Some(Mistake::invalid_entry("connector", &wanted.id, new));
+        return Some(SetupError::invalid_entry("connector", &wanted.id, new));
     }
 
     let mut unknown =
         after.connector.warnings().iter().filter(|warning| warning.ends_with(UNKNOWN_KEY));
     let new = unknown.find(|warning| !before.connector.warnings().contains(warning))?;
-    Some(Mistake::invalid_entry("connector", &wanted.id, new))
+    Some(SetupError::invalid_entry("connector", &wanted.id, new))
 }
 
 fn check_client(
@@ -216,7 +216,7 @@ mod tests {
         let key = DataKey::from_text(&"k".repeat(32));
         let context = SetupContext { options, key: key.as_ref() };
         let plan = IdentityPlan::new(&environment, &context);
-        assert_eq!(plan.mistakes.len(), 6);
+        assert_eq!(plan.errors.len(), 6);
         let wanted = plan.command;
         assert_eq!(wanted.config, None);
         let connectors = wanted.connectors.unwrap().connectors;

@@ -2,7 +2,7 @@
 //! when a file of `--variable-file` changes.
 //!
 //! What one replica writes reaches all, so a rolling restart alone would protect nothing. A replica
-//! therefore plans first. With a mistake it writes nothing, and reports a problem.
+//! therefore plans first. With an error it writes nothing, and reports a problem.
 
 mod identity;
 mod peer_address;
@@ -17,13 +17,13 @@ use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_base::runtime::supervisor;
 use muster_config::{Config, PachydermEnvironment, Settings};
-use muster_replica::health::{Check, ExpectedAuth, Opening, Problem, ProblemKind};
+use muster_replica::health::{Check, ExpectedAuth, HealthProblem, ProblemKind, ServingMode};
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
-use self::plan::{Mistake, Plan, Planner};
+use self::plan::{Plan, Planner, SetupError};
 use self::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
 
 const FILE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,8 +96,8 @@ impl StartupConfig {
             };
             self.drop_replaced_root_token(&mut changes).await;
             let plan = self.plan(&changes).await;
-            if !plan.mistakes.is_empty() {
-                self.report(&plan.mistakes);
+            if !plan.errors.is_empty() {
+                self.report(&plan.errors);
             }
 
             if plan.may_write && self.applied.is_none() {
@@ -109,7 +109,7 @@ impl StartupConfig {
             }
             if plan.may_write {
                 let rejected = write::environment(self.server, &changes).await;
-                if plan.mistakes.is_empty() {
+                if plan.errors.is_empty() {
                     self.record_result(&rejected);
                 }
             } else {
@@ -154,7 +154,7 @@ impl StartupConfig {
         }
     }
 
-    /// A leaked token must end even while another file has a mistake.
+    /// A leaked token must end even while another file has an error.
     async fn apply_changed_root_token(&mut self, changes: PachydermEnvironment) {
         let Some(applied) = &mut self.applied else { return };
         let root_token = changes.root_token;
@@ -165,7 +165,8 @@ impl StartupConfig {
     }
 
     fn is_closed(&self) -> bool {
-        self.server.reader.with_local(|state| self.server.replica.opening(state)) == Opening::Closed
+        self.server.reader.with_local(|state| self.server.replica.serving_mode(state))
+            == ServingMode::Closed
     }
 
     fn is_applied(&self) -> bool {
@@ -195,8 +196,8 @@ impl StartupConfig {
         }
     }
 
-    fn report(&self, mistakes: &[Mistake]) {
-        for Mistake { summary, detail } in mistakes {
+    fn report(&self, errors: &[SetupError]) {
+        for SetupError { summary, detail } in errors {
             tracing::error!(detail, "the configuration is not applied: {summary}");
         }
 
@@ -206,8 +207,8 @@ impl StartupConfig {
         } else {
             ProblemKind::ConfigurationRefused
         };
-        let problem = mistakes.first().map(|first| {
-            Problem::new(kind, format!("the configuration is not applied: {}", first.summary))
+        let problem = errors.first().map(|first| {
+            HealthProblem::new(kind, format!("the configuration is not applied: {}", first.summary))
         });
         self.server.replica.report(Check::Configuration, problem);
     }
@@ -224,8 +225,10 @@ impl StartupConfig {
             "the group has rejected {} from the environment: see the replica's log",
             rejected.join(" and ")
         );
-        replica
-            .report(Check::Configuration, [Problem::new(ProblemKind::ConfigurationPending, text)]);
+        replica.report(
+            Check::Configuration,
+            [HealthProblem::new(ProblemKind::ConfigurationPending, text)],
+        );
     }
 
     /// Returns when the files have changed, or when it is time to repeat a failed attempt.

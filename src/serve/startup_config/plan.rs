@@ -16,33 +16,33 @@ use super::write::changed_bindings;
 const NAME_CHARS_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Mistake {
+pub(super) struct SetupError {
     /// What is wrong, and the remedy. Probes show it to anybody.
     pub(super) summary: String,
     /// It may quote the configuration, so only the log has it.
     pub(super) detail: String,
 }
 
-impl Mistake {
-    fn new(summary: &str) -> Mistake {
-        Mistake { summary: summary.to_owned(), detail: String::new() }
+impl SetupError {
+    fn new(summary: &str) -> SetupError {
+        SetupError { summary: summary.to_owned(), detail: String::new() }
     }
 
-    pub(super) fn invalid(what: &str, error: &dyn Display) -> Mistake {
-        Mistake {
+    pub(super) fn invalid(what: &str, error: &dyn Display) -> SetupError {
+        SetupError {
             summary: format!("{what} is invalid; see the replica's log for details"),
             detail: error.to_string(),
         }
     }
 
-    pub(super) fn invalid_entry(kind: &str, name: &str, error: &dyn Display) -> Mistake {
+    pub(super) fn invalid_entry(kind: &str, name: &str, error: &dyn Display) -> SetupError {
         let name: String = name.chars().take(NAME_CHARS_MAX).collect();
-        Mistake::invalid(&format!("the {kind} {name:?}"), error)
+        SetupError::invalid(&format!("the {kind} {name:?}"), error)
     }
 }
 
 pub(super) struct Plan {
-    pub(super) mistakes: Vec<Mistake>,
+    pub(super) errors: Vec<SetupError>,
     /// Whether the valid parts are written.
     pub(super) may_write: bool,
 }
@@ -57,53 +57,53 @@ pub(super) struct Planner<'a> {
 impl Planner<'_> {
     pub(super) fn plan(&self) -> Plan {
         let conflicts = [self.foreign_data_key(), self.expired_license(), self.issuer_in_use()];
-        let mut mistakes: Vec<Mistake> = conflicts.into_iter().flatten().collect();
-        let has_conflict = !mistakes.is_empty();
-        mistakes.extend(self.invalid_parts());
+        let mut errors: Vec<SetupError> = conflicts.into_iter().flatten().collect();
+        let has_conflict = !errors.is_empty();
+        errors.extend(self.invalid_parts());
 
         // A new group has nothing to lose, and is open to everybody until it has its root token.
         let has_connectors = self.state.identity().connectors().iter().next().is_some();
         let is_new_group = !self.state.auth().is_on() && !has_connectors;
-        Plan { may_write: mistakes.is_empty() || (is_new_group && !has_conflict), mistakes }
+        Plan { may_write: errors.is_empty() || (is_new_group && !has_conflict), errors }
     }
 
-    fn invalid_parts(&self) -> Vec<Mistake> {
-        let mut mistakes = Vec::new();
+    fn invalid_parts(&self) -> Vec<SetupError> {
+        let mut errors = Vec::new();
         for error in &self.wanted.errors {
-            mistakes.push(Mistake::invalid("a variable", error));
+            errors.push(SetupError::invalid("a variable", error));
         }
         if let Some(code) = &self.wanted.license_key
             && let Err(error) = self.trust_roots.verify_even_if_expired(code.expose())
         {
-            mistakes.push(Mistake::invalid("LICENSE_KEY", &error));
+            errors.push(SetupError::invalid("LICENSE_KEY", &error));
         }
 
         let context =
             SetupContext { options: &self.server.connectors, key: self.server.data_key() };
-        mistakes.extend(IdentityPlan::new(&self.wanted.identity, &context).mistakes);
+        errors.extend(IdentityPlan::new(&self.wanted.identity, &context).errors);
         for connector in self.wanted.identity.connectors.iter().flatten().flatten() {
-            mistakes.extend(mistyped_key(connector, self.state.identity(), &context));
+            errors.extend(mistyped_key(connector, self.state.identity(), &context));
         }
 
         if let Some(configured) = &self.wanted.cluster_roles {
             for (principal, roles) in changed_bindings(self.state, configured) {
                 if let Err(rejection) = bindings::check_names_on_cluster(&principal, &roles) {
                     let error = error_text(CallError::Rejected(rejection));
-                    mistakes.push(Mistake::invalid_entry("role binding of", &principal, &error));
+                    errors.push(SetupError::invalid_entry("role binding of", &principal, &error));
                 }
             }
         }
-        mistakes
+        errors
     }
 
     /// Secrets that this replica stored with its key would lock out the replicas with the right one.
-    fn foreign_data_key(&self) -> Option<Mistake> {
+    fn foreign_data_key(&self) -> Option<SetupError> {
         let wanted = self.wanted;
         let stores_secrets = wanted.license_key.is_some()
             || wanted.auth_config.is_some()
             || !wanted.identity.is_empty();
         if stores_secrets && self.server.replica.code_cipher().is_undecryptable(self.state) {
-            return Some(Mistake::new(
+            return Some(SetupError::new(
                 "the data key does not match the group's; restart with the previous key",
             ));
         }
@@ -111,14 +111,14 @@ impl Planner<'_> {
     }
 
     /// An expired license in place of a valid one would turn off the enterprise features of all clusters.
-    fn expired_license(&self) -> Option<Mistake> {
+    fn expired_license(&self) -> Option<SetupError> {
         let code = self.wanted.license_key.as_ref()?.expose();
         let stored_expiry = self.state.licensing().record()?.expires?;
         let new_expiry = self.trust_roots.verify_even_if_expired(code).ok()?.claims.expiry;
 
         let now = self.state.time().to_proto()?.seconds;
         if new_expiry.seconds < now && now < stored_expiry.seconds {
-            return Some(Mistake::new(
+            return Some(SetupError::new(
                 "LICENSE_KEY has expired, but the stored license has not; set it to the current \
                  activation code",
             ));
@@ -126,7 +126,7 @@ impl Planner<'_> {
         None
     }
 
-    fn issuer_in_use(&self) -> Option<Mistake> {
+    fn issuer_in_use(&self) -> Option<SetupError> {
         let wanted = &self.wanted.identity.settings.as_ref()?.issuer;
         let stored = &self.state.identity().config()?.issuer;
         let is_confirmed = self.server.config.new_issuer.as_ref() == Some(wanted);
@@ -136,7 +136,7 @@ impl Planner<'_> {
 
         let mut clients = self.state.identity().clients().iter();
         let client = clients.find(|client| self.state.is_client_of_cluster(&client.id))?;
-        Some(Mistake {
+        Some(SetupError {
             summary:
                 "a new issuer would break logins at enrolled clusters; keep the previous one, or \
                  confirm the new one with --new-issuer URL (in Helm, settings.new-issuer) so that \

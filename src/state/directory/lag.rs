@@ -47,22 +47,22 @@ pub fn may_predate_gain(
     ends_access(finding)
 }
 
-/// How far one server's answers can be believed.
-pub struct Trust {
+/// Detects answers of one server that may be stale because of replication lag.
+pub struct LagGuard {
     status: DirectoryStatus,
     is_first: bool,
     now: LogTime,
 }
 
-impl Trust {
-    pub fn new(mut status: DirectoryStatus, server: &DirectoryServer, now: LogTime) -> Trust {
+impl LagGuard {
+    pub fn new(mut status: DirectoryStatus, server: &DirectoryServer, now: LogTime) -> LagGuard {
         note_server(&mut status, server, now);
-        Trust { status, is_first: server.is_first, now }
+        LagGuard { status, is_first: server.is_first, now }
     }
 
     /// Whether the finding may only show that the server lags. `entry_changed` is when the server last
     /// changed the user's entry, if it tells.
-    pub fn doubts(
+    pub fn may_be_stale(
         &self,
         account: &Account,
         finding: &Finding,

@@ -1,5 +1,5 @@
 //! Ends the access of a user. Locks, revocations, logouts, displaced sessions and deleted connectors
-//! all call [`State::end_access`]. The table in `docs/guides/login.md` shows the result.
+//! all call [`State::end_access`]. The table in `docs/guides/remove-access.md` shows the result.
 //!
 //! A user's *names* are their principals, such as `user:ann@example.com`. A *family* is the record
 //! of the refresh tokens of one grant.

@@ -9,7 +9,7 @@ use muster_log::{
     IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
 };
 
-use super::pages::Gathering;
+use super::pages::GroupingWindow;
 use super::{IncidentExt as _, UpdateExt as _};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -176,7 +176,7 @@ impl Monitoring {
             update.page = match page_with_severity(incident, event.severity) {
                 Some(page) => page.to_owned(),
                 None if incident.is_about_cluster() => {
-                    self.incidents.cluster_page(&event, self.grace(), self.page_gathering())
+                    self.incidents.cluster_page(&event, self.grace(), self.grouping_window())
                 }
                 None => event_id(&event),
             };
@@ -196,11 +196,11 @@ impl Monitoring {
         });
     }
 
-    fn page_gathering(&self) -> Gathering {
+    fn grouping_window(&self) -> GroupingWindow {
         if self.has(Feature::SeparateDeliveries) && !mutant!(PageJoined) {
-            Gathering::Brief
+            GroupingWindow::Brief
         } else {
-            Gathering::WholeBurst
+            GroupingWindow::WholeBurst
         }
     }
 }

@@ -20,15 +20,15 @@ use crate::monitoring::events::event_id;
 const OWN_PAGES_MAX: u32 = 10;
 
 /// The longest time for which a shared page gathers incidents.
-const GATHER_US_MAX: u64 = 5_000_000;
+const GROUPING_WINDOW_US_MAX: u64 = 5_000_000;
 /// A shared page gathers for at most the period of its burst divided by this number.
-const GATHERINGS_PER_BURST: u64 = 12;
+const GROUPING_WINDOWS_PER_BURST: u64 = 12;
 /// The key of a shared page ends with this text.
 const SHARED_SUFFIX: &str = "-group";
 
 /// For how long a shared page takes further incidents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gathering {
+pub(super) enum GroupingWindow {
     /// The page closes after a few seconds, and the next incident starts another shared page.
     Brief,
     /// The page is open for its whole burst. This is the rule below `Feature::SeparateDeliveries`.
@@ -42,10 +42,10 @@ impl Incidents {
         &mut self,
         event: &FleetEvent,
         period_us: u64,
-        gathering: Gathering,
+        grouping_window: GroupingWindow,
     ) -> String {
         let Some(burst) = self.burst_mut(event.severity) else { return event_id(event) };
-        restart_if_over(burst, event, period_us, gathering);
+        restart_if_over(burst, event, period_us, grouping_window);
         burst.count = burst.count.saturating_add(1);
 
         // A continued burst directly follows a large one, and shares a page from its first
@@ -53,7 +53,7 @@ impl Incidents {
         if burst.count <= OWN_PAGES_MAX && !burst.is_continued {
             return event_id(event);
         }
-        shared_page(burst, event, period_us, gathering)
+        shared_page(burst, event, period_us, grouping_window)
     }
 
     /// Finds or adds the burst of a severity, so the result is never `None`. The bursts stay sorted
@@ -70,7 +70,7 @@ impl Incidents {
     }
 
     /// Whether further incidents can join the page.
-    pub fn is_gathering(&self, page: &str, now: LogTime) -> bool {
+    pub fn is_grouping(&self, page: &str, now: LogTime) -> bool {
         self.bursts.iter().any(|burst| burst.page == page && now.0 < burst.page_until_us)
     }
 
@@ -100,7 +100,7 @@ fn restart_if_over(
     burst: &mut IncidentBurst,
     event: &FleetEvent,
     period_us: u64,
-    gathering: Gathering,
+    grouping_window: GroupingWindow,
 ) {
     let age_us = event.time_us.saturating_sub(burst.start_us);
     if age_us < period_us {
@@ -111,7 +111,7 @@ fn restart_if_over(
     *burst = IncidentBurst {
         severity: event.severity,
         start_us: event.time_us,
-        is_continued: gathering == Gathering::WholeBurst && follows_large_burst,
+        is_continued: grouping_window == GroupingWindow::WholeBurst && follows_large_burst,
         ..IncidentBurst::default()
     };
 }
@@ -121,14 +121,16 @@ fn shared_page(
     burst: &mut IncidentBurst,
     event: &FleetEvent,
     period_us: u64,
-    gathering: Gathering,
+    grouping_window: GroupingWindow,
 ) -> String {
-    let is_closed = gathering == Gathering::Brief && event.time_us >= burst.page_until_us;
+    let is_closed =
+        grouping_window == GroupingWindow::Brief && event.time_us >= burst.page_until_us;
     if burst.page.is_empty() || is_closed {
         burst.page = format!("{}{SHARED_SUFFIX}", event_id(event));
-        if gathering == Gathering::Brief {
-            burst.page_until_us =
-                event.time_us.saturating_add(GATHER_US_MAX.min(period_us / GATHERINGS_PER_BURST));
+        if grouping_window == GroupingWindow::Brief {
+            burst.page_until_us = event
+                .time_us
+                .saturating_add(GROUPING_WINDOW_US_MAX.min(period_us / GROUPING_WINDOWS_PER_BURST));
         }
     }
     burst.page.clone()

@@ -16,6 +16,35 @@ use crate::monitoring::attributes::invalid;
 use crate::secret::token_digest;
 use crate::{State, limits};
 
+/// What an [`AnnounceCa`] command requests.
+#[derive(Clone, Copy)]
+enum CaAction<'a> {
+    /// Agents trust these CAs in addition to their own.
+    Announce { certificates: &'a str, is_public: bool },
+    /// Agents trust only the announced CAs.
+    Finish,
+    /// Withdraws the announcement. Agents that have applied `Finish` do not get their old CAs back.
+    Cancel,
+}
+
+impl CaAction<'_> {
+    /// The log stores a cancellation as a command whose fields are all empty.
+    fn of(command: &AnnounceCa) -> CaAction<'_> {
+        if command.finishes {
+            CaAction::Finish
+        } else if command.certificates.is_empty() && !command.is_public {
+            CaAction::Cancel
+        } else {
+            CaAction::Announce { certificates: &command.certificates, is_public: command.is_public }
+        }
+    }
+}
+
+/// False before the first announcement, and after a cancellation.
+fn has_any_ca(announcement: &AnnouncedCa) -> bool {
+    !announcement.certificates.is_empty() || announcement.is_public
+}
+
 impl ReplicatedCommand for AnnounceCa {
     /// Whoever has the key of an announced CA can give the agents policies.
     const ACCESS: AccessRule = ADMINISTRATOR;
@@ -25,39 +54,46 @@ impl ReplicatedCommand for AnnounceCa {
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
-        if self.finishes {
-            return Some("finished".to_owned());
+        match CaAction::of(self) {
+            CaAction::Announce { certificates, is_public } => {
+                let mut parts = Vec::new();
+                if !certificates.is_empty() {
+                    let digest = hex::encode(token_digest(certificates));
+                    parts.push(format!("certificates with the digest {digest}"));
+                }
+                if is_public {
+                    parts.push("public CAs".to_owned());
+                }
+                Some(parts.join(", "))
+            }
+            CaAction::Finish => Some("finished".to_owned()),
+            CaAction::Cancel => Some("withdrawn".to_owned()),
         }
-
-        let mut parts = Vec::new();
-        if !self.certificates.is_empty() {
-            let digest = hex::encode(token_digest(&self.certificates));
-            parts.push(format!("certificates with the digest {digest}"));
-        }
-        if self.is_public {
-            parts.push("public CAs".to_owned());
-        }
-        Some(if parts.is_empty() { "withdrawn".to_owned() } else { parts.join(", ") })
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::AnnouncedCa)?;
         limits::check_size("certificates", self.certificates.len(), limits::CA_BYTES_MAX)?;
-        let current = state.management.announced_ca.clone().unwrap_or_default();
-        if self.finishes && current.certificates.is_empty() && !current.is_public {
-            return Err(invalid("finish", "no CA is announced"));
-        }
 
-        let wanted = if self.finishes {
-            AnnouncedCa { is_finished: true, ..current.clone() }
-        } else {
-            AnnouncedCa {
-                certificates: self.certificates.clone(),
-                is_public: self.is_public,
+        let current = state.management.announced_ca.clone().unwrap_or_default();
+        let wanted = match CaAction::of(self) {
+            CaAction::Announce { certificates, is_public } => AnnouncedCa {
+                certificates: certificates.to_owned(),
+                is_public,
                 is_finished: false,
                 revision: current.revision,
+            },
+            CaAction::Finish => {
+                if !has_any_ca(&current) {
+                    return Err(invalid("finish", "no CA is announced"));
+                }
+                AnnouncedCa { is_finished: true, ..current.clone() }
+            }
+            CaAction::Cancel => {
+                AnnouncedCa { revision: current.revision, ..AnnouncedCa::default() }
             }
         };
+
         if wanted != current {
             let revision = state.management.next_revision(state.time);
             state.management.announced_ca = Some(AnnouncedCa { revision, ..wanted });

@@ -3,7 +3,7 @@
 //!
 //! The *observation* is the part of a report that says what the agent has read from pachd. It is
 //! absent if the agent or a replica is of an earlier release. A check then uses what the rest of
-//! the report shows, or has the verdict `Unknown`.
+//! the report shows, or has the outcome `Unknown`.
 //!
 //! The fields `policies`, `locks` and `license` of a report are numbers: the version of the
 //! policies, and the revisions of the locks and of the license, that the cluster has.
@@ -14,7 +14,7 @@ use muster_log::{
 use muster_types::sync_report::ROLE_RETURNED;
 use muster_types::v1::DriftKind;
 
-use super::conditions::{Verdict, applied_locks};
+use super::conditions::{ConditionOutcome, applied_locks};
 use super::policies;
 use super::reports::stored_form;
 use crate::fleet::Cluster;
@@ -31,14 +31,15 @@ const PACHD_LATE_PERIODS: u64 = 65;
 /// server. By default, the requested heartbeat has then had ten minutes to arrive.
 const PACHD_MISSING_PERIODS: u64 = 75;
 
-const NOT_OBSERVED: Verdict = Verdict::Unknown("the agent or a replica is of an earlier release");
-const NOT_READABLE: Verdict = Verdict::Unknown("the agent cannot read it");
+const NOT_OBSERVED: ConditionOutcome =
+    ConditionOutcome::Unknown("the agent or a replica is of an earlier release");
+const NOT_READABLE: ConditionOutcome = ConditionOutcome::Unknown("the agent cannot read it");
 
-/// `Err` is the verdict of a condition that does not hold.
-type Check = Result<(), Verdict>;
+/// `Err` is the outcome of a condition that does not hold.
+type Check = Result<(), ConditionOutcome>;
 
 fn require<T: Into<String>>(holds: bool, detail: impl FnOnce() -> T) -> Check {
-    if holds { Ok(()) } else { Err(Verdict::Failed(detail().into())) }
+    if holds { Ok(()) } else { Err(ConditionOutcome::Failed(detail().into())) }
 }
 
 fn require_no_problem(problem: &str) -> Check {
@@ -66,7 +67,7 @@ impl<'a> Checks<'a> {
         })
     }
 
-    pub(super) fn verdict(&self, kind: Kind) -> Verdict {
+    pub(super) fn outcome(&self, kind: Kind) -> ConditionOutcome {
         let check = match kind {
             // `State::conditions` judges the agent by the age of its report.
             Kind::Unspecified | Kind::Agent => Ok(()),
@@ -84,21 +85,21 @@ impl<'a> Checks<'a> {
             Kind::Roles => self.roles(),
             Kind::Settings => self.settings(),
         };
-        check.err().unwrap_or(Verdict::Ok)
+        check.err().unwrap_or(ConditionOutcome::Ok)
     }
 
     /// The observation, if pachd has answered.
-    fn observation(&self) -> Result<&'a ClusterObservation, Verdict> {
+    fn observation(&self) -> Result<&'a ClusterObservation, ConditionOutcome> {
         let observation = self.report.observation.as_ref().ok_or(NOT_OBSERVED)?;
         if observation.pachd_problem.is_empty() { Ok(observation) } else { Err(NOT_READABLE) }
     }
 
-    /// Gives the verdict `Unknown` if pachd is down, has auth off, or refuses the agent's token.
+    /// Gives the outcome `Unknown` if pachd is down, has auth off, or refuses the agent's token.
     /// The agent then cannot read tokens, roles or the login, and another condition shows the
     /// cause.
     fn require_admin_access(&self) -> Check {
         let basics = [self.pachd(), self.auth(), self.token()];
-        if basics.iter().any(|check| matches!(check, Err(Verdict::Failed(_)))) {
+        if basics.iter().any(|check| matches!(check, Err(ConditionOutcome::Failed(_)))) {
             Err(NOT_READABLE)
         } else {
             Ok(())
@@ -162,9 +163,9 @@ impl<'a> Checks<'a> {
             "" | "ACTIVE" => Ok(()),
             // The expiry of Muster's license is one incident for the whole fleet.
             "EXPIRED" if self.state.licensing.state(self.now) == LicenseState::Expired => {
-                Err(Verdict::Unknown("the license of Muster has expired"))
+                Err(ConditionOutcome::Unknown("the license of Muster has expired"))
             }
-            state => Err(Verdict::Failed(format!(
+            state => Err(ConditionOutcome::Failed(format!(
                 "pachd has no active license ({state}), so it refuses all users except administrators"
             ))),
         }
@@ -175,11 +176,13 @@ impl<'a> Checks<'a> {
         if let Some(user) = self.state.management.orphaned_locks_in(self.report).next() {
             let is_restored = self.state.quarantine.is_active() || self.report.has_newer_state;
             if self.state.has(Feature::ExactIdentities) && !is_restored {
-                return Err(Verdict::Failed(format!(
+                return Err(ConditionOutcome::Failed(format!(
                     "its agent keeps locks from another Muster or from before a restore, such as that of {user}"
                 )));
             }
-            return Err(Verdict::Failed(format!("Muster has lost locks, such as that of {user}")));
+            return Err(ConditionOutcome::Failed(format!(
+                "Muster has lost locks, such as that of {user}"
+            )));
         }
         require(
             !self.report.has_newer_state || self.has_current_policies(),
@@ -195,7 +198,11 @@ impl<'a> Checks<'a> {
         )?;
         let has_all =
             applied_locks(self.report) >= self.state.management.lock_revision_for(&self.row.id);
-        if has_all { Ok(()) } else { Err(Verdict::Pending("its agent has not applied all locks")) }
+        if has_all {
+            Ok(())
+        } else {
+            Err(ConditionOutcome::Pending("its agent has not applied all locks"))
+        }
     }
 
     fn has_current_policies(&self) -> bool {
@@ -213,7 +220,7 @@ impl<'a> Checks<'a> {
         if self.has_current_policies() {
             Ok(())
         } else {
-            Err(Verdict::Pending("its agent has not applied all policies"))
+            Err(ConditionOutcome::Pending("its agent has not applied all policies"))
         }
     }
 
@@ -289,7 +296,8 @@ impl<'a> Checks<'a> {
 
     /// Fails if nobody can log in, because of pachd's issuer, client secret or redirect URI.
     fn usable_login(&self, observation: &ClusterObservation) -> Check {
-        let fail = |cause: &str| Err(Verdict::Failed(format!("{cause}, so nobody can log in")));
+        let fail =
+            |cause: &str| Err(ConditionOutcome::Failed(format!("{cause}, so nobody can log in")));
         let had_login = !self.row.clients.is_empty() && !self.row.issuer.is_empty();
         if had_login && observation.issuer.is_empty() {
             return fail("pachd has lost its login");
@@ -356,7 +364,7 @@ impl<'a> Checks<'a> {
             return Err(NOT_READABLE);
         }
         if has_license && self.report.license != self.state.management.counters.license_revision {
-            return Err(Verdict::Pending("pachd has not fetched the current license"));
+            return Err(ConditionOutcome::Pending("pachd has not fetched the current license"));
         }
         require(
             !self.is_license_source_in_doubt(observation, PACHD_MISSING_PERIODS),

@@ -43,7 +43,7 @@ pub fn remedy(name: &str) -> Option<&'static str> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ConditionOutcome {
     Ok,
     /// The server has a change that the cluster has not applied yet.
     Pending(&'static str),
@@ -55,7 +55,7 @@ pub enum Verdict {
 #[derive(Clone, Debug)]
 pub struct Condition {
     pub kind: Kind,
-    pub verdict: Verdict,
+    pub outcome: ConditionOutcome,
 }
 
 #[derive(Clone, Debug)]
@@ -69,8 +69,8 @@ pub struct Conditions {
 impl Conditions {
     /// The detail of the first failure among the basic conditions and these further ones.
     fn failure_in_basics_or(&self, further: &[Kind]) -> Option<&str> {
-        for Condition { kind, verdict } in &self.all {
-            if let Verdict::Failed(detail) = verdict
+        for Condition { kind, outcome } in &self.all {
+            if let ConditionOutcome::Failed(detail) = outcome
                 && (BASICS.contains(kind) || further.contains(kind))
             {
                 return Some(detail.as_str());
@@ -80,7 +80,9 @@ impl Conditions {
     }
 
     fn is_ok(&self, kind: Kind) -> bool {
-        self.all.iter().any(|condition| condition.kind == kind && condition.verdict == Verdict::Ok)
+        self.all
+            .iter()
+            .any(|condition| condition.kind == kind && condition.outcome == ConditionOutcome::Ok)
     }
 
     /// The failure that keeps all locks from being confirmed, even the locks that the agent has
@@ -115,27 +117,27 @@ impl State {
         let applied_locks = applied_locks(self.management.clusters.report(id)?);
         let mut all = self.reported_conditions(id, now)?;
 
-        let agent_verdict = match self.fleet.get(id)?.health.protection() {
+        let agent_outcome = match self.fleet.get(id)?.health.protection() {
             // The time of the last report is stored only from feature level 4.
-            None => Verdict::Unknown("not all replicas are upgraded"),
+            None => ConditionOutcome::Unknown("not all replicas are upgraded"),
             Some(renewal) if renewal.is_superseded || protection::is_expired(renewal, now) => {
                 for condition in &mut all {
-                    condition.verdict = Verdict::Unknown("the last report is too old");
+                    condition.outcome = ConditionOutcome::Unknown("the last report is too old");
                 }
-                Verdict::Failed(AGENT_SILENT.to_owned())
+                ConditionOutcome::Failed(AGENT_SILENT.to_owned())
             }
-            Some(_) => Verdict::Ok,
+            Some(_) => ConditionOutcome::Ok,
         };
 
         // `Kind::Agent` is the first entry of `CONDITIONS`.
-        all.first_mut()?.verdict = agent_verdict;
+        all.first_mut()?.outcome = agent_outcome;
         Some(Conditions { all, applied_locks })
     }
 
     /// The conditions by the content of the last report, however old that report is.
     pub(super) fn reported_conditions(&self, id: &str, now: LogTime) -> Option<Vec<Condition>> {
         let checks = Checks::new(self, id, now)?;
-        Some(CONDITIONS.map(|(kind, ..)| Condition { kind, verdict: checks.verdict(kind) }).into())
+        Some(CONDITIONS.map(|(kind, ..)| Condition { kind, outcome: checks.outcome(kind) }).into())
     }
 
     /// Whether the agent should ask pachd for a heartbeat, whose arrival shows that pachd still

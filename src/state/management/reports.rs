@@ -20,7 +20,7 @@ use muster_types::v1;
 use muster_types::v1::SyncRequest;
 use prost::Message as _;
 
-use super::conditions::{Verdict, applied_locks};
+use super::conditions::{ConditionOutcome, applied_locks};
 use super::locks::check_user;
 use super::require_management;
 use super::rotation::agent_name;
@@ -297,7 +297,7 @@ impl State {
         // An agent that keeps up with a stream of changes is always a little behind. So a pending
         // condition is no failure while the agent makes progress in it.
         conditions.retain(|condition| {
-            let is_pending = matches!(condition.verdict, Verdict::Pending(_));
+            let is_pending = matches!(condition.outcome, ConditionOutcome::Pending(_));
             !is_pending || !progress.contains(&condition.kind)
         });
 

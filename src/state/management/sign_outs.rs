@@ -12,7 +12,7 @@ use muster_types::v1::LockChange;
 
 use super::Management;
 use super::checks::Checks;
-use super::conditions::Verdict;
+use super::conditions::ConditionOutcome;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
@@ -66,7 +66,8 @@ impl State {
     pub fn is_ready_for_sign_outs(&self, cluster: &str) -> bool {
         let checks = Checks::new(self, cluster, self.time);
         self.provides_login_of(cluster)
-            && checks.is_some_and(|it| matches!(it.verdict(ConditionKind::Client), Verdict::Ok))
+            && checks
+                .is_some_and(|it| matches!(it.outcome(ConditionKind::Client), ConditionOutcome::Ok))
             && self.management.unconfirmed_sign_outs(cluster).is_none()
             && self.management.sign_out_count(cluster) < limits::SIGN_OUTS_MAX
     }

@@ -15,7 +15,7 @@ use super::status::Status;
 use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::level::Feature;
-use crate::management::conditions::{AGENT_SILENT, Condition, Verdict};
+use crate::management::conditions::{AGENT_SILENT, Condition, ConditionOutcome};
 
 /// For how many periods a report is believed.
 const VALID_PERIODS: u64 = 2;
@@ -35,13 +35,13 @@ pub(crate) fn failures(
     now: LogTime,
 ) -> Vec<FailedCondition> {
     let elapsed = now.0.saturating_sub(before.renewed_us).min(before.period_us);
-    let failure = |Condition { kind, verdict }| {
+    let failure = |Condition { kind, outcome }| {
         let known = before.failures.iter().find(|failure| failure.kind() == kind);
-        let detail = match verdict {
-            Verdict::Ok => return None,
-            Verdict::Unknown(_) => return known.cloned(),
-            Verdict::Pending(detail) => detail.to_owned(),
-            Verdict::Failed(detail) => detail,
+        let detail = match outcome {
+            ConditionOutcome::Ok => return None,
+            ConditionOutcome::Unknown(_) => return known.cloned(),
+            ConditionOutcome::Pending(detail) => detail.to_owned(),
+            ConditionOutcome::Failed(detail) => detail,
         };
         let tolerated_us = match known {
             Some(known) if !mutant!(FailureTolerated) => known.tolerated_us.saturating_sub(elapsed),

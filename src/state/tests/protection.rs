@@ -3,7 +3,7 @@
 use muster_log::{EvaluateFleet, command::Kind};
 use muster_state::incidents::IncidentExt as _;
 use muster_state::level;
-use muster_state::management::conditions::{Verdict, name};
+use muster_state::management::conditions::{ConditionOutcome, name};
 use muster_types::v1::ClusterObservation;
 
 use super::command;
@@ -119,8 +119,9 @@ fn an_earlier_agent_is_believed_only_while_it_revokes() {
     assert_eq!(world.pass(300, RUNNING), "");
     assert!(world.enforces_locks());
     let conditions = world.replica.state.conditions("c1", world.replica.state.time()).unwrap().all;
-    let unknown =
-        conditions.iter().filter(|condition| matches!(condition.verdict, Verdict::Unknown(_)));
+    let unknown = conditions
+        .iter()
+        .filter(|condition| matches!(condition.outcome, ConditionOutcome::Unknown(_)));
     let unknown: Vec<_> = unknown.map(|condition| name(condition.kind)).collect();
     assert_eq!(
         unknown.join(" "),

@@ -223,8 +223,8 @@ impl AgentArgs {
     pub(super) fn files(&self) -> Vec<PathBuf> {
         let certificates = [&self.ca_cert, &self.cluster_ca_cert, &self.tls_cert, &self.tls_key];
         let certificates = certificates.into_iter().flatten().cloned();
-        let learnt = ServerTrust::file_beside(&self.record);
-        certificates.chain(self.credentials_file()).chain([learnt]).collect()
+        let trust_file = ServerTrust::file_beside(&self.record);
+        certificates.chain(self.credentials_file()).chain([trust_file]).collect()
     }
 
     pub(super) fn options(

@@ -2,7 +2,7 @@
 
 use askama::Template;
 
-use super::visit::Visit;
+use super::request_context::RequestContext;
 
 #[derive(Default, Template)]
 #[template(path = "console/field.html")]
@@ -32,7 +32,7 @@ enum Control {
 }
 
 impl Field {
-    /// A line of text, which is [`Visit::get`] of `name` after the form was sent.
+    /// A line of text, which is [`RequestContext::get`] of `name` after the form was sent.
     pub(super) fn new(name: &'static str, label: &str, value: &str) -> Field {
         Field { name, label: label.to_owned(), value: value.to_owned(), ..Field::default() }
     }
@@ -87,11 +87,11 @@ impl Field {
         Field { control: Control::TimeOfDay, ..self }
     }
 
-    pub(super) fn keep_entered_value(&mut self, visit: &Visit) {
+    pub(super) fn keep_entered_value(&mut self, context: &RequestContext) {
         self.value = if matches!(self.control, Control::Checkboxes | Control::Tags) {
-            visit.all(self.name).join(",")
+            context.all(self.name).join(",")
         } else {
-            visit.get(self.name).to_owned()
+            context.get(self.name).to_owned()
         };
     }
 

@@ -13,7 +13,7 @@ use super::field::Field;
 use super::frame::Frame;
 use super::pages::Tab;
 use super::plan::Plan;
-use super::visit::Visit;
+use super::request_context::RequestContext;
 use super::{Outcome, problem};
 use crate::http_status;
 
@@ -36,9 +36,14 @@ pub(super) struct Form<'a> {
 }
 
 impl<'a> Form<'a> {
-    pub(super) fn new(visit: &'a Visit, title: &str, command: Command, back: &str) -> Form<'a> {
+    pub(super) fn new(
+        context: &'a RequestContext,
+        title: &str,
+        command: Command,
+        back: &str,
+    ) -> Form<'a> {
         Form {
-            frame: visit.frame(title, command).without_updates(),
+            frame: context.frame(title, command).without_updates(),
             tabs: Vec::new(),
             effects: Vec::new(),
             fields: Vec::new(),
@@ -115,16 +120,16 @@ impl<'a> Form<'a> {
     /// Makes the plan. A change without effects needs no confirmation.
     async fn is_confirmed(&mut self) -> Result<bool, Status> {
         if let Some(step) = self.step.take() {
-            self.plan = Box::pin(Plan::request(self.frame.visit, step?)).await?;
+            self.plan = Box::pin(Plan::request(self.frame.context, step?)).await?;
         }
         let plan = &self.plan;
-        let visit = self.frame.visit;
-        Ok(plan.is_confirmed(visit) || (plan.lines.is_empty() && !plan.has_changed(visit)))
+        let context = self.frame.context;
+        Ok(plan.is_confirmed(context) || (plan.lines.is_empty() && !plan.has_changed(context)))
     }
 
     /// Makes the plan only to show it. A form whose input is missing has none.
     async fn preview(&mut self) {
-        if self.frame.visit.may("/muster.v1.Management/Plan") {
+        if self.frame.context.may("/muster.v1.Management/Plan") {
             drop(self.is_confirmed().await);
         }
     }
@@ -134,17 +139,18 @@ impl<'a> Form<'a> {
         next: &str,
         action: LocalBoxFuture<'_, Result<String, Status>>,
     ) -> Outcome {
-        let visit = self.frame.visit;
-        if !visit.is_post() {
+        let context = self.frame.context;
+        if !context.is_post() {
             self.preview().await;
-            return Ok(visit.show(&self));
+            return Ok(context.show(&self));
         }
 
         let is_missing =
-            |field: &&Field| field.is_required && visit.get(field.name).trim().is_empty();
+            |field: &&Field| field.is_required && context.get(field.name).trim().is_empty();
         let (status, error) = if let Some(field) = self.fields.iter().find(is_missing) {
             (StatusCode::BAD_REQUEST, format!("Fill in the field “{}”.", field.label))
-        } else if self.name.as_ref().is_some_and(|name| name != visit.get("confirmation").trim()) {
+        } else if self.name.as_ref().is_some_and(|name| name != context.get("confirmation").trim())
+        {
             self.preview().await;
             (StatusCode::BAD_REQUEST, "That is not the name. Nothing was changed.".to_owned())
         } else {
@@ -152,32 +158,32 @@ impl<'a> Form<'a> {
                 if self.is_confirmed().await? { action.await.map(Some) } else { Ok(None) }
             };
             match done.await {
-                Ok(Some(notice)) => return Ok(visit.done(next, &notice)),
+                Ok(Some(notice)) => return Ok(context.done(next, &notice)),
                 Ok(None) => (StatusCode::OK, String::new()),
-                Err(status) => (http_status::of(&status), problem::explain(visit, &status)),
+                Err(status) => (http_status::of(&status), problem::explain(context, &status)),
             }
         };
 
         self.set_error(status, error);
         for field in &mut self.fields {
-            field.keep_entered_value(visit);
+            field.keep_entered_value(context);
         }
-        Ok(visit.respond(status, self.render()))
+        Ok(context.respond(status, self.render()))
     }
 
     /// Adds hints about no-break spaces and about a changed plan to the error.
     fn set_error(&mut self, status: StatusCode, error: String) {
-        let visit = self.frame.visit;
+        let context = self.frame.context;
         self.error = error;
 
-        let has_no_break_space = |field: &&Field| visit.get(field.name).contains(NO_BREAK_SPACES);
+        let has_no_break_space = |field: &&Field| context.get(field.name).contains(NO_BREAK_SPACES);
         if status == StatusCode::BAD_REQUEST
             && let Some(field) = self.fields.iter().find(has_no_break_space)
         {
             self.error =
                 format!("{} The field “{}” has a no-break space.", self.error, field.label);
         }
-        if self.plan.has_changed(visit) {
+        if self.plan.has_changed(context) {
             self.error.push_str(" The plan is no longer the one shown before. Check it again.");
         }
     }

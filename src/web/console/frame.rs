@@ -3,11 +3,11 @@
 use super::Outcome;
 use super::command::Command;
 use super::cookies::Cookie;
+use super::request_context::{RequestContext, own_page, redirect};
 use super::text::span;
-use super::visit::{Visit, own_page, redirect};
 
 pub(super) struct Frame<'a> {
-    pub(super) visit: &'a Visit,
+    pub(super) context: &'a RequestContext,
     pub(super) title: String,
     pub(super) command: Command,
     /// Whether the page loads itself again after changes.
@@ -17,11 +17,11 @@ pub(super) struct Frame<'a> {
     pub(super) critical: u64,
 }
 
-impl Visit {
+impl RequestContext {
     /// The frame of a live page. `command` shows or does the same.
     pub(super) fn frame(&self, title: &str, command: Command) -> Frame<'_> {
         Frame {
-            visit: self,
+            context: self,
             title: title.to_owned(),
             command,
             is_live: true,
@@ -39,13 +39,13 @@ impl Frame<'_> {
 
     /// `light`, `dark`, or `system` for the setting of the browser.
     pub(super) fn theme(&self) -> &'static str {
-        let chosen = self.visit.cookies().get(Cookie::Theme);
+        let chosen = self.context.cookies().get(Cookie::Theme);
         ["light", "dark"].into_iter().find(|theme| *theme == chosen).unwrap_or("system")
     }
 
     /// How old the data is at most, if there is no quorum.
     pub(super) fn age(&self) -> String {
-        let age = self.visit.server.reader.max_age();
+        let age = self.context.server.reader.max_age();
         age.map_or_else(
             || "of unknown age".to_owned(),
             |age| format!("{} old", span(age.as_secs())),
@@ -53,10 +53,10 @@ impl Frame<'_> {
     }
 }
 
-pub(super) async fn set_theme(visit: &Visit) -> Outcome {
-    let mut response = redirect(own_page(visit.get("next")));
-    if visit.is_post() {
-        visit.cookies().set(&mut response, Cookie::Theme, visit.get("theme"));
+pub(super) async fn set_theme(context: &RequestContext) -> Outcome {
+    let mut response = redirect(own_page(context.get("next")));
+    if context.is_post() {
+        context.cookies().set(&mut response, Cookie::Theme, context.get("theme"));
     }
     Ok(response)
 }

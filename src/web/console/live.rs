@@ -4,8 +4,8 @@
 use actix_web::HttpResponse;
 
 use super::Outcome;
-use super::visit::Visit;
+use super::request_context::RequestContext;
 
-pub(super) async fn stream(_: &Visit) -> Outcome {
+pub(super) async fn stream(_: &RequestContext) -> Outcome {
     Ok(HttpResponse::Ok().content_type("text/event-stream").body("data: changed\n\n"))
 }

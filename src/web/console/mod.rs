@@ -16,9 +16,9 @@ mod navigation;
 mod pages;
 mod plan;
 mod problem;
+mod request_context;
 mod sign_in;
 mod text;
-mod visit;
 mod wording;
 
 use actix_web::http::{Method, StatusCode, header};
@@ -40,8 +40,8 @@ use self::pages::{
     events, identity, incidents, license, maintenance, maintenance_schedule, new_receiver,
     notifications, overview, replicas,
 };
+use self::request_context::RequestContext;
 pub(super) use self::sign_in::continue_login;
-use self::visit::Visit;
 use super::cross_site;
 use super::page::Message;
 use super::server::{FORM_TIMEOUT, get_or_head};
@@ -73,12 +73,12 @@ enum Kind {
 struct Route {
     path: &'static str,
     kind: Kind,
-    handler: for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, Outcome>,
+    handler: for<'a> fn(&'a RequestContext) -> LocalBoxFuture<'a, Outcome>,
 }
 
 macro_rules! routes {
     ($($kind:ident $path:literal => $handler:path,)+) => {
-        &[$(Route { path: $path, kind: Kind::$kind, handler: |visit| Box::pin($handler(visit)) }),+]
+        &[$(Route { path: $path, kind: Kind::$kind, handler: |context| Box::pin($handler(context)) }),+]
     };
 }
 
@@ -207,16 +207,16 @@ async fn handle(
         return problem::bare(&Message::new(StatusCode::PAYLOAD_TOO_LARGE, title, text, advice));
     };
 
-    let visit = Visit::new(server, &api, request, &body).await;
-    let outcome = if route.kind != Kind::Public && visit.needs_sign_in() {
-        Ok(sign_in::demand(&visit))
-    } else if visit.request.method() == Method::POST && !visit.has_form_token() {
-        Ok(problem::outdated_form(&visit))
+    let context = RequestContext::new(server, &api, request, &body).await;
+    let outcome = if route.kind != Kind::Public && context.needs_sign_in() {
+        Ok(sign_in::demand(&context))
+    } else if context.request.method() == Method::POST && !context.has_form_token() {
+        Ok(problem::outdated_form(&context))
     } else if route.kind == Kind::Public {
-        (route.handler)(&visit).await
+        (route.handler)(&context).await
     } else {
         let _permit = HANDLED.acquire().await;
-        (route.handler)(&visit).await
+        (route.handler)(&context).await
     };
-    visit.finish(outcome.unwrap_or_else(|status| problem::page(&visit, &status)))
+    context.finish(outcome.unwrap_or_else(|status| problem::page(&context, &status)))
 }

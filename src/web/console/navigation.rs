@@ -1,6 +1,6 @@
 //! The menu. Each of its entries has one or more pages, which link to each other.
 
-use super::visit::Visit;
+use super::request_context::RequestContext;
 
 pub(super) struct Entry {
     pub(super) name: &'static str,
@@ -99,7 +99,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
     MENU.iter().flat_map(|(_, entries)| *entries)
 }
 
-impl Visit {
+impl RequestContext {
     /// The entries that show the user something, each with the first page that does.
     pub(super) fn useful(
         &self,

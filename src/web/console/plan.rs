@@ -9,7 +9,7 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
-use super::visit::Visit;
+use super::request_context::RequestContext;
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -33,8 +33,8 @@ fn warning_without_effects(step: &Step) -> Option<&'static str> {
 }
 
 impl Plan {
-    pub(super) async fn request(visit: &Visit, step: Step) -> Result<Plan, Status> {
-        if !visit.state.has(Feature::CentralManagement) {
+    pub(super) async fn request(context: &RequestContext, step: Step) -> Result<Plan, Status> {
+        if !context.state.has(Feature::CentralManagement) {
             return Ok(Plan::default());
         }
 
@@ -48,7 +48,8 @@ impl Plan {
 
         let request =
             PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
-        let mut response = ManagementClient::new(visit.channel()).plan(request).await?.into_inner();
+        let mut response =
+            ManagementClient::new(context.channel()).plan(request).await?.into_inner();
         if let Some(failure) = response.failures.pop() {
             return Err(Status::new(failure.code.into(), failure.message));
         }
@@ -86,8 +87,8 @@ impl Plan {
         self.numbers.iter().fold(self.digest.clone(), |text, number| format!("{text}.{number}"))
     }
 
-    pub(super) fn is_confirmed(&self, visit: &Visit) -> bool {
-        visit.is_post() && self.matches(visit.get("confirmed"))
+    pub(super) fn is_confirmed(&self, context: &RequestContext) -> bool {
+        context.is_post() && self.matches(context.get("confirmed"))
     }
 
     /// Whether the form has a version.
@@ -96,8 +97,8 @@ impl Plan {
     }
 
     /// Whether the form was sent with the version of another plan.
-    pub(super) fn has_changed(&self, visit: &Visit) -> bool {
-        self.is_binding() && !visit.get("confirmed").is_empty() && !self.is_confirmed(visit)
+    pub(super) fn has_changed(&self, context: &RequestContext) -> bool {
+        self.is_binding() && !context.get("confirmed").is_empty() && !self.is_confirmed(context)
     }
 
     fn matches(&self, version: &str) -> bool {

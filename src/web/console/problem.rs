@@ -15,30 +15,30 @@ use super::Outcome;
 use super::command::Command;
 use super::frame::Frame;
 use super::navigation::{MENU, MenuPage};
+use super::request_context::RequestContext;
 use super::text::sentence;
-use super::visit::Visit;
 use crate::http_status;
 use crate::page::{Message, form_policy};
 
 #[derive(Template)]
 #[template(path = "console/problem.html")]
-struct Problem<'a> {
+struct ProblemPage<'a> {
     frame: Frame<'a>,
     text: String,
 }
 
-impl Problem<'_> {
+impl ProblemPage<'_> {
     /// For a visitor who may not see the overview, where every sign-in leads.
     fn other_pages(&self) -> Vec<&'static MenuPage> {
         let pages = MENU
             .iter()
-            .flat_map(|(_, entries)| self.frame.visit.useful(entries))
+            .flat_map(|(_, entries)| self.frame.context.useful(entries))
             .map(|(_, page)| page);
         pages.take_while(|entry| entry.path != "/console").collect()
     }
 }
 
-pub(super) fn page(visit: &Visit, status: &Status) -> HttpResponse {
+pub(super) fn page(context: &RequestContext, status: &Status) -> HttpResponse {
     let code = http_status::of(status);
     let title = match code {
         StatusCode::FORBIDDEN => "Not allowed",
@@ -47,19 +47,19 @@ pub(super) fn page(visit: &Visit, status: &Status) -> HttpResponse {
         _ => "Not available",
     };
     // After an error of the server, the page reloads itself until the server has recovered.
-    let is_live = code.is_server_error() && !visit.is_post();
-    let frame = Frame { is_live, ..visit.frame(title, Command::default()) };
-    visit.respond(code, Problem { frame, text: explain(visit, status) }.render())
+    let is_live = code.is_server_error() && !context.is_post();
+    let frame = Frame { is_live, ..context.frame(title, Command::default()) };
+    context.respond(code, ProblemPage { frame, text: explain(context, status) }.render())
 }
 
 /// What an error of the API means for the visitor.
-pub(super) fn explain(visit: &Visit, status: &Status) -> String {
+pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
     let is_unanswered = [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code());
-    if is_unanswered && !visit.has_quorum {
+    if is_unanswered && !context.has_quorum {
         let change = " Check whether the change was made before you repeat it.";
         return format!(
             "This needs a quorum, which the replica does not have. The page Replicas shows why.{}",
-            if visit.is_post() { change } else { "" }
+            if context.is_post() { change } else { "" }
         );
     }
 
@@ -102,15 +102,15 @@ pub(super) fn present<T>(part: Option<T>) -> Result<T, Status> {
     part.ok_or_else(|| Status::internal("the response of the API is incomplete"))
 }
 
-pub(super) async fn not_found(_: &Visit) -> Outcome {
+pub(super) async fn not_found(_: &RequestContext) -> Outcome {
     Err(Status::not_found("the console has no page at this address"))
 }
 
-pub(super) fn outdated_form(visit: &Visit) -> HttpResponse {
-    let frame = visit.frame("The form is outdated", Command::default()).without_updates();
+pub(super) fn outdated_form(context: &RequestContext) -> HttpResponse {
+    let frame = context.frame("The form is outdated", Command::default()).without_updates();
     let text =
         "Nothing was changed. Go back, reload the page and try again. The console needs cookies.";
-    visit.respond(StatusCode::FORBIDDEN, Problem { frame, text: text.to_owned() }.render())
+    context.respond(StatusCode::FORBIDDEN, ProblemPage { frame, text: text.to_owned() }.render())
 }
 
 /// A page that shows nothing of the console.

@@ -25,7 +25,7 @@ use url::Url;
 use super::Outcome;
 use super::cookies::{Cookie, Cookies};
 use super::problem::explain;
-use super::visit::{Visit, caller, own_page, redirect, url};
+use super::request_context::{RequestContext, caller, own_page, redirect, url};
 use crate::http_status;
 use crate::server::client_addresses;
 
@@ -35,7 +35,7 @@ const LINK_INVALID: &str = "this link was used already or has expired: run muste
 #[derive(Template)]
 #[template(path = "console/sign_in.html")]
 struct SignIn<'a> {
-    visit: &'a Visit,
+    context: &'a RequestContext,
     next: &'a str,
     provider_url: Option<String>,
     notice: String,
@@ -43,14 +43,14 @@ struct SignIn<'a> {
 }
 
 /// The response to a request without a session.
-pub(super) fn demand(visit: &Visit) -> HttpResponse {
-    if visit.is_update() || visit.request.path() == "/console/live" {
+pub(super) fn demand(context: &RequestContext) -> HttpResponse {
+    if context.is_update() || context.request.path() == "/console/live" {
         return HttpResponse::Unauthorized().finish();
     }
-    let next = if visit.url() == "/console" { "" } else { visit.url() };
+    let next = if context.url() == "/console" { "" } else { context.url() };
     let location = url("/console/sign-in", &[("next", next)]);
-    if visit.is_post() {
-        return visit.done(
+    if context.is_post() {
+        return context.done(
             &location,
             "Nothing was changed: your session had ended. Sign in, and send the form again.",
         );
@@ -58,45 +58,49 @@ pub(super) fn demand(visit: &Visit) -> HttpResponse {
     redirect(&location)
 }
 
-pub(super) async fn page(visit: &Visit) -> Outcome {
-    let next = own_page(visit.get("next"));
-    if !visit.state.auth().is_on() || (!visit.needs_sign_in() && !visit.is_post()) {
+pub(super) async fn page(context: &RequestContext) -> Outcome {
+    let next = own_page(context.get("next"));
+    if !context.state.auth().is_on() || (!context.needs_sign_in() && !context.is_post()) {
         return Ok(redirect(next));
     }
-    if !visit.is_post() {
-        return Ok(form(visit, next, None));
+    if !context.is_post() {
+        return Ok(form(context, next, None));
     }
-    Ok(continue_with(visit, next, with_token(visit, visit.get("token").trim()).await))
+    Ok(continue_with(context, next, with_token(context, context.get("token").trim()).await))
 }
 
-fn form(visit: &Visit, next: &str, error: Option<&Status>) -> HttpResponse {
-    let has_provider = visit.has_quorum && visit.state.auth().configuration().is_some();
+fn form(context: &RequestContext, next: &str, error: Option<&Status>) -> HttpResponse {
+    let has_provider = context.has_quorum && context.state.auth().configuration().is_some();
     let page = SignIn {
-        visit,
+        context,
         next,
         provider_url: has_provider.then(|| url("/console/sign-in/provider", &[("next", next)])),
-        notice: visit.take_notice(),
-        error: error.map(|status| explain(visit, status)).unwrap_or_default(),
+        notice: context.take_notice(),
+        error: error.map(|status| explain(context, status)).unwrap_or_default(),
     };
-    visit.respond(error.map_or(StatusCode::OK, http_status::of), page.render())
+    context.respond(error.map_or(StatusCode::OK, http_status::of), page.render())
 }
 
 /// Gives the browser the secret of its new session.
-fn continue_with(visit: &Visit, next: &str, secret: Result<String, Status>) -> HttpResponse {
+fn continue_with(
+    context: &RequestContext,
+    next: &str,
+    secret: Result<String, Status>,
+) -> HttpResponse {
     match secret {
         Ok(secret) => {
             let mut response = redirect(next);
-            visit.cookies().set(&mut response, Cookie::Session, &secret);
+            context.cookies().set(&mut response, Cookie::Session, &secret);
             response
         }
-        Err(status) => form(visit, next, Some(&status)),
+        Err(status) => form(context, next, Some(&status)),
     }
 }
 
 /// The API checks the token, so that wrong ones are limited and audited as everywhere.
-async fn with_token(visit: &Visit, token: &str) -> Result<String, Status> {
-    let channel = visit.channel_as(Some(token));
-    let checked = if visit.has_quorum {
+async fn with_token(context: &RequestContext, token: &str) -> Result<String, Status> {
+    let channel = context.channel_as(Some(token));
+    let checked = if context.has_quorum {
         AuthClient::new(channel).who_am_i(WhoAmIRequest {}).await.map(drop)
     } else {
         ReplicaClient::new(channel).status(StatusRequest {}).await.map(drop)
@@ -106,74 +110,78 @@ async fn with_token(visit: &Visit, token: &str) -> Result<String, Status> {
             Err(Status::unauthenticated("this token is unknown, revoked or expired"))
         }
         Err(status) if http_status::reason(&status) != "NOT_AUTHORIZED" => Err(status),
-        Ok(()) | Err(_) => start(visit, token, SessionKind::Token).await,
+        Ok(()) | Err(_) => start(context, token, SessionKind::Token).await,
     }
 }
 
-async fn start(visit: &Visit, token: &str, kind: SessionKind<'_>) -> Result<String, Status> {
-    let sessions = ConsoleSessions(visit.server);
-    if !visit.has_quorum || !visit.state.has(Feature::SignInRecords) {
+async fn start(
+    context: &RequestContext,
+    token: &str,
+    kind: SessionKind<'_>,
+) -> Result<String, Status> {
+    let sessions = ConsoleSessions(context.server);
+    if !context.has_quorum || !context.state.has(Feature::SignInRecords) {
         return Ok(sessions.start_local(token)?);
     }
-    Ok(sessions.start(Call { caller: caller(token), ..own_call(visit) }, token, kind).await?)
+    Ok(sessions.start(Call { caller: caller(token), ..own_call(context) }, token, kind).await?)
 }
 
-fn own_call(visit: &Visit) -> Call {
-    let (_, forwarded) = client_addresses(&visit.request);
-    let context = Context {
-        rpc: format!("{} {}", visit.request.method(), visit.request.path()),
-        peer: visit.server.limits.peer_name(visit.request.peer_addr(), &forwarded),
+fn own_call(context: &RequestContext) -> Call {
+    let (_, forwarded) = client_addresses(&context.request);
+    let call_context = Context {
+        rpc: format!("{} {}", context.request.method(), context.request.path()),
+        peer: context.server.limits.peer_name(context.request.peer_addr(), &forwarded),
         request_id: entropy::uuid(),
     };
     let call = Call::internal(Internal::AuthServer, Instant::now() + STORE_TIMEOUT);
-    Call { origin: CallOrigin::new(context), ..call }
+    Call { origin: CallOrigin::new(call_context), ..call }
 }
 
 /// The link of `muster console`. Without a quorum it could not be used up, so it is not accepted.
-pub(super) async fn with_link(visit: &Visit) -> Outcome {
-    let code = visit.get("code");
-    let link = ConsoleSessions(visit.server).find(&visit.state, code);
-    let link = link.filter(|session| session.record.is_link && visit.has_quorum);
+pub(super) async fn with_link(context: &RequestContext) -> Outcome {
+    let code = context.get("code");
+    let link = ConsoleSessions(context.server).find(&context.state, code);
+    let link = link.filter(|session| session.record.is_link && context.has_quorum);
     // Link checkers send HEAD.
-    let link = if visit.request.method() == "HEAD" { None } else { link };
+    let link = if context.request.method() == "HEAD" { None } else { link };
     let secret = match link {
-        Some(link) => start(visit, &link.token, SessionKind::FromLink(code)).await,
-        None if !visit.needs_sign_in() => return Ok(redirect("/console")),
-        None if !visit.has_quorum => Err(Status::unavailable("no quorum")),
+        Some(link) => start(context, &link.token, SessionKind::FromLink(code)).await,
+        None if !context.needs_sign_in() => return Ok(redirect("/console")),
+        None if !context.has_quorum => Err(Status::unavailable("no quorum")),
         None => Err(Status::unauthenticated(LINK_INVALID)),
     };
     let is_invalid = |status: &Status| http_status::of(status) == StatusCode::UNAUTHORIZED;
     let secret = secret.map_err(|status| {
         if is_invalid(&status) { Status::unauthenticated(LINK_INVALID) } else { status }
     });
-    Ok(continue_with(visit, "/console", secret))
+    Ok(continue_with(context, "/console", secret))
 }
 
 /// Starts the same login as `muster auth login`, so the console needs no client of its own.
-pub(super) async fn start_login(visit: &Visit) -> Outcome {
-    let next = own_page(visit.get("next"));
-    if let Some(origin) = other_callback_origin(visit)
-        && visit.get("moved").is_empty()
+pub(super) async fn start_login(context: &RequestContext) -> Outcome {
+    let next = own_page(context.get("next"));
+    if let Some(origin) = other_callback_origin(context)
+        && context.get("moved").is_empty()
     {
         let path = url("/console/sign-in/provider", &[("next", next), ("moved", "1")]);
         return Ok(redirect(&(origin + &path)));
     }
-    let mut auth = AuthClient::new(visit.channel_as(None));
+    let mut auth = AuthClient::new(context.channel_as(None));
     Ok(match auth.get_oidc_login(GetOidcLoginRequest {}).await {
         Ok(login) => {
             let login = login.into_inner();
             let mut response = redirect(&login.login_url);
-            visit.cookies().set(&mut response, Cookie::Login, &format!("{} {next}", login.state));
+            context.cookies().set(&mut response, Cookie::Login, &format!("{} {next}", login.state));
             response
         }
-        Err(status) => form(visit, next, Some(&status)),
+        Err(status) => form(context, next, Some(&status)),
     })
 }
 
 /// The origin to which the provider sends the browser, if the cookie would not get there.
-fn other_callback_origin(visit: &Visit) -> Option<String> {
-    let callback = Url::parse(&visit.state.auth().configuration()?.redirect_uri).ok()?;
-    let own = Url::parse(&format!("http://{}", visit.request.connection_info().host())).ok()?;
+fn other_callback_origin(context: &RequestContext) -> Option<String> {
+    let callback = Url::parse(&context.state.auth().configuration()?.redirect_uri).ok()?;
+    let own = Url::parse(&format!("http://{}", context.request.connection_info().host())).ok()?;
     (callback.host()? != own.host()?).then(|| callback.origin().ascii_serialization())
 }
 
@@ -188,40 +196,41 @@ pub(crate) fn continue_login(
     is_own.then(|| redirect("/console/sign-in/finish"))
 }
 
-pub(super) async fn finish_login(visit: &Visit) -> Outcome {
-    let login = visit.cookies().get(Cookie::Login);
+pub(super) async fn finish_login(context: &RequestContext) -> Outcome {
+    let login = context.cookies().get(Cookie::Login);
     let Some((state, next)) = login.split_once(' ') else { return Ok(redirect("/console")) };
     let request = AuthenticateRequest { oidc_state: state.to_owned(), ..Default::default() };
     let mut request = tonic::Request::new(request);
     // The call would wait for an unfinished login.
     request.set_timeout(STORE_TIMEOUT);
     let secret = async {
-        let session =
-            LoginFlow(visit.server).browser_session(state, Instant::now() + STORE_TIMEOUT).await?;
-        let token = AuthClient::new(visit.channel_as(None)).authenticate(request).await?;
-        start(visit, &token.get_ref().pach_token, SessionKind::Login(&session)).await
+        let session = LoginFlow(context.server)
+            .browser_session(state, Instant::now() + STORE_TIMEOUT)
+            .await?;
+        let token = AuthClient::new(context.channel_as(None)).authenticate(request).await?;
+        start(context, &token.get_ref().pach_token, SessionKind::Login(&session)).await
     };
-    let mut response = continue_with(visit, own_page(next), secret.await);
-    visit.cookies().set(&mut response, Cookie::Login, "");
+    let mut response = continue_with(context, own_page(next), secret.await);
+    context.cookies().set(&mut response, Cookie::Login, "");
     Ok(response)
 }
 
-pub(super) async fn sign_out(visit: &Visit) -> Outcome {
-    if !visit.is_post() {
+pub(super) async fn sign_out(context: &RequestContext) -> Outcome {
+    if !context.is_post() {
         return Ok(redirect("/console"));
     }
     let mut notice = "You are signed out of the console.";
-    if let Some(session) = &visit.session {
-        if ConsoleSessions(visit.server).end(own_call(visit), session).await.is_err() {
+    if let Some(session) = &context.session {
+        if ConsoleSessions(context.server).end(own_call(context), session).await.is_err() {
             notice = "This browser has forgotten your session. Muster could not end it without a \
                       quorum.";
         } else if session.record.owns_token {
             let request = RevokeAuthTokenRequest { token: session.token.clone() };
             // Nothing else has the token, so it is useless even if this fails.
-            let _revoked = AuthClient::new(visit.channel()).revoke_auth_token(request).await;
+            let _revoked = AuthClient::new(context.channel()).revoke_auth_token(request).await;
         }
     }
-    let mut response = visit.done("/console/sign-in", notice);
-    visit.cookies().set(&mut response, Cookie::Session, "");
+    let mut response = context.done("/console/sign-in", notice);
+    context.cookies().set(&mut response, Cookie::Session, "");
     Ok(response)
 }

@@ -9,7 +9,7 @@ use muster_text::format_duration;
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 
-use super::visit::{Visit, url};
+use super::request_context::{RequestContext, url};
 
 /// A `<time>` element with the exact time as its title; a dash if there is no time.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +50,7 @@ impl Time {
     }
 }
 
-impl Visit {
+impl RequestContext {
     /// Such as `5m ago` or `in 3h12m`, by the time of the group.
     pub(super) fn relative(&self, time: Option<Timestamp>) -> Time {
         let ahead = time.map_or(0, |time| self.seconds_until(time));

@@ -4,7 +4,7 @@ use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
 use muster_monitoring::gauges::FleetGauges;
 use muster_replica::Reader;
-use muster_replica::health::{Problem, ProblemKind};
+use muster_replica::health::{HealthProblem, ProblemKind};
 use muster_state::State;
 use muster_state::license::effective_expiry;
 use muster_state::notifications::queue_len;
@@ -26,7 +26,7 @@ pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
 }
 
 /// Sets one gauge per kind of problem, including those that do not exist.
-pub(super) fn set_problems(problems: &[Problem]) {
+pub(super) fn set_problems(problems: &[HealthProblem]) {
     for kind in ProblemKind::ALL {
         let exists = problems.iter().any(|problem| problem.kind == *kind);
         gauge!("muster_replica_problem", "problem" => kind.label())

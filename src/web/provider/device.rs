@@ -54,7 +54,7 @@ impl ProviderRequest {
             Ok(None) => return pages::LOGIN_INVALID.response(),
             Err(seconds) => return too_many(pages::TOO_MANY, seconds),
         };
-        match self.provider().deny_device_login(&login.user_code, &self.visitor()).await {
+        match self.provider().deny_device_login(&login.user_code, &self.browser()).await {
             Ok(()) => pages::DEVICE_DENIED.response(),
             Err(error) => self.error_response(&error, pages::error_message(&error)),
         }

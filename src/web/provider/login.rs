@@ -153,16 +153,16 @@ impl ProviderRequest {
         parameters: &Parameters,
     ) -> Result<HttpResponse, LoginError> {
         let provider = self.provider();
-        let visitor = self.visitor();
+        let browser = self.browser();
         let request = self.authorization_request(parameters)?;
         let hint = parameters.get("id_token_hint");
         if let Some(url) =
-            provider.resume_session(&self.view, connector, &request, hint, &visitor).await?
+            provider.resume_session(&self.view, connector, &request, hint, &browser).await?
         {
             count("signed_in");
             return Ok(self.redirect_at_start(&url));
         }
-        let started = provider.start_login(&self.view, connector, request, &visitor).await?;
+        let started = provider.start_login(&self.view, connector, request, &browser).await?;
         Ok(self.send_to_connector(connector, &started))
     }
 
@@ -289,8 +289,8 @@ impl ProviderRequest {
         };
 
         let provider = self.provider();
-        let visitor = self.visitor();
-        match provider.check_password(&self.view, login, name, password, &visitor).await {
+        let browser = self.browser();
+        match provider.check_password(&self.view, login, name, password, &browser).await {
             Ok(Some(signed_in)) => {
                 attempt.succeeded();
                 self.redirect_signed_in(login, &signed_in)
@@ -301,7 +301,7 @@ impl ProviderRequest {
                 self.audit_refusal(format!("login at {connector}"), "PASSWORD_WRONG");
                 if let Some(interval) = attempt.failed() {
                     provider
-                        .count_wrong_password(&self.view, connector, name, interval, &visitor)
+                        .count_wrong_password(&self.view, connector, name, interval, &browser)
                         .await;
                 }
                 self.password_form(login, prompt, Some(name))
@@ -348,8 +348,8 @@ impl ProviderRequest {
             if self.connector() == *connector { self.proxy_headers() } else { None };
         let query = self.query();
         let provider = self.provider();
-        let visitor = self.visitor();
-        match provider.handle_callback(&self.view, &login, query, proxy_headers, &visitor).await {
+        let browser = self.browser();
+        match provider.handle_callback(&self.view, &login, query, proxy_headers, &browser).await {
             Ok(CallbackOutcome::SignedIn(signed_in)) => self.redirect_signed_in(&login, &signed_in),
             Ok(CallbackOutcome::Retry(started)) => {
                 tracing::info!(
@@ -381,7 +381,7 @@ impl ProviderRequest {
             };
         };
 
-        match provider.accept_assertion(&self.view, relay_state, response, &self.visitor()).await {
+        match provider.accept_assertion(&self.view, relay_state, response, &self.browser()).await {
             Ok(query) => redirect(StatusCode::SEE_OTHER, &format!("{}?{query}", self.http.path())),
             Err(error) => {
                 self.report_connector_error(relay_state.connector_id, &error);

@@ -22,14 +22,14 @@ impl ProviderRequest {
         }
 
         let request = self.view.parse_logout(&self.query());
-        let visitor = self.visitor();
+        let browser = self.browser();
         let hinted = self.view.session_by_id(&request.session_id);
         let browser_session =
-            self.view.session_to_end(&visitor.session).filter(|it| it.id != request.session_id);
+            self.view.session_to_end(&browser.session).filter(|it| it.id != request.session_id);
         let confirmed = browser_session.filter(|it| self.is_form_token(token, &it.id));
 
         for session in hinted.into_iter().chain(confirmed) {
-            if let Err(error) = self.provider().end_session(&session.id, &visitor).await {
+            if let Err(error) = self.provider().end_session(&session.id, &browser).await {
                 return self.error_response(&error, pages::LOGOUT_FAILED);
             }
         }
@@ -68,7 +68,7 @@ impl ProviderRequest {
         let request = self.view.parse_logout(&self.form);
         let hinted = self.view.session_by_id(&request.session_id);
         if let Some(session) = hinted
-            && let Err(error) = self.provider().end_session(&session.id, &self.visitor()).await
+            && let Err(error) = self.provider().end_session(&session.id, &self.browser()).await
         {
             return self.error_response(&error, pages::LOGOUT_FAILED);
         }

@@ -20,7 +20,7 @@ use muster_identity::issuer::Issuer;
 use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller, Context, ServedCall};
 use muster_login::provider::authorization_request::Parameters;
-use muster_login::provider::{Provider, ProviderView, Visitor};
+use muster_login::provider::{BrowserContext, Provider, ProviderView};
 use muster_replica::CallOrigin;
 use muster_state::secret::{is_same, token_digest};
 use tokio::time::Instant;
@@ -256,9 +256,9 @@ impl ProviderRequest {
         cookie.get(self.http.headers(), self.view.issuer())
     }
 
-    pub(super) fn visitor(&self) -> Visitor {
+    pub(super) fn browser(&self) -> BrowserContext {
         let user_agent = self.http.headers().get(USER_AGENT).and_then(|it| it.to_str().ok());
-        Visitor {
+        BrowserContext {
             origin: self.origin(),
             deadline: Instant::now() + PAGE_TIMEOUT,
             session: self.cookie(Cookie::Session).to_owned(),

@@ -34,7 +34,7 @@ pub(super) struct AccessReporter {
 
 /// If one of these changes, the cluster is read again.
 #[derive(Clone, PartialEq, Eq)]
-struct Occasion {
+struct ScanTrigger {
     request: u64,
     applied_policies: u64,
     /// Muster may have been restored, and not know the users who have signed in since its backup.
@@ -45,9 +45,9 @@ struct Occasion {
 
 impl Shared {
     /// None while Muster takes no reports.
-    fn occasion(&self) -> Option<Occasion> {
+    fn scan_trigger(&self) -> Option<ScanTrigger> {
         let observation = self.observation.as_ref()?;
-        Some(Occasion {
+        Some(ScanTrigger {
             request: self.access_request?.revision,
             applied_policies: self.record.applied.policies,
             group: self.record.group.clone(),
@@ -65,11 +65,11 @@ impl Manager {
         let mut delays = RETRY_DELAYS;
 
         loop {
-            let occasion = self.shared.borrow().occasion();
+            let scan_trigger = self.shared.borrow().scan_trigger();
             let request = self.shared.borrow().access_request;
             let mut pause = READ_INTERVAL;
             if let Some(request) = request
-                && occasion.as_ref().is_some_and(|occasion| occasion.is_pachd_usable)
+                && scan_trigger.as_ref().is_some_and(|scan_trigger| scan_trigger.is_pachd_usable)
             {
                 let outcome = self.report_access(reporter, request).await;
                 if outcome.is_ok() {
@@ -80,8 +80,9 @@ impl Manager {
                 self.note_reading(outcome);
             }
 
-            let changed =
-                async { changes.wait_for(|shared| shared.occasion() != occasion).await.is_ok() };
+            let changed = async {
+                changes.wait_for(|shared| shared.scan_trigger() != scan_trigger).await.is_ok()
+            };
             tokio::select! {
                 () = sleep_until(Instant::now() + pause) => {}
                 _ = changed => {}

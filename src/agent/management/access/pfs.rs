@@ -34,15 +34,15 @@ struct Repo {
 }
 
 /// A resource as its project and its repo. Both are empty for the cluster.
-pub(super) type Place = (String, String);
+pub(super) type ResourcePath = (String, String);
 
-pub(super) async fn projects(pachd: &Connection) -> Result<Vec<Place>, Status> {
+pub(super) async fn projects(pachd: &Connection) -> Result<Vec<ResourcePath>, Status> {
     let found: Vec<ProjectInfo> = pachd.list("/pfs_v2.API/ListProject", ()).await?;
     Ok(found.into_iter().filter_map(|info| Some((info.project?.name, String::new()))).collect())
 }
 
 /// The other types of repos have the roles of the repo with the same name.
-pub(super) async fn repos(pachd: &Connection) -> Result<Vec<Place>, Status> {
+pub(super) async fn repos(pachd: &Connection) -> Result<Vec<ResourcePath>, Status> {
     let request = ListRepoRequest { kind: "user".to_owned() };
     let found: Vec<RepoInfo> = pachd.list("/pfs_v2.API/ListRepo", request).await?;
     let repos = found.into_iter().filter_map(|info| info.repo);

@@ -8,7 +8,7 @@ use muster_types::v1::{AccessFacts, ClusterMember, ClusterRobot, PrincipalRoles,
 use prost::Message as _;
 use tonic::Status;
 
-use super::pfs::{self, Place};
+use super::pfs::{self, ResourcePath};
 use crate::management::Cluster as _;
 use crate::management::grpc::Connection;
 use crate::management::policies::{Grant, Policies};
@@ -35,8 +35,8 @@ pub(super) async fn read(
     repos.sort();
 
     let mut bytes = 0;
-    for place in [Place::default()].into_iter().chain(projects).chain(repos) {
-        let binding = read_binding(pachd, policies, place).await?;
+    for path in [ResourcePath::default()].into_iter().chain(projects).chain(repos) {
+        let binding = read_binding(pachd, policies, path).await?;
         bytes += binding.encoded_len();
         facts.bindings.push(binding);
         if bytes > bytes_max {
@@ -82,7 +82,7 @@ fn robots(tokens: Vec<TokenInfo>, now_seconds: i64) -> Vec<ClusterRobot> {
 async fn read_binding(
     pachd: &Connection,
     policies: &Policies,
-    (project, repo): Place,
+    (project, repo): ResourcePath,
 ) -> Result<ResourceBinding, Status> {
     let binding = if repo.is_empty() {
         pachd.binding(&project).await?

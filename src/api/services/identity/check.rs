@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_actors::directory::survey::Survey;
+use muster_actors::directory::scan::DirectoryScan;
 use muster_identity::connectors::CheckReport;
 use muster_identity::validation;
 use muster_proto::v1::check_connector_response::{Step, User};
@@ -78,9 +78,13 @@ impl IdentityService {
         response.stops_following = self.stops_following(stored, &checked);
         let works = response.steps.iter().all(|step| step.error.is_empty());
         if request.find_removals && works && checked.connector.can_look_up() {
-            let survey =
-                Survey { state: &state, id, connector: &checked.connector, now: self.server.now() };
-            response.removals = Box::pin(self.find_removals(&survey, &call, &mut warnings)).await;
+            let scan = DirectoryScan {
+                state: &state,
+                id,
+                connector: &checked.connector,
+                now: self.server.now(),
+            };
+            response.removals = Box::pin(self.find_removals(&scan, &call, &mut warnings)).await;
         }
         let has_directory =
             checked.connector.can_look_up() || checked.connector.directory().is_followed();
@@ -104,16 +108,16 @@ impl IdentityService {
     /// None if nobody has signed in through the connector, or if nothing can be said.
     async fn find_removals(
         &self,
-        survey: &Survey<'_>,
+        scan: &DirectoryScan<'_>,
         call: &Call,
         warnings: &mut Vec<String>,
     ) -> Option<Removals> {
-        let Survey { state, id, .. } = survey;
+        let DirectoryScan { state, id, .. } = scan;
         state.accounts_at(id).next()?;
 
         let now = Instant::now();
         let time = (call.deadline - now) * 3 / 4;
-        let preview = survey.preview(now + time.min(PREVIEW_TIME_MAX)).await;
+        let preview = scan.preview(now + time.min(PREVIEW_TIME_MAX)).await;
         if preview.unreadable > 0 {
             warnings.push(format!(
                 "connector {id}: the search account cannot read userAccountControl of {} user(s), \

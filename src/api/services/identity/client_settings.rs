@@ -79,7 +79,9 @@ impl IdentityService {
                     next.backchannel_logout_uri.clone_from(&given.backchannel_logout_uri);
                 }
                 _ => {
-                    return Err(Status::invalid_argument("fields contains an unknown setting name"));
+                    return Err(Status::invalid_argument(
+                        "fields contains an unknown setting name",
+                    ));
                 }
             }
         }

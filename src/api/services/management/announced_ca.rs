@@ -9,7 +9,7 @@ use muster_replica::Call;
 use muster_replica::status::require_feature;
 use muster_state::State;
 use muster_state::level::Feature;
-use muster_state::management::conditions::Verdict;
+use muster_state::management::conditions::ConditionOutcome;
 use muster_text::pem;
 use tonic::Status;
 
@@ -95,7 +95,7 @@ fn obstacle(view: &View<'_>, id: &str, revision: u64) -> Option<String> {
 
     // pachd shows whether it trusts the new CA only once Muster uses that, by a failing login.
     for condition in view.state.conditions(id, view.now)?.all {
-        if let Verdict::Failed(detail) = condition.verdict
+        if let ConditionOutcome::Failed(detail) = condition.outcome
             && [ConditionKind::Agent, ConditionKind::Pachd, ConditionKind::Client]
                 .contains(&condition.kind)
         {

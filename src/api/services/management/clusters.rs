@@ -11,7 +11,7 @@ use muster_proto::v1::{
 use muster_replica::Call;
 use muster_replica::status::{partly_done, required};
 use muster_state::fleet::Cluster;
-use muster_state::management::conditions::{self, Condition, Conditions, Verdict};
+use muster_state::management::conditions::{self, Condition, ConditionOutcome, Conditions};
 use muster_state::{LogTime, State, limits};
 use prost_types::Timestamp;
 use tonic::Status;
@@ -89,11 +89,11 @@ pub(crate) fn management_message(
 
 fn condition_message(condition: &Condition) -> ClusterCondition {
     let name = conditions::name(condition.kind);
-    let (status, detail, remedy) = match &condition.verdict {
-        Verdict::Ok => ("ok", "", None),
-        Verdict::Pending(detail) => ("pending", *detail, None),
-        Verdict::Failed(detail) => ("failed", detail.as_str(), conditions::remedy(name)),
-        Verdict::Unknown(detail) => ("unknown", *detail, None),
+    let (status, detail, remedy) = match &condition.outcome {
+        ConditionOutcome::Ok => ("ok", "", None),
+        ConditionOutcome::Pending(detail) => ("pending", *detail, None),
+        ConditionOutcome::Failed(detail) => ("failed", detail.as_str(), conditions::remedy(name)),
+        ConditionOutcome::Unknown(detail) => ("unknown", *detail, None),
     };
     ClusterCondition {
         name: name.to_owned(),

@@ -129,9 +129,9 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
     }
 }
 
-/// Where a managed cluster stands with all locks.
+/// How far a managed cluster has applied and enforces the locks.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Standing {
+struct LockEnforcement {
     /// The revision up to which the agent has applied the locks.
     applied: u64,
     /// Whether the applied locks are in force now.
@@ -140,13 +140,13 @@ struct Standing {
     obstacle: Option<String>,
 }
 
-impl Standing {
-    fn of(view: &View<'_>, id: &str, cluster: &Cluster) -> Option<Standing> {
+impl LockEnforcement {
+    fn of(view: &View<'_>, id: &str, cluster: &Cluster) -> Option<LockEnforcement> {
         let conditions = view.state.conditions(id, view.now)?;
         let health = cluster.health.status;
         let failure = conditions.lock_obstacle().map(str::to_owned);
         let silence = (health >= Health::Late).then(|| format!("the cluster is {}", health.name()));
-        Some(Standing {
+        Some(LockEnforcement {
             applied: conditions.applied_locks,
             is_enforcing: failure.is_none(),
             obstacle: failure.or(silence),
@@ -155,11 +155,11 @@ impl Standing {
 }
 
 /// An unlock needs no enforcement.
-fn lock_state(standing: Option<&Standing>, lock: &log::UserLock) -> LockState {
-    let Some(standing) = standing else { return LockState::Unmanaged };
-    if standing.applied >= lock.revision && (standing.is_enforcing || lock.is_unlocked) {
+fn lock_state(enforcement: Option<&LockEnforcement>, lock: &log::UserLock) -> LockState {
+    let Some(enforcement) = enforcement else { return LockState::Unmanaged };
+    if enforcement.applied >= lock.revision && (enforcement.is_enforcing || lock.is_unlocked) {
         LockState::Confirmed
-    } else if standing.obstacle.is_some() {
+    } else if enforcement.obstacle.is_some() {
         LockState::Unreachable
     } else {
         LockState::Pending
@@ -190,10 +190,10 @@ pub(super) fn describe(
     let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
     let mut by_state: BTreeMap<LockState, Vec<ClusterLock>> = BTreeMap::new();
     for (id, cluster) in view.members() {
-        let standing = Standing::of(view, id, cluster);
-        let state = lock_state(standing.as_ref(), lock);
+        let enforcement = LockEnforcement::of(view, id, cluster);
+        let state = lock_state(enforcement.as_ref(), lock);
         let reason = if state == LockState::Unreachable {
-            standing.and_then(|standing| standing.obstacle)
+            enforcement.and_then(|enforcement| enforcement.obstacle)
         } else {
             None
         };
@@ -212,13 +212,13 @@ pub(super) fn describe(
     })
 }
 
-/// Most clusters have the same standing, so each lock is compared with only a few entries.
-fn count_standings(view: &View<'_>) -> BTreeMap<Option<Standing>, u64> {
-    let mut standings: BTreeMap<Option<Standing>, u64> = BTreeMap::new();
+/// Most clusters have the same enforcement, so each lock is compared with only a few entries.
+fn count_by_enforcement(view: &View<'_>) -> BTreeMap<Option<LockEnforcement>, u64> {
+    let mut clusters_by_enforcement: BTreeMap<Option<LockEnforcement>, u64> = BTreeMap::new();
     for (id, cluster) in view.members() {
-        *standings.entry(Standing::of(view, id, cluster)).or_default() += 1;
+        *clusters_by_enforcement.entry(LockEnforcement::of(view, id, cluster)).or_default() += 1;
     }
-    standings
+    clusters_by_enforcement
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
@@ -232,11 +232,12 @@ pub(super) fn list(
     let page: Vec<&log::UserLock> = locks.by_ref().take(PAGE_MAX).collect();
     let next_page_token = locks.next().and(page.last()).map(|it| it.user.clone());
 
-    let standings = if page.is_empty() { BTreeMap::new() } else { count_standings(view) };
+    let clusters_by_enforcement =
+        if page.is_empty() { BTreeMap::new() } else { count_by_enforcement(view) };
     let status = |lock| {
         let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
-        for (standing, clusters) in &standings {
-            count(&mut status, lock_state(standing.as_ref(), lock), *clusters);
+        for (enforcement, clusters) in &clusters_by_enforcement {
+            count(&mut status, lock_state(enforcement.as_ref(), lock), *clusters);
         }
         status
     };

@@ -6,9 +6,9 @@
 mod channel;
 mod discovery;
 mod known_replicas;
+pub mod probe;
 mod proxy_answer;
 mod search;
-pub mod visit;
 
 pub use self::channel::{IsRepeatable, ServerChannel};
 pub use self::discovery::{DISCOVER, Discovery};

@@ -54,28 +54,28 @@ pub struct Found {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fitness {
+enum ServerReadiness {
     NoQuorum,
     Unready,
     Serves,
 }
 
-impl Fitness {
+impl ServerReadiness {
     fn defect(self) -> Option<&'static str> {
         match self {
-            Fitness::NoQuorum => Some("the replica there has no quorum"),
-            Fitness::Unready => Some("the replica there is not ready"),
-            Fitness::Serves => None,
+            ServerReadiness::NoQuorum => Some("the replica there has no quorum"),
+            ServerReadiness::Unready => Some("the replica there is not ready"),
+            ServerReadiness::Serves => None,
         }
     }
 }
 
 impl Found {
-    fn fitness(&self) -> Fitness {
+    fn readiness(&self) -> ServerReadiness {
         match &self.discovery {
-            Some(discovery) if !discovery.has_quorum => Fitness::NoQuorum,
-            Some(discovery) if !discovery.is_ready => Fitness::Unready,
-            Some(_) | None => Fitness::Serves,
+            Some(discovery) if !discovery.has_quorum => ServerReadiness::NoQuorum,
+            Some(discovery) if !discovery.is_ready => ServerReadiness::Unready,
+            Some(_) | None => ServerReadiness::Serves,
         }
     }
 
@@ -208,7 +208,7 @@ impl Search<'_> {
     fn is_over(&self) -> bool {
         let is_best_possible = self.best.as_ref().is_some_and(|best| {
             let is_only_server = !best.has_peers() && self.servers.given.len() == 1;
-            best.fitness() == Fitness::Serves || is_only_server
+            best.readiness() == ServerReadiness::Serves || is_only_server
         });
         is_best_possible || Instant::now() >= self.deadline
     }
@@ -259,7 +259,7 @@ impl Search<'_> {
         match result {
             Ok(found) => {
                 if is_given && self.first_failure.is_none() {
-                    self.first_failure = found.fitness().defect().map(str::to_owned);
+                    self.first_failure = found.readiness().defect().map(str::to_owned);
                 }
                 self.consider(found);
             }
@@ -297,7 +297,7 @@ impl Search<'_> {
         self.known.learn(&found.address, &found.server_id, found.discovery.as_ref());
         self.deadline = self.deadline.min(Instant::now() + ELECTION_TIME);
 
-        let rank = |found: &Found| (found.fitness(), self.servers.given.contains(&found.address));
+        let rank = |found: &Found| (found.readiness(), self.servers.given.contains(&found.address));
         if self.best.as_ref().is_none_or(|best| rank(best) < rank(&found)) {
             self.best = Some(found);
         }

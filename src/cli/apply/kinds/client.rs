@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::{Context, Kind, Target, is_default};
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::EntryProblem;
 use crate::apply::request::{PARALLEL_REQUESTS, Request};
 use crate::apply::secret::{NOT_STORED, Secret};
 use crate::client::connect::Server;
@@ -97,7 +97,7 @@ impl Kind for Client {
         &self,
         context: &Context<'_>,
         target: Target<'_, Stored>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, EntryProblem> {
         let new = self.messages(&target)?;
         let old = target.stored.map(Client::exported);
         let mut change = Change::default().compare(old.as_ref(), &Client::exported(&new));
@@ -164,7 +164,7 @@ impl Client {
         context: &Context<'_>,
         old: &OidcClient,
         new: &OidcClient,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EntryProblem> {
         let keeps_uris = old.redirect_uris.iter().all(|uri| self.redirect_uris.contains(uri));
         let keeps_secret = new.secret.is_empty();
         if keeps_uris && keeps_secret {
@@ -183,24 +183,24 @@ impl Client {
         if breaks_secret || removes_uri {
             let field = if keeps_secret { "redirect_uris" } else { "secret" };
             let text = "logins to this server would fail: first change muster auth set-config";
-            return Err(Problem::new(field, text));
+            return Err(EntryProblem::new(field, text));
         }
         Ok(())
     }
 
-    fn given_secret(&self, target: &Target<'_, Stored>) -> Result<Option<String>, Problem> {
+    fn given_secret(&self, target: &Target<'_, Stored>) -> Result<Option<String>, EntryProblem> {
         match &self.secret {
             None => Ok(None),
-            Some(_) if self.public => Err(Problem::new("secret", "a public client has none")),
+            Some(_) if self.public => Err(EntryProblem::new("secret", "a public client has none")),
             Some(Secret::Stored) if target.stored.is_none() => {
-                Err(Problem::new("secret", NOT_STORED))
+                Err(EntryProblem::new("secret", NOT_STORED))
             }
             Some(secret) => secret.read("secret", target.directory),
         }
     }
 
     /// Checked with the server's rules. The secret is empty unless it is a new one.
-    fn messages(&self, target: &Target<'_, Stored>) -> Result<Stored, Problem> {
+    fn messages(&self, target: &Target<'_, Stored>) -> Result<Stored, EntryProblem> {
         let secret = self.given_secret(target)?;
         let secret = secret.filter(|new| target.stored.is_none_or(|(old, _)| old.secret != *new));
         let client = OidcClient {
@@ -219,7 +219,7 @@ impl Client {
         };
 
         let checked =
-            client_settings::check(settings.clone()).map_err(|text| Problem::new("", text))?;
+            client_settings::check(settings.clone()).map_err(|text| EntryProblem::new("", text))?;
         clients::check(&log::OidcClient {
             id: client.id.clone(),
             name: client.name.clone(),

@@ -13,7 +13,7 @@ use tonic::Status;
 use super::{Context, Kind, Target, is_default};
 use crate::apply::duration::Duration;
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::{Place, Problem, Problems};
+use crate::apply::problem::{EntryProblem, Problems, SourceLocation};
 use crate::apply::request::Request;
 use crate::client::connect::Server;
 
@@ -88,12 +88,12 @@ impl Kind for Cluster {
         &self,
         context: &Context<'_>,
         target: Target<'_, FleetCluster>,
-    ) -> Result<Outcome, Problem> {
-        let unknown = || Problem::new("", "it is not registered: enroll it first");
+    ) -> Result<Outcome, EntryProblem> {
+        let unknown = || EntryProblem::new("", "it is not registered: enroll it first");
         let stored = target.stored.ok_or_else(unknown)?;
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {
-            return Err(Problem::new("mute_reason", "it needs muted: true"));
+            return Err(EntryProblem::new("mute_reason", "it needs muted: true"));
         }
 
         let mut old = Cluster::exported(stored);
@@ -108,7 +108,7 @@ impl Kind for Cluster {
 
         if new.labels.as_ref().is_some_and(|labels| labels.len() > limits::LABELS_MAX) {
             let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
-            return Err(Problem::new("labels", text));
+            return Err(EntryProblem::new("labels", text));
         }
         let mut removed = self.labels.iter().flatten().filter(|(_, value)| value.is_none());
         removed.try_for_each(|(key, _)| check_label(key, ""))?;
@@ -122,7 +122,7 @@ impl Kind for Cluster {
     }
 
     fn check_together(
-        entries: &BTreeMap<String, (Cluster, Place)>,
+        entries: &BTreeMap<String, (Cluster, SourceLocation)>,
         stored: &BTreeMap<String, FleetCluster>,
         problems: &mut Problems,
     ) {
@@ -133,24 +133,24 @@ impl Kind for Cluster {
             stored.values().map(|cluster| (&cluster.region, &cluster.tier)).collect();
 
         let mut last_new = None;
-        for (id, (entry, place)) in entries {
+        for (id, (entry, location)) in entries {
             let Some(old) = stored.get(id) else { continue };
             let region = entry.region.as_ref().unwrap_or(&old.region);
             let group = (region, entry.tier.as_ref().unwrap_or(&old.tier));
             if groups.insert(group) && !existing.contains(&group) {
-                last_new = Some((id, place));
+                last_new = Some((id, location));
             }
         }
 
         let count = groups.len();
         let limit = limits::REGION_TIERS_MAX;
         if count > limit
-            && let Some((id, place)) = last_new
+            && let Some((id, location)) = last_new
         {
             let text = format!(
                 "there would be {count} combinations of region and tier, but the limit is {limit}"
             );
-            problems.add_at(place, &Cluster::title(id), &Problem::new("", text));
+            problems.add_at(location, &Cluster::title(id), &EntryProblem::new("", text));
         }
     }
 
@@ -227,10 +227,10 @@ fn adoption_notes(stored: &FleetCluster, request: &SetAttributesRequest) -> Vec<
 }
 
 /// The server's error would not say which label it is.
-fn check_label(key: &str, value: &str) -> Result<(), Problem> {
+fn check_label(key: &str, value: &str) -> Result<(), EntryProblem> {
     let labels = vec![Label { key: key.to_owned(), value: value.to_owned() }];
     check_report(&AgentReport { labels, ..AgentReport::default() }).map_err(|rejection| {
-        Problem::new(&format!("labels.{key}"), rejection.subject.trim_start_matches("label: "))
+        EntryProblem::new(&format!("labels.{key}"), rejection.subject.trim_start_matches("label: "))
     })
 }
 
@@ -253,7 +253,7 @@ mod tests {
         let check = |region: fn(&str) -> &str| {
             let entries = ids().map(|id| {
                 let entry = Cluster { region: Some(region(&id).to_owned()), ..Cluster::default() };
-                (id, (entry, Place::new(&source, 7)))
+                (id, (entry, SourceLocation::new(&source, 7)))
             });
             let mut problems = Problems::default();
             Cluster::check_together(&entries.collect(), &stored, &mut problems);

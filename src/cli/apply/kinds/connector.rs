@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::{Context, Kind, Target};
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::EntryProblem;
 use crate::apply::request::Request;
 use crate::apply::secret::{Directory, NOT_STORED, Secret};
 use crate::client::connect::Server;
@@ -66,7 +66,7 @@ impl Kind for Connector {
         &self,
         context: &Context<'_>,
         target: Target<'_, Self::Stored>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, EntryProblem> {
         let old = target.stored.map(|(connector, _)| connector);
         let mut resolver = Resolver { directory: target.directory, hidden: Vec::new() };
         let config =
@@ -169,7 +169,7 @@ impl Resolver<'_> {
         path: &str,
         given: &Map<String, Value>,
         stored: Option<&Map<String, Value>>,
-    ) -> Result<Map<String, Value>, Problem> {
+    ) -> Result<Map<String, Value>, EntryProblem> {
         let fields = given.iter().map(|(key, value)| {
             let stored = stored.and_then(|fields| fields.get(key));
             Ok((key.clone(), self.value(&format!("{path}.{key}"), value, stored)?))
@@ -182,17 +182,22 @@ impl Resolver<'_> {
         path: &str,
         given: &Value,
         stored: Option<&Value>,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Value, EntryProblem> {
         let is_secret = is_secret(path, given);
         if let Some(secret) = Secret::from_value(given)
             && (is_secret || given.is_object())
         {
             self.hidden.push(path.to_owned());
             let text = secret.read(path, self.directory)?.map(Value::String);
-            return text.or_else(|| stored.cloned()).ok_or_else(|| Problem::new(path, NOT_STORED));
+            return text
+                .or_else(|| stored.cloned())
+                .ok_or_else(|| EntryProblem::new(path, NOT_STORED));
         }
         if is_secret {
-            return Err(Problem::new(path, "a secret must be {file: PATH}, {env: NAME} or stored"));
+            return Err(EntryProblem::new(
+                path,
+                "a secret must be {file: PATH}, {env: NAME} or stored",
+            ));
         }
         if let Some(fields) = given.as_object() {
             return self.object(path, fields, stored.and_then(Value::as_object)).map(Value::Object);
@@ -206,7 +211,7 @@ impl Resolver<'_> {
         path: &str,
         items: &[Value],
         stored: Option<&Value>,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Value, EntryProblem> {
         let stored = match stored {
             Some(Value::Array(list)) => list.as_slice(),
             Some(only) => std::slice::from_ref(only),
@@ -218,7 +223,7 @@ impl Resolver<'_> {
         {
             let text = "\"stored\" is ambiguous here, because it does not identify which secret to keep: \
                  use {file: PATH} or {env: NAME}";
-            return Err(Problem::new(path, text));
+            return Err(EntryProblem::new(path, text));
         }
 
         let known = self.hidden.len();

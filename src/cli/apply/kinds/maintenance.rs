@@ -18,7 +18,7 @@ use tonic::Status;
 use super::{Context, Kind, Target, is_default};
 use crate::apply::duration::Duration;
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::EntryProblem;
 use crate::apply::request::Request;
 use crate::client::connect::Server;
 
@@ -85,7 +85,7 @@ impl Kind for Maintenance {
         &self,
         context: &Context<'_>,
         target: Target<'_, MaintenanceWindow>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, EntryProblem> {
         let request = self.request(target.name)?;
         let end = request.window.as_ref().and_then(|window| window.end);
         let now = clock::to_message(SystemClock.now());
@@ -136,19 +136,20 @@ impl Maintenance {
         Outcome::Change(deletion(target.name).compare(Some(&old), &new))
     }
 
-    fn request(&self, name: &str) -> Result<StartMaintenanceRequest, Problem> {
+    fn request(&self, name: &str) -> Result<StartMaintenanceRequest, EntryProblem> {
         if self.selector.is_some() != self.clusters.is_empty() {
             let text = "give either selector or clusters; the selector \"\" means all clusters";
-            return Err(Problem::new("", text));
+            return Err(EntryProblem::new("", text));
         }
         if self.end.is_some() != self.schedule.is_empty() {
-            return Err(Problem::new("", "give either end, or schedule and duration"));
+            return Err(EntryProblem::new("", "give either end, or schedule and duration"));
         }
 
-        let zone: Zone = self.time_zone.parse().map_err(|text| Problem::new("time_zone", text))?;
+        let zone: Zone =
+            self.time_zone.parse().map_err(|text| EntryProblem::new("time_zone", text))?;
         let time = |field: &str, text: Option<&str>| {
             let time = text.map(|text| TimeInput::parse_fixed(text, zone));
-            time.transpose().map_err(|text| Problem::new(field, text))
+            time.transpose().map_err(|text| EntryProblem::new(field, text))
         };
 
         let window = MaintenanceWindow {

@@ -24,7 +24,7 @@ pub(super) use self::policy::Policy;
 pub(super) use self::receiver::Receiver;
 pub(super) use self::role_binding::RoleBinding;
 use super::plan::Outcome;
-use super::problem::{Place, Problem, Problems};
+use super::problem::{EntryProblem, Problems, SourceLocation};
 use super::secret::Directory;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
@@ -63,11 +63,11 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
         &self,
         context: &Context<'_>,
         target: Target<'_, Self::Stored>,
-    ) -> Result<Outcome, Problem>;
+    ) -> Result<Outcome, EntryProblem>;
 
     /// Reports what the server would refuse only after some of the entries.
     fn check_together(
-        _entries: &BTreeMap<String, (Self, Place)>,
+        _entries: &BTreeMap<String, (Self, SourceLocation)>,
         _stored: &BTreeMap<String, Self::Stored>,
         _problems: &mut Problems,
     ) {

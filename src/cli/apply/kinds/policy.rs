@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::{Context, Kind, Target, is_default};
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::EntryProblem;
 use crate::apply::request::Request;
 use crate::arguments::times::end_text;
 use crate::client::connect::Server;
@@ -74,7 +74,7 @@ impl Kind for Policy {
         &self,
         context: &Context<'_>,
         target: Target<'_, AccessPolicy>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, EntryProblem> {
         let Policy { description, selector, principals, roles, project, take_over, until } =
             self.clone();
         let name = target.name.to_owned();
@@ -94,7 +94,7 @@ impl Kind for Policy {
             SetPolicyRequest { policy: Some(policy.clone()), dry_run: true, keep_newer: false };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
         if loses_end(&policy, &plan) {
-            return Err(Problem::new("until", NO_ENDS));
+            return Err(EntryProblem::new("until", NO_ENDS));
         }
         if plan.current.is_none() && target.stored.is_none() {
             return Ok(Outcome::Skip(format!("it has ended at {}", rfc3339(end))));
@@ -128,11 +128,11 @@ impl Kind for Policy {
 }
 
 /// A duration would begin again with each `apply`, and a time without an offset depends on the machine.
-fn parse_end(text: &str) -> Result<Option<Timestamp>, Problem> {
+fn parse_end(text: &str) -> Result<Option<Timestamp>, EntryProblem> {
     if text.is_empty() {
         return Ok(None);
     }
     let end = TimeInput::parse_fixed(text, Zone::default())
-        .map_err(|text| Problem::new("until", text))?;
+        .map_err(|text| EntryProblem::new("until", text))?;
     Ok(Some(Timestamp { nanos: 0, ..end }))
 }

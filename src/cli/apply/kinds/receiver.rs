@@ -15,7 +15,7 @@ use tonic::Status;
 use super::{Context, Kind, Target, is_default};
 use crate::apply::duration::Duration;
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::EntryProblem;
 use crate::apply::request::Request;
 use crate::apply::secret::{Directory, NOT_STORED, Secret};
 use crate::client::connect::Server;
@@ -132,7 +132,7 @@ impl Kind for Receiver {
         &self,
         context: &Context<'_>,
         target: Target<'_, Receiver>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, EntryProblem> {
         let request = self.request(&target)?;
         let server = context.server;
         let checked = server.call(server.notification().check(request.clone())).await?;
@@ -196,12 +196,12 @@ impl Receiver {
         })
     }
 
-    fn request(&self, target: &Target<'_, Receiver>) -> Result<SetReceiverRequest, Problem> {
+    fn request(&self, target: &Target<'_, Receiver>) -> Result<SetReceiverRequest, EntryProblem> {
         let directory = target.directory;
         let secret = read(self.secret.as_ref(), "secret", directory)?.trim().to_owned();
         // A generated secret would have to be printed.
         if self.kind == ReceiverKind::Webhook && secret.is_empty() && target.stored.is_none() {
-            return Err(Problem::new("secret", NOT_STORED));
+            return Err(EntryProblem::new("secret", NOT_STORED));
         }
         self.check_username()?;
 
@@ -240,7 +240,7 @@ impl Receiver {
         })
     }
 
-    fn check_username(&self) -> Result<(), Problem> {
+    fn check_username(&self) -> Result<(), EntryProblem> {
         let has_username = !self.username.is_empty();
         let text = match &self.password {
             Some(Secret::Stored) if has_username => "remove it: it is stored with the password",
@@ -249,11 +249,11 @@ impl Receiver {
             }
             Some(_) | None => return Ok(()),
         };
-        Err(Problem::new("username", text))
+        Err(EntryProblem::new("username", text))
     }
 
     /// The server keeps either all credentials that are not given, or none.
-    fn keeps_credentials(&self, stored: Option<&Receiver>) -> Result<bool, Problem> {
+    fn keeps_credentials(&self, stored: Option<&Receiver>) -> Result<bool, EntryProblem> {
         if CREDENTIALS
             .iter()
             .all(|credential| (credential.secret_in)(self) != Some(&Secret::Stored))
@@ -262,10 +262,10 @@ impl Receiver {
         }
         for Credential { field, secret_in, .. } in CREDENTIALS {
             match (secret_in(self), stored.and_then(secret_in)) {
-                (Some(Secret::Stored), None) => return Err(Problem::new(field, NOT_STORED)),
+                (Some(Secret::Stored), None) => return Err(EntryProblem::new(field, NOT_STORED)),
                 (None, Some(_)) => {
                     let text = "to remove it, give the other credentials by file or variable";
-                    return Err(Problem::new(field, text));
+                    return Err(EntryProblem::new(field, text));
                 }
                 _ => {}
             }
@@ -275,7 +275,11 @@ impl Receiver {
 }
 
 /// Empty if the secret is absent or stored.
-fn read(secret: Option<&Secret>, field: &str, directory: &Directory) -> Result<String, Problem> {
+fn read(
+    secret: Option<&Secret>,
+    field: &str,
+    directory: &Directory,
+) -> Result<String, EntryProblem> {
     let Some(secret) = secret else { return Ok(String::new()) };
     Ok(secret.read(field, directory)?.unwrap_or_default())
 }

@@ -18,7 +18,7 @@ use tonic::Status;
 use super::context::Caller;
 use super::{Context, Kind, Target};
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::EntryProblem;
 use crate::apply::request::Request;
 use crate::client::connect::Server;
 
@@ -55,14 +55,14 @@ impl Kind for RoleBinding {
         &self,
         context: &Context<'_>,
         target: Target<'_, RoleBinding>,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, EntryProblem> {
         self.check(target.name)?;
 
         let old = target.stored.cloned().unwrap_or_default();
         let change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
             let text =
                 "it would remove some of your own roles: ask another administrator to apply it";
-            Problem::new("", text)
+            EntryProblem::new("", text)
         })?;
         let [old, new] = [&old, self]
             .map(|binding| json!({ "roles": (!binding.0.is_empty()).then_some(binding) }));
@@ -85,19 +85,19 @@ impl Kind for RoleBinding {
 }
 
 impl RoleBinding {
-    fn check(&self, principal: &str) -> Result<(), Problem> {
+    fn check(&self, principal: &str) -> Result<(), EntryProblem> {
         limits::check_text("principal", principal, limits::PRINCIPAL_BYTES_MAX)?;
         if !is_changeable(principal) {
             let text =
                 "the principal must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers";
-            return Err(Problem::new("", text));
+            return Err(EntryProblem::new("", text));
         }
 
         let is_role = |name: &str| {
             roles::role(name).is_some_and(|role| role.bindable.contains(&ResourceType::Cluster))
         };
         if let Some(unknown) = self.0.iter().find(|name| !is_role(name)) {
-            return Err(Problem::new("", format!("there is no role {unknown:?}")));
+            return Err(EntryProblem::new("", format!("there is no role {unknown:?}")));
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 //! the password. Each login uses its own connection.
 
 mod account;
+mod account_status;
 mod active_directory;
 mod ambiguous_names;
 mod check;
@@ -12,7 +13,6 @@ mod messages;
 mod results;
 mod servers;
 mod settings;
-mod standing;
 mod tls_errors;
 mod transport;
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use self::domain::{AllowedDomain, domain_of};
 use super::ConnectorIdentity;
 use super::config_object::ConfigObject;
-use super::directory::Standing;
+use super::directory::AccountStatus;
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::job::is_job_address;
 
@@ -134,20 +134,22 @@ impl Restrictions {
     }
 
     /// Applies the restrictions to what a directory says between logins.
-    pub(super) fn apply_to_standing(&self, standing: Standing) -> Standing {
-        match standing {
-            Standing::Present { email, .. }
+    pub(super) fn apply_to_status(&self, status: AccountStatus) -> AccountStatus {
+        match status {
+            AccountStatus::Present { email, .. }
                 if is_job_address(&email) || !self.allows_email(&email) =>
             {
-                Standing::Absent(Absence::NoAllowedDomain)
+                AccountStatus::Absent(Absence::NoAllowedDomain)
             }
-            Standing::Present { email, groups: Some(groups) } => {
+            AccountStatus::Present { email, groups: Some(groups) } => {
                 match self.granted_groups(groups) {
-                    None => Standing::Absent(Absence::NoAllowedGroup),
-                    groups => Standing::Present { email, groups },
+                    None => AccountStatus::Absent(Absence::NoAllowedGroup),
+                    groups => AccountStatus::Present { email, groups },
                 }
             }
-            Standing::Present { .. } | Standing::Absent(_) | Standing::Unknown(_) => standing,
+            AccountStatus::Present { .. }
+            | AccountStatus::Absent(_)
+            | AccountStatus::Unknown(_) => status,
         }
     }
 

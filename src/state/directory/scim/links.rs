@@ -13,7 +13,7 @@ use crate::{State, limits};
 
 /// The attribute of a SCIM user that matches an account, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Evidence {
+enum MatchedAttribute {
     Email,
     UserName,
     ExternalId,
@@ -42,18 +42,18 @@ impl<'a> AccountNames<'a> {
         [self.user_id, self.email].into_iter().chain(self.login_names.iter().map(String::as_str))
     }
 
-    fn evidence(&self, user: &ScimResource) -> Option<Evidence> {
+    fn matched_by(&self, user: &ScimResource) -> Option<MatchedAttribute> {
         let content = content_of(user);
         if !content.external_id.is_empty() && content.external_id == self.user_id {
-            return Some(Evidence::ExternalId);
+            return Some(MatchedAttribute::ExternalId);
         }
         if self.all().any(|name| case::is_same(name, &content.name)) {
-            return Some(Evidence::UserName);
+            return Some(MatchedAttribute::UserName);
         }
         // The primary address is the first one. Others are often forwarded, or shared with colleagues.
         let count = if self.needs_primary_address { 1 } else { usize::MAX };
         if content.emails.iter().take(count).any(|email| case::is_same(email, self.email)) {
-            return Some(Evidence::Email);
+            return Some(MatchedAttribute::Email);
         }
         None
     }
@@ -66,24 +66,24 @@ impl<'a> AccountNames<'a> {
 
         let users = keys.into_iter().flat_map(|key| table.find(ScimKind::User, key));
         let users =
-            users.filter(|user| !self.needs_primary_address || self.evidence(user).is_some());
-        users.max_by_key(|user| (self.evidence(user), is_active(user)))
+            users.filter(|user| !self.needs_primary_address || self.matched_by(user).is_some());
+        users.max_by_key(|user| (self.matched_by(user), is_active(user)))
     }
 
     /// Whether the account is to be linked to `user`. Any evidence links an account that has no
     /// SCIM user yet. Otherwise the evidence is compared with the evidence for the linked user.
     fn moves_to(&self, user: &ScimResource, table: &ScimTable) -> bool {
-        let Some(evidence) = self.evidence(user) else { return false };
+        let Some(matched_by) = self.matched_by(user) else { return false };
         let Some(linked_user) = table.user_of_account(self.user_id) else { return true };
 
         // A provider may deactivate a user and create the same person again, so equal evidence is
         // enough.
         if is_active(user) && !is_active(linked_user) {
-            return Some(evidence) >= self.evidence(linked_user);
+            return Some(matched_by) >= self.matched_by(linked_user);
         }
         // A linked user who no longer matches was renamed. That user keeps the account even if
         // somebody else has got the name, so only the external ID outranks the link.
-        evidence > self.evidence(linked_user).unwrap_or(Evidence::UserName)
+        matched_by > self.matched_by(linked_user).unwrap_or(MatchedAttribute::UserName)
     }
 }
 
@@ -93,7 +93,7 @@ fn is_leftover_of(state: &State, user: &ScimResource, account: &Account) -> bool
     let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
     is_absent(account)
         && user.created_us < removed_us
-        && AccountNames::of(state, account).evidence(user) == Some(Evidence::Email)
+        && AccountNames::of(state, account).matched_by(user) == Some(MatchedAttribute::Email)
 }
 
 fn is_active(user: &ScimResource) -> bool {

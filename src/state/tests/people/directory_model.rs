@@ -6,7 +6,7 @@ use muster_log::command::Kind;
 use muster_log::{Absence, Account, DirectoryServer, Finding, RecordFindings, RoundResult};
 use muster_state::directory::coverage::Protocol;
 use muster_state::directory::findings::{ends_access, is_absent};
-use muster_state::directory::lag::Trust;
+use muster_state::directory::lag::LagGuard;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::{LogTime, State, level};
 use rand::rngs::StdRng;
@@ -32,7 +32,7 @@ struct Company {
     backup: State,
     /// Each with the position of its owner's entry.
     tokens: Vec<(usize, String)>,
-    /// The last round has doubted no finding.
+    /// The last round had no possibly stale finding.
     is_ok: bool,
 }
 
@@ -145,12 +145,12 @@ impl Company {
         let is_first = !self.is_first_down;
         let server = DirectoryServer { name: format!("first: {is_first}"), is_first };
         let state = self.site.state().clone();
-        let trust = Trust::new(state.directory_status("ldap"), &server, state.time());
+        let lag_guard = LagGuard::new(state.directory_status("ldap"), &server, state.time());
         let mut findings = Vec::new();
         self.is_ok = true;
         for account in state.accounts_at("ldap") {
             match self.news(account) {
-                Some((finding, changed)) if trust.doubts(account, &finding, changed) => {
+                Some((finding, changed)) if lag_guard.may_be_stale(account, &finding, changed) => {
                     self.is_ok = false;
                 }
                 news => findings.extend(news.map(|(finding, _)| finding)),
@@ -194,7 +194,7 @@ impl Company {
 
 #[test]
 fn access_agrees_with_an_ok_directory_and_a_lagging_server_changes_none() {
-    let mut doubting_rounds = 0;
+    let mut stale_rounds = 0;
     for seed in 0..60 {
         let mut company = Company::new(seed);
         for _ in 0..40 {
@@ -205,10 +205,10 @@ fn access_agrees_with_an_ok_directory_and_a_lagging_server_changes_none() {
                 assert_eq!(company.access(), before, "seed {seed}");
             }
             company.check_agreement(seed);
-            doubting_rounds += usize::from(!company.is_ok);
+            stale_rounds += usize::from(!company.is_ok);
         }
     }
-    assert!(doubting_rounds > 0);
+    assert!(stale_rounds > 0);
 }
 
 #[test]
@@ -220,8 +220,8 @@ fn a_login_at_another_server_is_protected_until_it_is_replicated() {
         let state = site.state();
         let server = DirectoryServer { name: server.to_owned(), is_first: false };
         let now = state.time().plus_seconds(hours * 3600);
-        let trust = Trust::new(state.directory_status("ldap"), &server, now);
-        trust.awaits_replication(state.accounts_at("ldap").next().unwrap())
+        let lag_guard = LagGuard::new(state.directory_status("ldap"), &server, now);
+        lag_guard.awaits_replication(state.accounts_at("ldap").next().unwrap())
     };
     assert!(awaits(&site, "far", 5));
     assert!(!awaits(&site, "far", 7) && !awaits(&site, "near", 0));

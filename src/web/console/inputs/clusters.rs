@@ -8,7 +8,7 @@ use muster_state::monitoring::selector::{REGION, TIER};
 use tonic::Status;
 
 use crate::console::field::Field;
-use crate::console::visit::Visit;
+use crate::console::request_context::RequestContext;
 
 /// Further labels are only suggested while the user types.
 const CHECKBOXES_MAX: usize = 24;
@@ -21,12 +21,12 @@ pub(in crate::console) struct KnownLabels(BTreeMap<String, BTreeSet<String>>);
 
 impl KnownLabels {
     /// A form also works without choices, so a failure is ignored.
-    pub(in crate::console) async fn fetch(visit: &Visit) -> KnownLabels {
+    pub(in crate::console) async fn fetch(context: &RequestContext) -> KnownLabels {
         let mut known = KnownLabels::default();
-        if !visit.may("/muster.v1.Fleet/List") {
+        if !context.may("/muster.v1.Fleet/List") {
             return known;
         }
-        let Ok(list) = visit.fleet().list(ListRequest::default()).await else { return known };
+        let Ok(list) = context.fleet().list(ListRequest::default()).await else { return known };
 
         for cluster in list.into_inner().clusters {
             let attributes = [(REGION.to_owned(), cluster.region), (TIER.to_owned(), cluster.tier)];
@@ -79,14 +79,14 @@ pub(in crate::console) fn scope_field(scope: &str) -> Field {
     Field::new("scope", "Clusters", scope).options(&SCOPES)
 }
 
-pub(in crate::console) fn entered_selector(visit: &Visit) -> String {
-    selector_of(&visit.all("label"), visit.get("selector").trim())
+pub(in crate::console) fn entered_selector(context: &RequestContext) -> String {
+    selector_of(&context.all("label"), context.get("selector").trim())
 }
 
 /// An empty selector matches all clusters, which must not happen because a field was overlooked.
-pub(in crate::console) fn check_scope(visit: &Visit) -> Result<(), Status> {
-    let is_empty = entered_selector(visit).split(',').all(|term| term.trim().is_empty());
-    if is_empty == (visit.get("scope") == "all") {
+pub(in crate::console) fn check_scope(context: &RequestContext) -> Result<(), Status> {
+    let is_empty = entered_selector(context).split(',').all(|term| term.trim().is_empty());
+    if is_empty == (context.get("scope") == "all") {
         return Ok(());
     }
     Err(Status::invalid_argument("either enter a selector, or choose all clusters"))

@@ -6,27 +6,27 @@ use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{ListUsersRequest, UserAccount};
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
 
-use crate::console::visit::Visit;
+use crate::console::request_context::RequestContext;
 
 /// The first page of accounts. A form also works without suggestions, so a failure is ignored.
-async fn accounts(visit: &Visit) -> Vec<UserAccount> {
-    if !visit.may("/muster.v1.Management/ListUsers") {
+async fn accounts(context: &RequestContext) -> Vec<UserAccount> {
+    if !context.may("/muster.v1.Management/ListUsers") {
         return Vec::new();
     }
     let listed =
-        ManagementClient::new(visit.channel()).list_users(ListUsersRequest::default()).await;
+        ManagementClient::new(context.channel()).list_users(ListUsersRequest::default()).await;
     let mut accounts = listed.map(|it| it.into_inner().accounts).unwrap_or_default();
     accounts.retain(|account| !account.address.is_empty() && account.lock.is_empty());
     accounts
 }
 
-pub(in crate::console) async fn known_addresses(visit: &Visit) -> BTreeSet<String> {
-    accounts(visit).await.into_iter().map(|account| account.address).collect()
+pub(in crate::console) async fn known_addresses(context: &RequestContext) -> BTreeSet<String> {
+    accounts(context).await.into_iter().map(|account| account.address).collect()
 }
 
-pub(in crate::console) async fn known_principals(visit: &Visit) -> BTreeSet<String> {
+pub(in crate::console) async fn known_principals(context: &RequestContext) -> BTreeSet<String> {
     let mut principals = BTreeSet::new();
-    for account in accounts(visit).await {
+    for account in accounts(context).await {
         principals.insert(format!("{USER_PREFIX}{}", account.address));
         for group in &account.groups {
             principals.insert(format!("{GROUP_PREFIX}{}", group.trim_start_matches(GROUP_PREFIX)));

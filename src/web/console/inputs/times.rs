@@ -6,7 +6,7 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use crate::console::field::Field;
-use crate::console::visit::Visit;
+use crate::console::request_context::RequestContext;
 
 /// Without a `chosen` zone, the script selects that of the browser.
 pub(in crate::console) fn zone_field(chosen: Option<Zone>) -> Field {
@@ -14,30 +14,30 @@ pub(in crate::console) fn zone_field(chosen: Option<Zone>) -> Field {
     Field::new("zone", "Time zone", chosen.map_or("", Zone::name)).options(&options)
 }
 
-pub(in crate::console) fn entered_zone(visit: &Visit) -> Result<Zone, Status> {
-    let zone = visit.get("zone").parse();
+pub(in crate::console) fn entered_zone(context: &RequestContext) -> Result<Zone, Status> {
+    let zone = context.get("zone").parse();
     zone.map_err(|reason| Status::invalid_argument(format!("the time zone is invalid: {reason}")))
 }
 
 /// The future time in a field; none if the field is empty. `resolve` decides whether a day stands for
 /// its start or its end.
 pub(in crate::console) fn entered_time(
-    visit: &Visit,
+    context: &RequestContext,
     field: &str,
     resolve: fn(TimeInput, TimeContext) -> Timestamp,
 ) -> Result<Option<Timestamp>, Status> {
-    let text = visit.get(field).trim();
+    let text = context.get(field).trim();
     if text.is_empty() {
         return Ok(None);
     }
     let input =
         text.parse().map_err(|syntax| Status::invalid_argument(format!("the {field} {syntax}")))?;
 
-    let zone = entered_zone(visit)?;
-    let now = visit.server.now().to_proto().unwrap_or_default();
-    let context =
+    let zone = entered_zone(context)?;
+    let now = context.server.now().to_proto().unwrap_or_default();
+    let time_context =
         TimeContext { now, direction: Direction::Future, local_zone: zone, date_zone: zone };
-    let seconds = resolve(input, context).seconds;
+    let seconds = resolve(input, time_context).seconds;
     if seconds <= now.seconds {
         let time = zone.describe(seconds);
         return Err(Status::invalid_argument(format!("the {field} is in the past: {time}")));

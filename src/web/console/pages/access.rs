@@ -20,8 +20,8 @@ use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::principals::known_principals;
 use crate::console::plan::Plan;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{count, number};
-use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/access";
 pub(super) const ROLES_PATH: &str = "/console/access/roles";
@@ -32,14 +32,14 @@ const FILTERS: &[Filter] =
     &[Filter { name: "text", label: "User, group or robot", example: "Part of the name" }];
 const PRINCIPAL_HINT: &str = "Such as user:ada@example.com, group:operators or robot:ci.";
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     // Reading the tokens is audited.
-    let frame = visit.frame("Roles and tokens", muster("auth get enterprise")).without_updates();
-    if !visit.state.auth().is_on() {
-        return Ok(visit.show(&Sections::while_auth_is_off(frame)));
+    let frame = context.frame("Roles and tokens", muster("auth get enterprise")).without_updates();
+    if !context.state.auth().is_on() {
+        return Ok(context.show(&Sections::while_auth_is_off(frame)));
     }
 
-    let is_admin = visit.may(EXTRACT_TOKENS);
+    let is_admin = context.may(EXTRACT_TOKENS);
     let mut roles = Section {
         title: "Roles at Muster",
         columns: vec![column("Who"), column("Roles")],
@@ -51,13 +51,13 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         roles.columns.push(column("Action"));
     }
     let roles =
-        roles.paged(visit, "after-principal", bindings(visit).await?, |principal, names| {
+        roles.paged(context, "after-principal", bindings(context).await?, |principal, names| {
             vec![Cell::text(&names.join(", ")), edit_action(principal)]
         });
 
-    let sections = vec![roles, tokens(visit).await?];
+    let sections = vec![roles, tokens(context).await?];
     let action = is_admin.then_some(("Set roles", ROLES_PATH));
-    Ok(visit.show(&Sections { frame, action, filters: FILTERS, sections }))
+    Ok(context.show(&Sections { frame, action, filters: FILTERS, sections }))
 }
 
 fn edit_action(principal: &str) -> Cell {
@@ -73,21 +73,21 @@ fn server() -> Resource {
 }
 
 /// The roles of each principal.
-async fn bindings(visit: &Visit) -> Result<BTreeMap<String, Vec<String>>, Status> {
-    let mut auth = AuthClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
+async fn bindings(context: &RequestContext) -> Result<BTreeMap<String, Vec<String>>, Status> {
+    let mut auth = AuthClient::new(context.channel()).max_decoding_message_size(usize::MAX);
     let response =
         auth.get_role_binding(GetRoleBindingRequest { resource: Some(server()) }).await?;
     let entries = response.into_inner().binding.unwrap_or_default().entries.into_iter();
     Ok(entries.map(|(principal, bound)| (principal, bound.roles.into_keys().collect())).collect())
 }
 
-async fn tokens(visit: &Visit) -> Result<Section, Status> {
+async fn tokens(context: &RequestContext) -> Result<Section, Status> {
     let title = "Robot tokens";
-    if !visit.may(EXTRACT_TOKENS) {
+    if !context.may(EXTRACT_TOKENS) {
         return Ok(Section::needs_role(title, "clusterAdmin"));
     }
 
-    let mut auth = AuthClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
+    let mut auth = AuthClient::new(context.channel()).max_decoding_message_size(usize::MAX);
     let mut owners: BTreeMap<String, Vec<Option<Timestamp>>> = BTreeMap::new();
     for token in auth.extract_auth_tokens(ExtractAuthTokensRequest {}).await?.into_inner().tokens {
         owners.entry(token.subject).or_default().push(token.expiration);
@@ -100,11 +100,11 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
         first_step: "muster auth get-robot-token --enterprise NAME",
         ..Section::default()
     };
-    Ok(section.paged(visit, "after-owner", owners, |owner, ends| {
+    Ok(section.paged(context, "after-owner", owners, |owner, ends| {
         let next = ends.iter().flatten().min_by_key(|end| end.seconds).copied();
         vec![
             Cell::Text(number(u64::try_from(ends.len()).unwrap_or_default())),
-            if next.is_some() { Cell::Time(visit.relative(next)) } else { Cell::text("Never") },
+            if next.is_some() { Cell::Time(context.relative(next)) } else { Cell::text("Never") },
             Cell::Action("Revoke tokens", url(REVOKE_PATH, &[("principal", owner)])),
         ]
     }))
@@ -124,28 +124,28 @@ const ROLES: [(&str, &str); 10] = [
     ("clusterAdmin", "Can do everything."),
 ];
 
-pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
-    let principal = principal_of(visit.get("principal").trim());
+pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
+    let principal = principal_of(context.get("principal").trim());
     let principal = principal.as_str();
-    let current = bindings(visit).await?.remove(principal).unwrap_or_default();
+    let current = bindings(context).await?.remove(principal).unwrap_or_default();
     let checked = if current.is_empty() { "fleetViewer".to_owned() } else { current.join(",") };
     let subject = if principal.is_empty() { "PRINCIPAL" } else { principal };
     let others = current.iter().filter(|role| ROLES.iter().all(|(known, _)| known != role));
     let options: Vec<_> = ROLES.into_iter().chain(others.map(|role| (role.as_str(), ""))).collect();
 
-    let entered = visit.all("roles").join(",");
+    let entered = context.all("roles").join(",");
     let roles = entered.split([',', ' ']).filter(|role| !["", "none"].contains(role));
     let roles: Vec<String> = roles.map(str::to_owned).collect();
-    let wanted = if visit.is_post() { roles.join(",") } else { checked.clone() };
+    let wanted = if context.is_post() { roles.join(",") } else { checked.clone() };
     let wanted = if wanted.is_empty() { "none" } else { &wanted };
     let command = muster("auth set enterprise").argument(wanted).argument(subject);
-    let check = if visit.is_post() {
-        check_roles(visit, principal, &roles).await
+    let check = if context.is_post() {
+        check_roles(context, principal, &roles).await
     } else {
         Ok(Plan::default())
     };
     let plan = match &check {
-        Ok(effects) if visit.is_post() => plan_roles(principal, &current, &roles, effects),
+        Ok(effects) if context.is_post() => plan_roles(principal, &current, &roles, effects),
         Ok(_) | Err(_) => Plan::default(),
     };
 
@@ -162,24 +162,28 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
             principal: principal.to_owned(),
             roles,
         };
-        AuthClient::new(visit.channel()).modify_role_binding(request).await?;
+        AuthClient::new(context.channel()).modify_role_binding(request).await?;
         Ok(format!("{principal} now has {now}."))
     };
-    Form::new(visit, "Set roles", command, PATH)
+    Form::new(context, "Set roles", command, PATH)
         .effect("This replaces all roles that the user, group or robot has at Muster. Roles in clusters come from policies.")
-        .field(Field::new("principal", "User, group or robot", principal).hint(PRINCIPAL_HINT).suggest(known_principals(visit).await).required())
+        .field(Field::new("principal", "User, group or robot", principal).hint(PRINCIPAL_HINT).suggest(known_principals(context).await).required())
         .field(Field::new("roles", "Roles", &checked).checkboxes(&options))
         .with_plan(plan)
         .run("Set the roles", save)
         .await
 }
 
-async fn check_roles(visit: &Visit, principal: &str, roles: &[String]) -> Result<Plan, Status> {
+async fn check_roles(
+    context: &RequestContext,
+    principal: &str,
+    roles: &[String],
+) -> Result<Plan, Status> {
     if principal.ends_with(':') {
         return Err(Status::invalid_argument("there is no name after the colon"));
     }
     let roles = ServerRoles { principal: principal.to_owned(), roles: roles.to_vec() };
-    Box::pin(Plan::request(visit, Step::SetRoles(roles))).await
+    Box::pin(Plan::request(context, Step::SetRoles(roles))).await
 }
 
 fn plan_roles(principal: &str, old: &[String], new: &[String], effects: &Plan) -> Plan {
@@ -191,13 +195,13 @@ fn plan_roles(principal: &str, old: &[String], new: &[String], effects: &Plan) -
     Plan::of_lines(lines.chain(effects.lines.clone()).collect())
 }
 
-pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
-    let principal = visit.get("principal").trim();
+pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {
+    let principal = context.get("principal").trim();
     if principal.is_empty() {
         return Err(Status::invalid_argument("the address names no user or robot"));
     }
     let command = muster("auth revoke --enterprise").flag("--user", principal);
-    Form::new(visit, &format!("Revoke the tokens of {principal}"), command, PATH)
+    Form::new(context, &format!("Revoke the tokens of {principal}"), command, PATH)
         .effect(
             "All its tokens at this server stop working immediately, and cannot be restored. \
              Programs that use them fail until they get a new one. Its roles remain.",
@@ -206,7 +210,7 @@ pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
         .run("Revoke the tokens", async {
             let request = RevokeAuthTokensForUserRequest { username: principal.to_owned() };
             let revoked =
-                AuthClient::new(visit.channel()).revoke_auth_tokens_for_user(request).await;
+                AuthClient::new(context.channel()).revoke_auth_tokens_for_user(request).await;
             let tokens =
                 revoked.map(|response| count(response.into_inner().number.unsigned_abs(), "token"));
             tokens.map(|tokens| format!("You have revoked {tokens} of {principal}."))

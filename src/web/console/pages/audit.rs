@@ -14,8 +14,8 @@ use super::section::{Cell, Row, Section, column};
 use super::{PAGE_SIZE, Tab};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, count, number};
-use crate::console::visit::Visit;
 use crate::console::{Outcome, download, wording};
 
 const PATH: &str = "/console/audit";
@@ -29,14 +29,14 @@ struct Audit<'a> {
     export_url: String,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     // A search for a method finds it even if it only reads. Exports always have the reads.
-    let hide_reads = visit.get("reads").is_empty() && visit.get("rpc").is_empty();
-    let request = ListAuditRequest { page_size: PAGE_SIZE, hide_reads, ..filter(visit)? };
-    let command = command(visit, &request);
-    let listed = AuditClient::new(visit.channel()).list(request).await?.into_inner();
+    let hide_reads = context.get("reads").is_empty() && context.get("rpc").is_empty();
+    let request = ListAuditRequest { page_size: PAGE_SIZE, hide_reads, ..filter(context)? };
+    let command = command(context, &request);
+    let listed = AuditClient::new(context.channel()).list(request).await?.into_inner();
 
-    let page_url = |sequence: &str| visit.url_with(PATH, &[("before", sequence)]);
+    let page_url = |sequence: &str| context.url_with(PATH, &[("before", sequence)]);
     let empty = match listed.total {
         0 => "Nothing is recorded yet. Changes, reads of secrets and refused requests appear here.",
         _ => "No record matches.",
@@ -51,38 +51,38 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             "Newest first; the log has {}. Click a sentence to see the stored record.",
             count(listed.total, "record")
         ),
-        first_url: (!visit.get("before").is_empty()).then(|| page_url("")),
+        first_url: (!context.get("before").is_empty()).then(|| page_url("")),
         next_url: (listed.next_page_token > 0)
             .then(|| page_url(&listed.next_page_token.to_string())),
     };
 
-    Ok(visit.show(&Audit {
+    Ok(context.show(&Audit {
         // Updates would move the record that is being read.
-        frame: visit.frame("Audit log", command).without_updates(),
-        tabs: tabs(visit),
+        frame: context.frame("Audit log", command).without_updates(),
+        tabs: tabs(context),
         records,
-        export_url: visit.url_with("/console/audit.csv", &[("before", "")]),
+        export_url: context.url_with("/console/audit.csv", &[("before", "")]),
     }))
 }
 
-fn command(visit: &Visit, request: &ListAuditRequest) -> Command {
+fn command(context: &RequestContext, request: &ListAuditRequest) -> Command {
     let reads = if request.hide_reads { " --hide-reads" } else { "" };
     let mut command = muster(&format!("audit list --match-parts{reads}"))
         .flag("--since", &rfc3339(request.since))
         .flag("--until", &rfc3339(request.until));
     for name in ["principal", "rpc", "resource", "outcome", "before"] {
-        command = command.flag(&format!("--{name}"), visit.get(name).trim());
+        command = command.flag(&format!("--{name}"), context.get(name).trim());
     }
     command
 }
 
-fn tabs(visit: &Visit) -> Vec<Tab> {
+fn tabs(context: &RequestContext) -> Vec<Tab> {
     let outcomes = [("All", ""), ("Succeeded", "ok"), ("Refused", "refused")];
     let tabs = outcomes.map(|(name, outcome)| Tab {
         name,
-        url: visit.url_with(PATH, &[("outcome", outcome), ("before", "")]),
+        url: context.url_with(PATH, &[("outcome", outcome), ("before", "")]),
         count: String::new(),
-        is_current: outcome == visit.get("outcome"),
+        is_current: outcome == context.get("outcome"),
     });
     tabs.into()
 }
@@ -117,10 +117,10 @@ fn row(record: &AuditRecord) -> Row {
     }
 }
 
-pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
-    let client = AuditClient::new(visit.channel());
+pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
+    let client = AuditClient::new(context.channel());
     let parts =
-        stream::try_unfold(Some(filter(visit)?), move |request: Option<ListAuditRequest>| {
+        stream::try_unfold(Some(filter(context)?), move |request: Option<ListAuditRequest>| {
             let mut client = client.clone();
             async move {
                 let Some(request) = request else { return Ok::<_, Status>(None) };
@@ -133,27 +133,27 @@ pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     download::csv("audit.csv", csv_header(), parts.boxed_local()).await
 }
 
-fn filter(visit: &Visit) -> Result<ListAuditRequest, Status> {
-    let outcome = match visit.get("outcome") {
+fn filter(context: &RequestContext) -> Result<ListAuditRequest, Status> {
+    let outcome = match context.get("outcome") {
         "" => AuditOutcome::Unspecified,
         "ok" => AuditOutcome::Ok,
         "refused" => AuditOutcome::Refused,
         _ => return Err(Status::invalid_argument("the outcome must be ok or refused")),
     };
-    let page_token = match visit.get("before") {
+    let page_token = match context.get("before") {
         "" => 0,
         text => text
             .parse()
             .map_err(|_| Status::invalid_argument("the parameter before must be a number"))?,
     };
     Ok(ListAuditRequest {
-        principal: visit.get("principal").trim().to_owned(),
-        rpc: visit.get("rpc").trim().to_owned(),
-        resource: visit.get("resource").trim().to_owned(),
+        principal: context.get("principal").trim().to_owned(),
+        rpc: context.get("rpc").trim().to_owned(),
+        resource: context.get("resource").trim().to_owned(),
         outcome: outcome.into(),
         match_parts: true,
-        since: minute(visit.get("since"), "00")?,
-        until: minute(visit.get("until"), "59.999999")?,
+        since: minute(context.get("since"), "00")?,
+        until: minute(context.get("until"), "59.999999")?,
         page_token,
         ..ListAuditRequest::default()
     })

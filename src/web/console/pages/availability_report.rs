@@ -14,8 +14,8 @@ use super::availability_bar::{AvailabilityBar, LEGEND, Legend, percent_text};
 use super::{Tab, clusters};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, cluster_url, count_of, or_dash, sentence, span};
-use crate::console::visit::Visit;
 use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/clusters/report";
@@ -55,8 +55,8 @@ struct Row {
     maintenance: String,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let (report, error) = match fetch(visit).await {
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let (report, error) = match fetch(context).await {
         Ok(report) => (report, String::new()),
         Err(status) if status.code() == Code::InvalidArgument => {
             (ReportResponse::default(), sentence(status.message()))
@@ -64,35 +64,35 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         Err(status) => return Err(status),
     };
 
-    let asked = request(visit).unwrap_or_default();
-    let command = clusters::with_filter(muster("cluster report"), visit)
+    let asked = request(context).unwrap_or_default();
+    let command = clusters::with_filter(muster("cluster report"), context)
         .flag("--since", &rfc3339(asked.since))
         .flag("--until", &rfc3339(asked.until));
-    Ok(visit.show(&AvailabilityReport {
-        frame: visit.frame("Availability report", command).without_updates(),
-        tabs: periods(visit),
+    Ok(context.show(&AvailabilityReport {
+        frame: context.frame("Availability report", command).without_updates(),
+        tabs: periods(context),
         error,
         since: Time::minute(report.since),
         until: Time::minute(report.until),
         is_filtered: asked.filter.unwrap_or_default() != ClusterFilter::default(),
         is_incomplete: !report.next_page_token.is_empty(),
-        groups: groups(&report, visit.get("group") == "region"),
+        groups: groups(&report, context.get("group") == "region"),
         legend: LEGEND,
-        export_url: visit.url_with("/console/clusters/report.csv", &[]),
+        export_url: context.url_with("/console/clusters/report.csv", &[]),
     }))
 }
 
-pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
-    let rows = pages(visit, request(visit)?).map_ok(|page| csv_rows(&page));
+pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
+    let rows = pages(context, request(context)?).map_ok(|page| csv_rows(&page));
     download::csv("availability.csv", csv_header(), rows.fuse().boxed_local()).await
 }
 
-fn request(visit: &Visit) -> Result<ReportRequest, Status> {
+fn request(context: &RequestContext) -> Result<ReportRequest, Status> {
     let end_of = |day: Timestamp| Timestamp { seconds: day.seconds + DAY_SECONDS, nanos: 0 };
     Ok(ReportRequest {
-        filter: Some(clusters::filter(visit)?),
-        since: parse_day(visit.get("from"))?,
-        until: parse_day(visit.get("to"))?.map(end_of),
+        filter: Some(clusters::filter(context)?),
+        since: parse_day(context.get("from"))?,
+        until: parse_day(context.get("to"))?.map(end_of),
         ..ReportRequest::default()
     })
 }
@@ -109,10 +109,10 @@ fn parse_day(text: &str) -> Result<Option<Timestamp>, Status> {
 }
 
 fn pages(
-    visit: &Visit,
+    context: &RequestContext,
     first: ReportRequest,
 ) -> impl Stream<Item = Result<ReportResponse, Status>> + use<> {
-    stream::try_unfold((visit.fleet(), Some(first)), |(mut fleet, request)| async move {
+    stream::try_unfold((context.fleet(), Some(first)), |(mut fleet, request)| async move {
         let Some(request) = request else { return Ok(None) };
         let page = fleet.report(request.clone()).await?.into_inner();
         let page_token = page.next_page_token.clone();
@@ -125,9 +125,9 @@ fn pages(
     })
 }
 
-async fn fetch(visit: &Visit) -> Result<ReportResponse, Status> {
-    let first = ReportRequest { with_downtimes: true, page_size: 1000, ..request(visit)? };
-    let mut pages = pages(visit, first).boxed_local();
+async fn fetch(context: &RequestContext) -> Result<ReportResponse, Status> {
+    let first = ReportRequest { with_downtimes: true, page_size: 1000, ..request(context)? };
+    let mut pages = pages(context, first).boxed_local();
     let mut report = pages.try_next().await?.unwrap_or_default();
     while report.clusters.len() < CLUSTERS_MAX
         && let Some(page) = pages.try_next().await?
@@ -141,8 +141,8 @@ async fn fetch(visit: &Visit) -> Result<ReportResponse, Status> {
 }
 
 /// Links to the usual periods.
-fn periods(visit: &Visit) -> Vec<Tab> {
-    let now = muster_text::parse_time(&rfc3339(visit.server.now().to_proto()));
+fn periods(context: &RequestContext) -> Vec<Tab> {
+    let now = muster_text::parse_time(&rfc3339(context.server.now().to_proto()));
     let this_month = now.and_then(|now| now.date().replace_day(1).ok());
     let end_of_last_month = this_month.and_then(time::Date::previous_day);
     let last_month = end_of_last_month.and_then(|day| day.replace_day(1).ok());
@@ -151,9 +151,9 @@ fn periods(visit: &Visit) -> Vec<Tab> {
         let [from, to] = days.map(|day| day.map(|day| day.to_string()).unwrap_or_default());
         Tab {
             name,
-            url: visit.url_with(PATH, &[("from", &from), ("to", &to)]),
+            url: context.url_with(PATH, &[("from", &from), ("to", &to)]),
             count: String::new(),
-            is_current: visit.get("from") == from && visit.get("to") == to,
+            is_current: context.get("from") == from && context.get("to") == to,
         }
     };
     vec![

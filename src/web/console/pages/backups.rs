@@ -7,13 +7,13 @@ use muster_proto::v1::{
     CreateBackupRequest, ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest,
 };
 
-use super::verdict::Verdict;
+use super::status_card::StatusCard;
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, Tone, count, count_of, number, sentence, span};
-use crate::console::visit::Visit;
 
 /// A backup that is due may take this long before it counts as overdue.
 const WRITING_SECONDS: i64 = 5 * 60;
@@ -22,7 +22,7 @@ const WRITING_SECONDS: i64 = 5 * 60;
 #[template(path = "console/backups.html")]
 struct Backups<'a> {
     frame: Frame<'a>,
-    verdict: Verdict,
+    status_card: StatusCard,
     /// Empty without a quarantine.
     quarantine: String,
     rows: Vec<Row>,
@@ -41,27 +41,27 @@ struct Row {
     origin: &'static str,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let list = BackupClient::new(visit.channel()).list(ListBackupsRequest {}).await?.into_inner();
-    let quarantine = quarantine(visit).await.unwrap_or_default();
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let list = BackupClient::new(context.channel()).list(ListBackupsRequest {}).await?.into_inner();
+    let quarantine = quarantine(context).await.unwrap_or_default();
 
     let destination = if list.destination.is_empty() { "DESTINATION" } else { &list.destination };
     let command = |words: &str| muster(words).flag("--from", destination);
     let rows = list.backups.iter().map(|backup| Row {
         name: backup.name.clone(),
-        time: visit.relative(backup.written),
+        time: context.relative(backup.written),
         size: format!("{} KiB", number(backup.bytes.div_ceil(1024))),
         origin: if backup.manual { "Manual" } else { "Scheduled" },
     });
     let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
-    Ok(visit.show(&Backups {
-        frame: visit.frame("Backups", command("backup list")).without_updates(),
-        verdict: verdict(visit, &list),
+    Ok(context.show(&Backups {
+        frame: context.frame("Backups", command("backup list")).without_updates(),
+        status_card: status_card(context, &list),
         quarantine,
         rows: rows.collect(),
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
         facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
-        may_create: !list.destination.is_empty() && visit.may("/muster.v1.Backup/Create"),
+        may_create: !list.destination.is_empty() && context.may("/muster.v1.Backup/Create"),
         run: if list.schedule.is_empty() {
             muster("backup run").flag("--to", destination)
         } else {
@@ -73,19 +73,19 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
-    Form::new(visit, "Back up now", muster("backup create"), "/console/backups")
+pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
+    Form::new(context, "Back up now", muster("backup create"), "/console/backups")
         .effect("Muster writes a backup to its usual destination and verifies it. Retention does not delete this backup.")
         .run("Write the backup", async {
-            let created = BackupClient::new(visit.channel()).create(CreateBackupRequest {}).await?;
+            let created = BackupClient::new(context.channel()).create(CreateBackupRequest {}).await?;
             let name = created.into_inner().backup.unwrap_or_default().name;
             Ok(format!("The backup {name} is written and verified."))
         })
         .await
 }
 
-fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {
-    let due = visit.relative(list.due);
+fn status_card(context: &RequestContext, list: &ListBackupsResponse) -> StatusCard {
+    let due = context.relative(list.due);
     let next = format!("The next one is due {}.", due.text());
     let (tone, headline, detail) = match list.backups.first() {
         _ if list.schedule.is_empty() => (
@@ -96,17 +96,17 @@ fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {
         _ if !list.error.is_empty() => {
             (Tone::Bad, "The destination cannot be read".to_owned(), sentence(&list.error))
         }
-        _ if list.due.is_some_and(|due| visit.seconds_until(due) < -WRITING_SECONDS) => (
+        _ if list.due.is_some_and(|due| context.seconds_until(due) < -WRITING_SECONDS) => (
             Tone::Warn,
             "A backup is overdue".to_owned(),
             format!("It was due {}. Check the log of the leader.", due.text()),
         ),
         None => (Tone::Idle, "No backup yet".to_owned(), next),
         Some(last) => {
-            (Tone::Good, format!("Last backup {}", visit.relative(last.written).text()), next)
+            (Tone::Good, format!("Last backup {}", context.relative(last.written).text()), next)
         }
     };
-    Verdict { subject: "Backups", url: String::new(), tone, headline, detail }
+    StatusCard { subject: "Backups", url: String::new(), tone, headline, detail }
 }
 
 fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
@@ -130,14 +130,14 @@ fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
     facts
 }
 
-async fn quarantine(visit: &Visit) -> Option<String> {
-    if !visit.has_quorum || !visit.may("/muster.v1.Restore/Status") {
+async fn quarantine(context: &RequestContext) -> Option<String> {
+    if !context.has_quorum || !context.may("/muster.v1.Restore/Status") {
         return None;
     }
-    let response = RestoreClient::new(visit.channel()).status(RestoreStatusRequest {}).await;
+    let response = RestoreClient::new(context.channel()).status(RestoreStatusRequest {}).await;
     let status = response.ok()?.into_inner();
     let strays = count_of(&status.strays, "unknown cluster");
-    let since = visit.relative(status.since);
+    let since = context.relative(status.since);
     status.quarantined.then(|| {
         format!("The group was restored {}, and {strays} sent heartbeats since.", since.text())
     })

@@ -7,8 +7,8 @@ use muster_views::spellings;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Tone};
-use crate::console::visit::Visit;
 
 #[derive(Template)]
 #[template(path = "console/checklist.html")]
@@ -18,11 +18,11 @@ struct Checklist<'a> {
     failed: Vec<DoctorCheck>,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let checks = visit.replica().doctor(DoctorRequest {}).await?.into_inner().checks;
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let checks = context.replica().doctor(DoctorRequest {}).await?.into_inner().checks;
     let (passed, failed) = checks.into_iter().partition(|check| check.findings.is_empty());
-    let frame = visit.frame("Checklist", muster("doctor")).without_updates();
-    Ok(visit.show(&Checklist { frame, passed, failed }))
+    let frame = context.frame("Checklist", muster("doctor")).without_updates();
+    Ok(context.show(&Checklist { frame, passed, failed }))
 }
 
 fn badge(severity: &str) -> Badge {

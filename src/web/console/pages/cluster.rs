@@ -20,12 +20,12 @@ use super::incidents::{IncidentList, next_step};
 use super::management::cluster::{ManagementCard, drift};
 use super::own_registration::is_own;
 use super::section::{Cell, Row, Section, column};
-use super::verdict::{Verdict, worst_open};
+use super::status_card::{StatusCard, worst_open};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, count_of, or_dash, sentence, span};
-use crate::console::visit::{Visit, url};
 use crate::console::{Outcome, wording};
 
 const INCIDENTS: u32 = 10;
@@ -40,7 +40,7 @@ struct Cluster<'a> {
     filter: String,
     is_muted: bool,
     is_own: bool,
-    verdicts: Vec<Verdict>,
+    status_cards: Vec<StatusCard>,
     remarks: Vec<String>,
     is_in_maintenance: bool,
     windows: Vec<MaintenanceWindow>,
@@ -62,8 +62,8 @@ struct Cluster<'a> {
     events: EventList,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let id = visit.get("id");
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let id = context.get("id");
     let incidents = ListIncidentsRequest {
         all: true,
         cluster: id.to_owned(),
@@ -76,10 +76,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         with_downtimes: true,
         ..ReportRequest::default()
     };
-    let (described, incidents, report) =
-        futures::join!(describe(visit), async { visit.incident().list(incidents).await }, async {
-            visit.fleet().report(report).await
-        },);
+    let (described, incidents, report) = futures::join!(
+        describe(context),
+        async { context.incident().list(incidents).await },
+        async { context.fleet().report(report).await },
+    );
     let described = described?;
     let incidents = incidents?.into_inner().incidents;
     let cluster = present(described.cluster)?;
@@ -94,14 +95,18 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     if worst.is_some() {
         availability.tone = availability.tone.max(Tone::Idle);
     }
-    Ok(visit.show(&Cluster {
-        frame: visit.frame(id, muster("cluster describe").argument(id)),
+    Ok(context.show(&Cluster {
+        frame: context.frame(id, muster("cluster describe").argument(id)),
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
         is_muted: cluster.muted,
         is_own: is_own(&cluster),
-        verdicts: vec![state(visit, &cluster, worst), next(visit, &cluster, worst), availability],
-        remarks: remarks(visit, &cluster),
+        status_cards: vec![
+            state(context, &cluster, worst),
+            next(context, &cluster, worst),
+            availability,
+        ],
+        remarks: remarks(context, &cluster),
         is_in_maintenance: cluster.maintenance_until.is_some(),
         windows: described.maintenance,
         heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
@@ -111,20 +116,20 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         facts: facts(&cluster),
         labels: assigned_labels(&cluster),
         reported_labels: reported_labels(&cluster),
-        management: ManagementCard::of(visit, &cluster),
+        management: ManagementCard::of(context, &cluster),
         bar: AvailabilityBar::new(&history, &report),
         bar_legend: LEGEND,
         downtimes: downtimes(&history.downtimes),
         probes: probes(&cluster.probes),
-        drift: drift(visit, &cluster),
-        incidents: IncidentList::new(visit, &incidents),
-        events: EventList::new(visit, &described.events).without_links(),
+        drift: drift(context, &cluster),
+        incidents: IncidentList::new(context, &incidents),
+        events: EventList::new(context, &described.events).without_links(),
     }))
 }
 
-pub(super) async fn describe(visit: &Visit) -> Result<DescribeResponse, Status> {
-    let request = DescribeRequest { id: visit.get("id").to_owned() };
-    Ok(visit.fleet().describe(request).await?.into_inner())
+pub(super) async fn describe(context: &RequestContext) -> Result<DescribeResponse, Status> {
+    let request = DescribeRequest { id: context.get("id").to_owned() };
+    Ok(context.fleet().describe(request).await?.into_inner())
 }
 
 fn downtimes(downtimes: &[ClusterDowntime]) -> Option<Section> {
@@ -187,12 +192,16 @@ fn heartbeat(record: &HeartbeatRecord) -> Option<(Badge, String)> {
     Some((badge, Time::exact(record.time).text().to_owned()))
 }
 
-fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -> Verdict {
+fn state(
+    context: &RequestContext,
+    cluster: &FleetCluster,
+    worst: Option<&FleetIncident>,
+) -> StatusCard {
     let Badge { tone, text } = Badge::of_state(cluster.state());
     if let Some(incident) = worst
         && Badge::of_severity(&incident.severity).tone > tone
     {
-        return Verdict {
+        return StatusCard {
             subject: "State",
             url: String::new(),
             tone: Badge::of_severity(&incident.severity).tone,
@@ -201,9 +210,9 @@ fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -
         };
     }
 
-    let since = cluster.state_since.map_or(0, |time| visit.seconds_until(time).unsigned_abs());
+    let since = cluster.state_since.map_or(0, |time| context.seconds_until(time).unsigned_abs());
     let headline = format!("{text} for {}", span(since));
-    Verdict {
+    StatusCard {
         subject: "State",
         url: String::new(),
         tone,
@@ -212,7 +221,11 @@ fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -
     }
 }
 
-fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>) -> Verdict {
+fn next(
+    context: &RequestContext,
+    cluster: &FleetCluster,
+    incident: Option<&FleetIncident>,
+) -> StatusCard {
     let subject = "Next deadline";
     let url = String::new();
     if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
@@ -221,7 +234,7 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
             Some(step) => (Tone::Info, "Check the cluster", step),
             None => (Tone::Idle, "Wait for a heartbeat", "The state changes when one arrives."),
         };
-        return Verdict {
+        return StatusCard {
             subject: "What to do",
             url,
             tone,
@@ -230,10 +243,10 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
         };
     }
     let state = Badge::of_state(cluster.next_state()).text;
-    let when = visit.relative(cluster.next_state_at);
+    let when = context.relative(cluster.next_state_at);
     let exact = Time::exact(cluster.next_state_at);
     if cluster.state() == ClusterState::Healthy && cluster.agent_problem.is_empty() {
-        return Verdict {
+        return StatusCard {
             subject: "Heartbeats",
             url,
             tone: Tone::Good,
@@ -248,16 +261,22 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
     } else {
         format!("If the problem persists until {}.", exact.text())
     };
-    Verdict { subject, url, tone: Tone::Idle, headline, detail }
+    StatusCard { subject, url, tone: Tone::Idle, headline, detail }
 }
 
-fn available(availability: Option<&Availability>) -> Verdict {
+fn available(availability: Option<&Availability>) -> StatusCard {
     let subject = "Availability in 30 days";
     let url = String::new();
     let Some((availability, ppm)) = availability.and_then(|known| Some((known, known.up_ppm?)))
     else {
         let detail = "It is measured from the first heartbeat on.".to_owned();
-        return Verdict { subject, url, tone: Tone::Idle, headline: "Unknown".to_owned(), detail };
+        return StatusCard {
+            subject,
+            url,
+            tone: Tone::Idle,
+            headline: "Unknown".to_owned(),
+            detail,
+        };
     };
     let down = span(availability.downtime.map_or(0, |downtime| downtime.seconds.unsigned_abs()));
     let since = Time::exact(availability.since);
@@ -270,11 +289,11 @@ fn available(availability: Option<&Availability>) -> Verdict {
         ),
     };
     let headline = percent_text(ppm);
-    Verdict { subject, url, tone, headline, detail }
+    StatusCard { subject, url, tone, headline, detail }
 }
 
 /// What else an operator must know about the state.
-fn remarks(visit: &Visit, cluster: &FleetCluster) -> Vec<String> {
+fn remarks(context: &RequestContext, cluster: &FleetCluster) -> Vec<String> {
     let remark = |flag: &str| {
         let (until, reason) = match flag {
             "in maintenance" => (cluster.maintenance_until, &cluster.maintenance_reason),
@@ -282,7 +301,7 @@ fn remarks(visit: &Visit, cluster: &FleetCluster) -> Vec<String> {
             "no incident" | "probe warning" => return None,
             _ => return Some(sentence(flag)),
         };
-        let end = until.map(|_| format!(" That ends {}.", visit.relative(until).text()));
+        let end = until.map(|_| format!(" That ends {}.", context.relative(until).text()));
         let end = end.unwrap_or_default();
         Some(format!(
             "The cluster is {flag}, so its problems open no incident.{end} {}",

@@ -20,8 +20,8 @@ use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::KnownLabels;
 use crate::console::problem::present;
+use crate::console::request_context::RequestContext;
 use crate::console::text::cluster_url;
-use crate::console::visit::Visit;
 
 const MUTE_DURATIONS: [(&str, &str); 5] = [
     ("3600", "1 hour"),
@@ -36,18 +36,23 @@ const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clu
 const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems open no new ones, \
                            so no receiver is notified of its loss. Its events are still recorded.";
 
-pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
-    let cluster = present(describe(visit).await?.cluster)?;
-    let form = edit_form(visit, &cluster, &KnownLabels::fetch(visit).await);
+pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
+    let cluster = present(describe(context).await?.cluster)?;
+    let form = edit_form(context, &cluster, &KnownLabels::fetch(context).await);
 
-    let request = edited(visit);
+    let request = edited(context);
     if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
         return form.run("Save", async { Ok("Nothing was changed.".to_owned()) }).await;
     }
-    change(visit, form, "Save", of_cluster(&cluster.id, request), "The attributes are saved.").await
+    change(context, form, "Save", of_cluster(&cluster.id, request), "The attributes are saved.")
+        .await
 }
 
-fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster, known: &KnownLabels) -> Form<'a> {
+fn edit_form<'a>(
+    context: &'a RequestContext,
+    cluster: &FleetCluster,
+    known: &KnownLabels,
+) -> Form<'a> {
     let id = &cluster.id;
     let assigned = assigned_labels(cluster);
     let mut reported = reported_labels(cluster);
@@ -62,15 +67,16 @@ fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster, known: &KnownLabels) 
     let tier_hint = "The loss of a cluster of the tier production is critical.";
     let labels =
         Field::new("labels", "Labels", &assigned.join("\n")).hint("One key=value in each line.");
-    let mut form = Form::new(visit, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
-        .effect(EDIT_EFFECT)
-        .field(Field::new("region", "Region", region).suggest(known.regions()))
-        .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint).suggest(known.tiers()))
-        .field(labels.multiline())
-        .field(Field::new("label", "Add a known label", "").suggest(known.labels()))
-        .field(Field::hidden("shown-region", region))
-        .field(Field::hidden("shown-tier", &cluster.tier))
-        .field(Field::hidden("shown-labels", &assigned.join(",")));
+    let mut form =
+        Form::new(context, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
+            .effect(EDIT_EFFECT)
+            .field(Field::new("region", "Region", region).suggest(known.regions()))
+            .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint).suggest(known.tiers()))
+            .field(labels.multiline())
+            .field(Field::new("label", "Add a known label", "").suggest(known.labels()))
+            .field(Field::hidden("shown-region", region))
+            .field(Field::hidden("shown-tier", &cluster.tier))
+            .field(Field::hidden("shown-labels", &assigned.join(",")));
     if !reported.is_empty() {
         let reported = reported.join(", ");
         form = form.effect(format!("Also {reported} ({REPORTED}). Enter one here to adopt it."));
@@ -79,15 +85,15 @@ fn edit_form<'a>(visit: &'a Visit, cluster: &FleetCluster, known: &KnownLabels) 
 }
 
 /// What the user has not changed stays as it is now: another user may have set it.
-fn edited(visit: &Visit) -> Result<SetAttributesRequest, Status> {
+fn edited(context: &RequestContext) -> Result<SetAttributesRequest, Status> {
     let changed = |name: &str| {
-        let shown = visit.get(&format!("shown-{name}"));
-        let entered = visit.get(name).trim();
+        let shown = context.get(&format!("shown-{name}"));
+        let entered = context.get(name).trim();
         if entered == shown { None } else { Some(entered.to_owned()) }
     };
-    let shown = parse_labels(visit.get("shown-labels"))?;
-    let mut labels = parse_labels(visit.get("labels"))?;
-    labels.extend(parse_labels(visit.get("label"))?);
+    let shown = parse_labels(context.get("shown-labels"))?;
+    let mut labels = parse_labels(context.get("labels"))?;
+    labels.extend(parse_labels(context.get("label"))?);
     let remove_labels = shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
     labels.retain(|key, value| shown.get(key) != Some(&*value));
     Ok(SetAttributesRequest {
@@ -99,15 +105,15 @@ fn edited(visit: &Visit) -> Result<SetAttributesRequest, Status> {
     })
 }
 
-pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
-    let id = present(describe(visit).await?.cluster)?.id;
-    let chosen = if visit.is_post() { visit.get("seconds") } else { "86400" };
+pub(in crate::console) async fn mute(context: &RequestContext) -> Outcome {
+    let id = present(describe(context).await?.cluster)?.id;
+    let chosen = if context.is_post() { context.get("seconds") } else { "86400" };
     let request = if MUTE_DURATIONS.iter().any(|(seconds, _)| *seconds == chosen) {
-        let until = chosen.parse().ok().map(|seconds| visit.server.now().plus_seconds(seconds));
+        let until = chosen.parse().ok().map(|seconds| context.server.now().plus_seconds(seconds));
         Ok(SetAttributesRequest {
             muted: Some(true),
             muted_until: until.and_then(muster_state::LogTime::to_proto),
-            mute_reason: visit.get("reason").trim().to_owned(),
+            mute_reason: context.get("reason").trim().to_owned(),
             ..SetAttributesRequest::default()
         })
     } else {
@@ -115,25 +121,25 @@ pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
     };
 
     let command = muster("cluster update --mute --for 1d").argument(&id);
-    let form = Form::new(visit, &format!("Mute {id}"), command, &cluster_url(&id))
+    let form = Form::new(context, &format!("Mute {id}"), command, &cluster_url(&id))
         .effect(MUTE_EFFECT)
         .field(Field::new("seconds", "Duration", chosen).options(&MUTE_DURATIONS))
         .field(Field::new("reason", "Reason", "").hint("For other operators."));
-    change(visit, form, "Mute", of_cluster(&id, request), &format!("{id} is muted.")).await
+    change(context, form, "Mute", of_cluster(&id, request), &format!("{id} is muted.")).await
 }
 
-pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
-    let id = present(describe(visit).await?.cluster)?.id;
+pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
+    let id = present(describe(context).await?.cluster)?.id;
     let command = muster("cluster update --unmute").argument(&id);
-    let form = Form::new(visit, &format!("Unmute {id}"), command, &cluster_url(&id))
+    let form = Form::new(context, &format!("Unmute {id}"), command, &cluster_url(&id))
         .effect("Problems of the cluster open incidents again, including one that it has now.");
     let request = Ok(SetAttributesRequest { muted: Some(false), ..Default::default() });
-    change(visit, form, "Unmute", of_cluster(&id, request), &format!("{id} is no longer muted."))
+    change(context, form, "Unmute", of_cluster(&id, request), &format!("{id} is no longer muted."))
         .await
 }
 
-pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
-    let cluster = present(describe(visit).await?.cluster)?;
+pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
+    let cluster = present(describe(context).await?.cluster)?;
     if is_own(&cluster) {
         return Err(Status::failed_precondition(
             "this is the registration of Muster itself, without which it refuses its users",
@@ -143,10 +149,10 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
     let id = &cluster.id;
     let last = match cluster.last_heartbeat {
         None => "It has never sent a heartbeat.".to_owned(),
-        time => format!("Its last heartbeat arrived {}.", visit.relative(time).text()),
+        time => format!("Its last heartbeat arrived {}.", context.relative(time).text()),
     };
     let linked = cluster.management.as_ref().map(|it| it.clients.as_slice()).unwrap_or_default();
-    let may_delete_clients = visit.may("/identity_v2.API/DeleteOIDCClient");
+    let may_delete_clients = context.may("/identity_v2.API/DeleteOIDCClient");
     let deleted_clients = if may_delete_clients { linked } else { &[] };
     let keeps_clients = deleted_clients.len() < linked.len();
     let command =
@@ -157,7 +163,7 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
         format!("Its logins end, because these OIDC clients are deleted: {}.", linked.join(", "))
     };
 
-    Form::new(visit, &format!("Delete {id}"), command.argument(id), &cluster_url(id))
+    Form::new(context, &format!("Delete {id}"), command.argument(id), &cluster_url(id))
         .effect(format!(
             "If the cluster still runs, it disables its enterprise features at its next \
              heartbeat, and locks out all users except its administrators, until it is registered \
@@ -173,10 +179,10 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
         .run_then("Delete the cluster", "/console/clusters", async {
             let request = DeleteClusterRequest { id: id.clone() };
             // The cluster comes first: if that is refused, its logins must continue to work.
-            LicenseClient::new(visit.channel()).delete_cluster(request).await?;
+            LicenseClient::new(context.channel()).delete_cluster(request).await?;
             for client in deleted_clients {
                 let request = DeleteOidcClientRequest { id: client.clone() };
-                IdentityClient::new(visit.channel()).delete_oidc_client(request).await?;
+                IdentityClient::new(context.channel()).delete_oidc_client(request).await?;
             }
             Ok(format!("{id} is deleted."))
         })
@@ -192,7 +198,7 @@ pub(super) fn of_cluster(id: &str, request: Entered) -> Entered {
 }
 
 pub(super) async fn change(
-    visit: &Visit,
+    context: &RequestContext,
     form: Form<'_>,
     button: &'static str,
     request: Entered,
@@ -200,7 +206,7 @@ pub(super) async fn change(
 ) -> Outcome {
     let form = form.planned(request.clone().map(Step::SetAttributes));
     let save = async {
-        match visit.fleet().set_attributes(request?).await?.into_inner().changed {
+        match context.fleet().set_attributes(request?).await?.into_inner().changed {
             0 => Err(Status::not_found("nothing was changed: the cluster is not registered")),
             _ => Ok(notice.to_owned()),
         }

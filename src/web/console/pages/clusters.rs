@@ -18,8 +18,8 @@ use super::own_registration::is_own;
 use super::{Choice, PAGE_SIZE, Tab, choices};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, cluster_url, count_of, number, or_dash, sentence};
-use crate::console::visit::Visit;
 use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/clusters";
@@ -60,14 +60,14 @@ struct Row {
     availability: AvailabilityBar,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let filter = filter(visit)?;
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let filter = filter(context)?;
     let request = ListRequest {
         page_size: PAGE_SIZE,
-        page_token: visit.get("after").to_owned(),
+        page_token: context.get("after").to_owned(),
         ..request(filter.clone())
     };
-    let (mut list, error) = match visit.fleet().list(request).await {
+    let (mut list, error) = match context.fleet().list(request).await {
         Ok(list) => (list.into_inner(), String::new()),
         Err(status) if status.code() == Code::InvalidArgument => {
             (ListResponse::default(), sentence(status.message()))
@@ -77,41 +77,41 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     subtract_own_registration(list.own_registration.as_ref(), &mut list.total, &mut list.counts);
     list.clusters.retain(|cluster| !is_own(cluster));
 
-    let mut bars = availability_bars(visit, &list.clusters).await?;
+    let mut bars = availability_bars(context, &list.clusters).await?;
     let row = |cluster: &FleetCluster| {
-        Row::new(visit, cluster, bars.remove(&cluster.id).unwrap_or_default())
+        Row::new(context, cluster, bars.remove(&cluster.id).unwrap_or_default())
     };
 
-    let tabs = tabs(visit, &filter, &list);
+    let tabs = tabs(context, &filter, &list);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
     let shown = count_of(&list.clusters, "cluster");
-    let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
-    Ok(visit.show(&Clusters {
-        frame: visit.frame("Clusters", with_filter(muster("cluster list"), visit)),
-        summary: match (matching, visit.get("after").is_empty()) {
+    let page_url = |token: &str| context.url_with(PATH, &[("after", token)]);
+    Ok(context.show(&Clusters {
+        frame: context.frame("Clusters", with_filter(muster("cluster list"), context)),
+        summary: match (matching, context.get("after").is_empty()) {
             (Some(tab), _) => format!("{shown} of {}", tab.count),
             (None, true) if list.next_page_token.is_empty() => shown,
             (None, true) => format!("First {shown}"),
             (None, false) => format!("Next {shown}"),
         },
         tabs,
-        regions: choices(list.counts.iter().map(|part| part.region.clone()), visit.get("region")),
-        tiers: choices(list.counts.iter().map(|part| part.tier.clone()), visit.get("tier")),
+        regions: choices(list.counts.iter().map(|part| part.region.clone()), context.get("region")),
+        tiers: choices(list.counts.iter().map(|part| part.tier.clone()), context.get("tier")),
         rows: list.clusters.iter().map(row).collect(),
         is_fleet_empty: list.total == 0 && error.is_empty(),
-        first_steps: FirstSteps::of(visit),
+        first_steps: FirstSteps::of(context),
         is_filtered: filter != ClusterFilter::default(),
         error,
-        first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
+        first_url: (!context.get("after").is_empty()).then(|| page_url("")),
         next_url: (!list.next_page_token.is_empty()).then(|| page_url(&list.next_page_token)),
-        export_url: visit.url_with("/console/clusters.csv", &[("after", "")]),
-        report_url: visit.url_with("/console/clusters/report", &[("after", "")]),
+        export_url: context.url_with("/console/clusters.csv", &[("after", "")]),
+        report_url: context.url_with("/console/clusters/report", &[("after", "")]),
         legend: LEGEND,
     }))
 }
 
 async fn availability_bars(
-    visit: &Visit,
+    context: &RequestContext,
     clusters: &[FleetCluster],
 ) -> Result<BTreeMap<String, AvailabilityBar>, Status> {
     // A filter without IDs would select all clusters.
@@ -124,7 +124,7 @@ async fn availability_bars(
         with_downtimes: true,
         ..ReportRequest::default()
     };
-    let report = visit.fleet().report(request).await?.into_inner();
+    let report = context.fleet().report(request).await?.into_inner();
     Ok(report
         .clusters
         .iter()
@@ -133,10 +133,11 @@ async fn availability_bars(
 }
 
 /// The file is ordered by ID, so that a cluster whose state changes meanwhile is listed once.
-pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
-    let first = ListRequest { filter: Some(filter(visit)?), page_size: 1000, ..Default::default() };
+pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
+    let first =
+        ListRequest { filter: Some(filter(context)?), page_size: 1000, ..Default::default() };
     let pages =
-        stream::try_unfold((visit.fleet(), Some(first)), |(mut fleet, request)| async move {
+        stream::try_unfold((context.fleet(), Some(first)), |(mut fleet, request)| async move {
             let Some(request) = request else { return Ok::<_, Status>(None) };
             let list = fleet.list(request.clone()).await?.into_inner();
             let page_token = list.next_page_token;
@@ -159,8 +160,8 @@ fn request(filter: ClusterFilter) -> ListRequest {
     }
 }
 
-pub(super) fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
-    let states = visit.get("state").split(',').filter(|name| !name.is_empty()).map(|name| {
+pub(super) fn filter(context: &RequestContext) -> Result<ClusterFilter, Status> {
+    let states = context.get("state").split(',').filter(|name| !name.is_empty()).map(|name| {
         let state = STATES.into_iter().find(|state| state_name(*state).eq_ignore_ascii_case(name));
         state
             .map(i32::from)
@@ -168,27 +169,27 @@ pub(super) fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
     });
     Ok(ClusterFilter {
         states: states.collect::<Result<_, _>>()?,
-        regions: visit.all("region"),
-        tiers: visit.all("tier"),
-        selector: visit.get("selector").trim().to_owned(),
-        version: visit.get("version").trim().to_owned(),
-        text: visit.get("text").trim().to_owned(),
+        regions: context.all("region"),
+        tiers: context.all("tier"),
+        selector: context.get("selector").trim().to_owned(),
+        version: context.get("version").trim().to_owned(),
+        text: context.get("text").trim().to_owned(),
         ..ClusterFilter::default()
     })
 }
 
-pub(super) fn with_filter(command: Command, visit: &Visit) -> Command {
+pub(super) fn with_filter(command: Command, context: &RequestContext) -> Command {
     command
-        .flag("--state", &visit.get("state").to_lowercase())
-        .flag("--region", &visit.all("region").join(","))
-        .flag("--tier", &visit.all("tier").join(","))
-        .flag("--selector", visit.get("selector").trim())
-        .flag("--cluster-version", visit.get("version").trim())
-        .flag("--text", visit.get("text").trim())
+        .flag("--state", &context.get("state").to_lowercase())
+        .flag("--region", &context.all("region").join(","))
+        .flag("--tier", &context.all("tier").join(","))
+        .flag("--selector", context.get("selector").trim())
+        .flag("--cluster-version", context.get("version").trim())
+        .flag("--text", context.get("text").trim())
 }
 
 /// The server counts clusters only by state, region and tier.
-fn tabs(visit: &Visit, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> {
+fn tabs(context: &RequestContext, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> {
     let is_counted =
         [&filter.selector, &filter.version, &filter.text].iter().all(|text| text.is_empty());
     let is_in = |wanted: &[String], value: &String| wanted.is_empty() || wanted.contains(value);
@@ -201,20 +202,20 @@ fn tabs(visit: &Visit, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> 
         let value = state.map(state_name).unwrap_or_default().to_lowercase();
         Tab {
             name: state.map_or("All", |state| Badge::of_state(state).text),
-            url: visit.url_with(PATH, &[("state", &value), ("after", "")]),
+            url: context.url_with(PATH, &[("state", &value), ("after", "")]),
             count: if is_counted {
                 number(counts.map(|part| part.clusters).sum())
             } else {
                 String::new()
             },
-            is_current: visit.get("state").eq_ignore_ascii_case(&value),
+            is_current: context.get("state").eq_ignore_ascii_case(&value),
         }
     };
     [None].into_iter().chain(STATES.map(Some)).map(tab).collect()
 }
 
 impl Row {
-    fn new(visit: &Visit, cluster: &FleetCluster, availability: AvailabilityBar) -> Row {
+    fn new(context: &RequestContext, cluster: &FleetCluster, availability: AvailabilityBar) -> Row {
         let has_problem =
             cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
         Row {
@@ -231,7 +232,7 @@ impl Row {
             labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
             is_managed: cluster.management.as_ref().is_some_and(|it| it.managed),
             version: or_dash(&cluster.version),
-            last_heartbeat: visit.relative(cluster.last_heartbeat),
+            last_heartbeat: context.relative(cluster.last_heartbeat),
             availability,
         }
     }

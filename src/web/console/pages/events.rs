@@ -11,8 +11,8 @@ use tonic::Status;
 use super::{Choice, PAGE_SIZE, choices};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, Tone, cluster_url};
-use crate::console::visit::Visit;
 use crate::console::{Outcome, download, wording};
 
 const PATH: &str = "/console/events";
@@ -33,8 +33,8 @@ struct Row {
 }
 
 impl EventList {
-    pub(super) fn new(visit: &Visit, events: &[FleetEvent]) -> EventList {
-        EventList { rows: events.iter().map(|event| Row::new(visit, event)).collect() }
+    pub(super) fn new(context: &RequestContext, events: &[FleetEvent]) -> EventList {
+        EventList { rows: events.iter().map(|event| Row::new(context, event)).collect() }
     }
 
     pub(super) fn without_links(mut self) -> EventList {
@@ -44,13 +44,13 @@ impl EventList {
 }
 
 impl Row {
-    fn new(visit: &Visit, event: &FleetEvent) -> Row {
+    fn new(context: &RequestContext, event: &FleetEvent) -> Row {
         Row {
             tone: tone(event),
             message: wording::message(&event.message, &event.subject),
             detail: detail(event),
             url: target_url(event),
-            time: visit.relative(event.time),
+            time: context.relative(event.time),
         }
     }
 }
@@ -103,46 +103,47 @@ struct Events<'a> {
     export_url: String,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let before_id = visit.get("before").to_owned();
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let before_id = context.get("before").to_owned();
     let mut events =
-        newest(visit, EventsRequest { last: PAGE_SIZE + 1, before_id, ..filter(visit) }).await?;
+        newest(context, EventsRequest { last: PAGE_SIZE + 1, before_id, ..filter(context) })
+            .await?;
     let has_more = u32::try_from(events.len()).is_ok_and(|len| len > PAGE_SIZE);
     if has_more {
         events.pop();
     }
 
-    let command = muster("cluster events").flag("--type", visit.get("type"));
-    let page_url = |id: &str| visit.url_with(PATH, &[("before", id)]);
-    Ok(visit.show(&Events {
-        frame: visit.frame("Events", command.flag("--cluster", visit.get("cluster"))),
-        types: choices(all_kinds().map(kind_name), visit.get("type")),
-        list: EventList::new(visit, &events),
-        first_url: (!visit.get("before").is_empty()).then(|| page_url("")),
+    let command = muster("cluster events").flag("--type", context.get("type"));
+    let page_url = |id: &str| context.url_with(PATH, &[("before", id)]);
+    Ok(context.show(&Events {
+        frame: context.frame("Events", command.flag("--cluster", context.get("cluster"))),
+        types: choices(all_kinds().map(kind_name), context.get("type")),
+        list: EventList::new(context, &events),
+        first_url: (!context.get("before").is_empty()).then(|| page_url("")),
         next_url: if has_more { events.last().map(|event| page_url(&event.id)) } else { None },
-        export_url: visit.url_with("/console/events.csv", &[("before", "")]),
+        export_url: context.url_with("/console/events.csv", &[("before", "")]),
     }))
 }
 
-pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
-    let messages = visit.fleet().events(filter(visit)).await?.into_inner();
+pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
+    let messages = context.fleet().events(filter(context)).await?.into_inner();
     let parts = messages.map(|message| {
         message.map(|response| response.events.iter().map(event_csv_line).collect())
     });
     download::csv("events.csv", csv::line(EVENT_CSV_COLUMNS), parts.boxed_local()).await
 }
 
-fn filter(visit: &Visit) -> EventsRequest {
-    let cluster = visit.get("cluster").to_owned();
-    EventsRequest { types: visit.all("type"), cluster, ..EventsRequest::default() }
+fn filter(context: &RequestContext) -> EventsRequest {
+    let cluster = context.get("cluster").to_owned();
+    EventsRequest { types: context.all("type"), cluster, ..EventsRequest::default() }
 }
 
 /// The events of a request with `last`, newest first.
 pub(super) async fn newest(
-    visit: &Visit,
+    context: &RequestContext,
     request: EventsRequest,
 ) -> Result<Vec<FleetEvent>, Status> {
-    let mut messages = visit.fleet().events(request).await?.into_inner();
+    let mut messages = context.fleet().events(request).await?.into_inner();
     let mut events = Vec::new();
     while let Some(message) = messages.message().await? {
         events.extend(message.events);

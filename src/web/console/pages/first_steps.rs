@@ -2,7 +2,7 @@
 
 use askama::Template;
 
-use crate::console::visit::Visit;
+use crate::console::request_context::RequestContext;
 
 #[derive(Template)]
 #[template(path = "console/first_steps.html")]
@@ -44,14 +44,14 @@ const CLUSTER: Step = Step {
 
 impl FirstSteps {
     /// For a fleet without clusters.
-    pub(super) fn of(visit: &Visit) -> FirstSteps {
-        let state = &visit.state;
+    pub(super) fn of(context: &RequestContext) -> FirstSteps {
+        let state = &context.state;
         let mut steps = Vec::new();
         if state.licensing().record().is_none() && state.enterprise().registration().is_none() {
             steps.push(LICENSE);
         }
         if state.identity().connectors().for_people().next().is_none()
-            && !uses_other_provider(visit)
+            && !uses_other_provider(context)
         {
             steps.push(CONNECTOR);
         }
@@ -63,7 +63,7 @@ impl FirstSteps {
     }
 }
 
-fn uses_other_provider(visit: &Visit) -> bool {
-    let Some(login) = visit.state.auth().configuration() else { return false };
-    visit.state.identity().config().is_none_or(|own| own.issuer != login.issuer)
+fn uses_other_provider(context: &RequestContext) -> bool {
+    let Some(login) = context.state.auth().configuration() else { return false };
+    context.state.identity().config().is_none_or(|own| own.issuer != login.issuer)
 }

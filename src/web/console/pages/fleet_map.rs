@@ -7,8 +7,8 @@ use muster_proto::v1::{ClusterCount, ClusterState, ClusterUrgency, FleetCluster}
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
 
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, cluster_url, count, number};
-use crate::console::visit::{Visit, url};
 
 /// Clusters that get a tile with their name.
 const TILES_MAX: u64 = 60;
@@ -62,7 +62,7 @@ struct Tile {
 impl FleetMap {
     /// `clusters` is the whole fleet, the most severe first. It is empty if the fleet is too large.
     pub(super) fn new(
-        visit: &Visit,
+        context: &RequestContext,
         counts: &[ClusterCount],
         clusters: &[FleetCluster],
     ) -> FleetMap {
@@ -80,7 +80,7 @@ impl FleetMap {
         let by_region = counts_by_region(counts);
         let regions = by_region.iter().take(REGIONS_MAX).map(|(name, counts)| {
             let members = clusters.iter().filter(|cluster| cluster.region == *name);
-            let tiles = members.map(|cluster| Tile::new(visit, cluster, display));
+            let tiles = members.map(|cluster| Tile::new(context, cluster, display));
             Region::new(name, counts, tiles.collect())
         });
         FleetMap {
@@ -147,9 +147,9 @@ impl Region {
 }
 
 impl Tile {
-    fn new(visit: &Visit, cluster: &FleetCluster, display: Display) -> Tile {
+    fn new(context: &RequestContext, cluster: &FleetCluster, display: Display) -> Tile {
         let state = badge_with_incidents(cluster);
-        let heard = || visit.relative(cluster.last_heartbeat);
+        let heard = || context.relative(cluster.last_heartbeat);
         let detail = match cluster.state() {
             _ if display != Display::Tiles => String::new(),
             _ if cluster.maintenance_until.is_some() => format!("{} · maintenance", state.text),

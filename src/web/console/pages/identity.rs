@@ -12,8 +12,8 @@ use super::section::{Cell, Filter, Row, Section, Sections, column, optional, pag
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, count, count_of, sentence};
-use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/identity";
 const FILTERS: &[Filter] = &[
@@ -21,27 +21,27 @@ const FILTERS: &[Filter] = &[
     Filter { name: "user", label: "Sessions of", example: "Whole e-mail address" },
 ];
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     // The page does not reload itself, because its reads are audited.
-    let frame = visit.frame("Sign-in", muster("connector list")).without_updates();
-    if !visit.state.auth().is_on() {
-        return Ok(visit.show(&Sections::while_auth_is_off(frame)));
+    let frame = context.frame("Sign-in", muster("connector list")).without_updates();
+    if !context.state.auth().is_on() {
+        return Ok(context.show(&Sections::while_auth_is_off(frame)));
     }
     let sections = vec![
-        issuer(visit).await?,
-        connectors(visit).await?,
-        clients(visit).await?,
-        sessions(visit, user(visit)).await?,
+        issuer(context).await?,
+        connectors(context).await?,
+        clients(context).await?,
+        sessions(context, user(context)).await?,
     ];
-    Ok(visit.show(&Sections { frame, action: None, filters: FILTERS, sections }))
+    Ok(context.show(&Sections { frame, action: None, filters: FILTERS, sections }))
 }
 
-async fn issuer(visit: &Visit) -> Result<Section, Status> {
+async fn issuer(context: &RequestContext) -> Result<Section, Status> {
     let title = "Provider";
-    if !visit.may("/identity_v2.API/GetIdentityServerConfig") {
+    if !context.may("/identity_v2.API/GetIdentityServerConfig") {
         return Ok(Section::needs_role(title, "identityAdmin"));
     }
-    let mut identity = IdentityClient::new(visit.channel());
+    let mut identity = IdentityClient::new(context.channel());
     let response = identity.get_identity_server_config(GetIdentityServerConfigRequest {}).await?;
     let config = response.into_inner().config.filter(|config| !config.issuer.is_empty());
     let row = config.map(|config| {
@@ -60,15 +60,15 @@ async fn issuer(visit: &Visit) -> Result<Section, Status> {
     })
 }
 
-async fn connectors(visit: &Visit) -> Result<Section, Status> {
+async fn connectors(context: &RequestContext) -> Result<Section, Status> {
     let title = "Connectors";
-    if !visit.may("/identity_v2.API/ListIDPConnectors") {
+    if !context.may("/identity_v2.API/ListIDPConnectors") {
         return Ok(Section::needs_role(title, "idpAdmin"));
     }
 
-    let mut identity = IdentityClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
+    let mut identity = IdentityClient::new(context.channel()).max_decoding_message_size(usize::MAX);
     let listed = identity.list_idp_connectors(ListIdpConnectorsRequest {}).await?.into_inner();
-    let mut provider = ProviderClient::new(visit.channel());
+    let mut provider = ProviderClient::new(context.channel());
     let checked = provider.list_connector_states(ListConnectorStatesRequest {}).await?.into_inner();
 
     let section = Section {
@@ -90,7 +90,7 @@ async fn connectors(visit: &Visit) -> Result<Section, Status> {
         .connectors
         .into_iter()
         .map(|connector| (connector.id, (connector.name, connector.r#type)));
-    Ok(section.paged(visit, "after-connector", connectors, |id, (name, kind)| {
+    Ok(section.paged(context, "after-connector", connectors, |id, (name, kind)| {
         let state = checked.states.iter().find(|state| state.id == id);
         let badge = match state {
             None => Badge::new(Tone::Idle, "Not checked"),
@@ -101,18 +101,18 @@ async fn connectors(visit: &Visit) -> Result<Section, Status> {
             Cell::State(badge, state.map(|state| sentence(&state.error)).unwrap_or_default()),
             Cell::text(&name),
             Cell::text(&kind),
-            Cell::Time(visit.relative(state.and_then(|state| state.checked_at))),
-            Cell::Time(visit.relative(state.and_then(|state| state.certificate_expires_at))),
+            Cell::Time(context.relative(state.and_then(|state| state.checked_at))),
+            Cell::Time(context.relative(state.and_then(|state| state.certificate_expires_at))),
         ]
     }))
 }
 
-async fn clients(visit: &Visit) -> Result<Section, Status> {
+async fn clients(context: &RequestContext) -> Result<Section, Status> {
     let title = "Clients";
-    if !visit.may("/identity_v2.API/ListOIDCClients") {
+    if !context.may("/identity_v2.API/ListOIDCClients") {
         return Ok(Section::needs_role(title, "oidcAppAdmin"));
     }
-    let mut identity = IdentityClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
+    let mut identity = IdentityClient::new(context.channel()).max_decoding_message_size(usize::MAX);
     let listed = identity.list_oidc_clients(ListOidcClientsRequest {}).await?.into_inner();
 
     let section = Section {
@@ -124,22 +124,22 @@ async fn clients(visit: &Visit) -> Result<Section, Status> {
     };
     let clients =
         listed.clients.into_iter().map(|client| (client.id, (client.name, client.redirect_uris)));
-    Ok(section.paged(visit, "after-client", clients, |_, (name, uris)| {
+    Ok(section.paged(context, "after-client", clients, |_, (name, uris)| {
         vec![Cell::text(&name), Cell::text(&uris.join(", "))]
     }))
 }
 
 /// The sessions of a principal, or all sessions if it is empty.
-pub(super) async fn sessions(visit: &Visit, user: String) -> Result<Section, Status> {
+pub(super) async fn sessions(context: &RequestContext, user: String) -> Result<Section, Status> {
     let title = "Browser sessions";
-    if !visit.may("/muster.v1.Provider/ListSessions") {
+    if !context.may("/muster.v1.Provider/ListSessions") {
         return Ok(Section::needs_role(title, "clusterAdmin"));
     }
 
-    let after = visit.get("after-session");
+    let after = context.get("after-session");
     let request = ListSessionsRequest { user, after_id: after.to_owned() };
     let mut listed =
-        ProviderClient::new(visit.channel()).list_sessions(request).await?.into_inner();
+        ProviderClient::new(context.channel()).list_sessions(request).await?.into_inner();
     let has_more = listed.more || listed.sessions.len() > page_size();
     listed.sessions.truncate(page_size());
 
@@ -148,15 +148,15 @@ pub(super) async fn sessions(visit: &Visit, user: String) -> Result<Section, Sta
         cells: vec![
             Cell::text(&session.connector),
             Cell::text(&session.address),
-            Cell::Time(visit.relative(session.created_at)),
-            Cell::Time(visit.relative(session.expires_at)),
+            Cell::Time(context.relative(session.created_at)),
+            Cell::Time(context.relative(session.expires_at)),
             Cell::Action(
                 "End sessions",
                 url("/console/identity/end-sessions", &[("user", &session.user)]),
             ),
         ],
     });
-    let page_url = |id: &str| visit.url_with(visit.request.path(), &[("after-session", id)]);
+    let page_url = |id: &str| context.url_with(context.request.path(), &[("after-session", id)]);
     Ok(Section {
         title,
         columns: vec![
@@ -182,20 +182,20 @@ pub(super) async fn sessions(visit: &Visit, user: String) -> Result<Section, Sta
 }
 
 /// The parameter `user` as a principal; empty if there is none.
-fn user(visit: &Visit) -> String {
-    match visit.get("user").trim().trim_start_matches("user:") {
+fn user(context: &RequestContext) -> String {
+    match context.get("user").trim().trim_start_matches("user:") {
         "" => String::new(),
         email => format!("user:{email}"),
     }
 }
 
-pub(in crate::console) async fn end_sessions(visit: &Visit) -> Outcome {
-    let user = user(visit);
+pub(in crate::console) async fn end_sessions(context: &RequestContext) -> Outcome {
+    let user = user(context);
     let email = user
         .strip_prefix("user:")
         .ok_or_else(|| Status::invalid_argument("the address names no user"))?;
     let command = muster("user session revoke").flag("--user", email);
-    Form::new(visit, &format!("End the sessions of {email}"), command, PATH)
+    Form::new(context, &format!("End the sessions of {email}"), command, PATH)
         .effect(
             "The user is signed out of all browsers, this console and the command line. Their \
              refresh tokens end, and their applications are told. The user can sign in again.",
@@ -204,7 +204,7 @@ pub(in crate::console) async fn end_sessions(visit: &Visit) -> Outcome {
         .destructive()
         .run("End the sessions", async {
             let request = RevokeSessionsRequest { ids: Vec::new(), user: user.clone() };
-            let ended = ProviderClient::new(visit.channel()).revoke_sessions(request).await;
+            let ended = ProviderClient::new(context.channel()).revoke_sessions(request).await;
             ended.map(|response| {
                 format!("You have ended {}.", count(response.into_inner().number, "session"))
             })

@@ -17,8 +17,8 @@ use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, own_page, url};
 use crate::console::text::{Badge, Time, Tone, count_of, number, or_dash};
-use crate::console::visit::{Visit, own_page, url};
 use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/incidents";
@@ -46,14 +46,14 @@ struct Row {
 }
 
 impl IncidentList {
-    pub(super) fn new(visit: &Visit, incidents: &[FleetIncident]) -> IncidentList {
-        let may_acknowledge = visit.may(ACKNOWLEDGE);
-        let rows = incidents.iter().map(|incident| Row::new(visit, incident, may_acknowledge));
+    pub(super) fn new(context: &RequestContext, incidents: &[FleetIncident]) -> IncidentList {
+        let may_acknowledge = context.may(ACKNOWLEDGE);
+        let rows = incidents.iter().map(|incident| Row::new(context, incident, may_acknowledge));
         IncidentList { rows: rows.collect() }
     }
 
     /// The form for all incidents that wait for an acknowledgement. None unless several wait.
-    fn acknowledge_all_url(&self, visit: &Visit) -> Option<String> {
+    fn acknowledge_all_url(&self, context: &RequestContext) -> Option<String> {
         let waiting = self.rows.iter().filter(|row| row.acknowledge_url.is_some());
         let ids: Vec<String> = waiting.map(|row| row.id.to_string()).collect();
         if ids.len() < 2 {
@@ -61,7 +61,7 @@ impl IncidentList {
         }
 
         let mut parameters: Vec<_> = ids.iter().map(|id| ("id", id.as_str())).collect();
-        parameters.push(("next", visit.url()));
+        parameters.push(("next", context.url()));
         Some(url("/console/incidents/acknowledge", &parameters))
     }
 
@@ -71,13 +71,13 @@ impl IncidentList {
 }
 
 impl Row {
-    fn new(visit: &Visit, incident: &FleetIncident, may_acknowledge: bool) -> Row {
+    fn new(context: &RequestContext, incident: &FleetIncident, may_acknowledge: bool) -> Row {
         let acknowledged = acknowledgement(incident);
         let message = wording::message(&incident.message, &incident.subject);
         let is_waiting =
             incident.id != 0 && incident.resolved_at.is_none() && acknowledged.is_none();
         let id = incident.id.to_string();
-        let form = url("/console/incidents/acknowledge", &[("id", &id), ("next", visit.url())]);
+        let form = url("/console/incidents/acknowledge", &[("id", &id), ("next", context.url())]);
         Row {
             id: incident.id,
             badge: match incident.resolved_at {
@@ -88,7 +88,7 @@ impl Row {
             detail: detail(incident, &message),
             message,
             acknowledged: acknowledged.unwrap_or_default(),
-            opened: visit.relative(incident.opened_at),
+            opened: context.relative(incident.opened_at),
             acknowledge_url: (may_acknowledge && is_waiting).then_some(form),
         }
     }
@@ -132,30 +132,31 @@ struct Incidents<'a> {
     next_url: Option<String>,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let severity = visit.get("severity");
-    let cluster = visit.get("cluster");
-    let all = visit.get("all");
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let severity = context.get("severity");
+    let cluster = context.get("cluster");
+    let all = context.get("all");
     let request = ListIncidentsRequest {
         all: !all.is_empty(),
         min_severity: severity.to_owned(),
         cluster: cluster.to_owned(),
         limit: PAGE_SIZE,
-        page_token: visit.get("after").to_owned(),
+        page_token: context.get("after").to_owned(),
         ..ListIncidentsRequest::default()
     };
-    let response = visit.incident().list(request).await?.into_inner();
+    let response = context.incident().list(request).await?.into_inner();
 
-    let list = IncidentList::new(visit, &response.incidents);
-    let acknowledge_url = list.acknowledge_all_url(visit);
+    let list = IncidentList::new(context, &response.incidents);
+    let acknowledge_url = list.acknowledge_all_url(context);
     let command = muster(if all.is_empty() { "incident list" } else { "incident list --all" });
     let shown = count_of(&list.rows, "incident");
-    let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
+    let page_url = |token: &str| context.url_with(PATH, &[("after", token)]);
     let title =
         if cluster.is_empty() { "Incidents".to_owned() } else { format!("Incidents of {cluster}") };
-    Ok(visit.show(&Incidents {
-        frame: visit.frame(&title, command.flag("--severity", severity).flag("--cluster", cluster)),
-        tabs: tabs(visit),
+    Ok(context.show(&Incidents {
+        frame: context
+            .frame(&title, command.flag("--severity", severity).flag("--cluster", cluster)),
+        tabs: tabs(context),
         summary: match response.omitted {
             0 => shown,
             more => format!("{shown}, and {} more", number(more)),
@@ -163,19 +164,19 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         list,
         is_filtered: !severity.is_empty() || !cluster.is_empty(),
         acknowledge_url,
-        first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
+        first_url: (!context.get("after").is_empty()).then(|| page_url("")),
         next_url: (!response.next_page_token.is_empty())
             .then(|| page_url(&response.next_page_token)),
     }))
 }
 
-fn tabs(visit: &Visit) -> Vec<Tab> {
+fn tabs(context: &RequestContext) -> Vec<Tab> {
     let tabs = [("Open", "", ""), ("Critical", "critical", ""), ("Open and resolved", "", "1")];
     let tabs = tabs.map(|(name, severity, all)| Tab {
         name,
-        url: visit.url_with(PATH, &[("severity", severity), ("all", all), ("after", "")]),
+        url: context.url_with(PATH, &[("severity", severity), ("all", all), ("after", "")]),
         count: String::new(),
-        is_current: severity == visit.get("severity") && all == visit.get("all"),
+        is_current: severity == context.get("severity") && all == context.get("all"),
     });
     tabs.into()
 }
@@ -193,18 +194,18 @@ struct Incident<'a> {
     deliveries: Vec<IncidentDelivery>,
 }
 
-pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
-    let id = visit.request.match_info().query("id");
-    let response = find(visit, id).await?;
+pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
+    let id = context.request.match_info().query("id");
+    let response = find(context, id).await?;
     let incident = present(response.incident)?;
 
     let text =
         if is_about_cluster(&incident) { "Open the cluster" } else { "Show what is affected" };
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
     let time = |time| or_dash(Time::exact(time).text());
-    Ok(visit.show(&Incident {
-        frame: visit.frame(&incident.title, muster("incident describe").argument(id)),
-        row: Row::new(visit, &incident, visit.may(ACKNOWLEDGE)),
+    Ok(context.show(&Incident {
+        frame: context.frame(&incident.title, muster("incident describe").argument(id)),
+        row: Row::new(context, &incident, context.may(ACKNOWLEDGE)),
         next_step: next_step(&incident),
         subject: Link { text, url: incident.page.clone() },
         facts: vec![
@@ -219,31 +220,39 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
         ],
         timeline: events
             .map(|event| {
-                (wording::message(&event.message, &event.subject), visit.relative(event.time))
+                (wording::message(&event.message, &event.subject), context.relative(event.time))
             })
             .collect(),
         deliveries: response.deliveries,
     }))
 }
 
-async fn find(visit: &Visit, id: &str) -> Result<DescribeIncidentResponse, Status> {
-    Ok(visit.incident().describe(DescribeIncidentRequest { id: parse_id(id)? }).await?.into_inner())
+async fn find(context: &RequestContext, id: &str) -> Result<DescribeIncidentResponse, Status> {
+    Ok(context
+        .incident()
+        .describe(DescribeIncidentRequest { id: parse_id(id)? })
+        .await?
+        .into_inner())
 }
 
 fn parse_id(id: &str) -> Result<u64, Status> {
     id.parse().map_err(|_| Status::not_found("the ID of an incident is a number"))
 }
 
-pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
-    let ids = visit.all("id");
+pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome {
+    let ids = context.all("id");
     let command = ids.iter().fold(muster("incident ack"), |command, id| command.argument(id));
     let incidents = count_of(&ids, "incident");
-    let mut form =
-        Form::new(visit, &format!("Acknowledge {incidents}"), command, own_page(visit.get("next")));
+    let mut form = Form::new(
+        context,
+        &format!("Acknowledge {incidents}"),
+        command,
+        own_page(context.get("next")),
+    );
 
     let mut earlier = Vec::new();
     for (position, id) in ids.iter().take(page_size()).enumerate() {
-        let incident = present(find(visit, id).await?.incident)?;
+        let incident = present(find(context, id).await?.incident)?;
         if position < DESCRIBED_MAX {
             form = form.effect(wording::message(&incident.message, &incident.subject));
         }
@@ -264,8 +273,8 @@ pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
     .run("Acknowledge", async {
         let ids = ids.iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
         let request =
-            AcknowledgeIncidentsRequest { ids, note: visit.get("note").trim().to_owned() };
-        visit.incident().acknowledge(request).await?;
+            AcknowledgeIncidentsRequest { ids, note: context.get("note").trim().to_owned() };
+        context.incident().acknowledge(request).await?;
         Ok(format!("You have acknowledged {incidents}."))
     })
     .await

@@ -12,37 +12,37 @@ use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest, GetActiva
 use muster_proto::v1::ReportRequest;
 use tonic::Status;
 
-use super::verdict::Verdict;
+use super::status_card::StatusCard;
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, number, or_dash};
-use crate::console::visit::Visit;
 use crate::console::{Outcome, problem};
 
 #[derive(Template)]
 #[template(path = "console/license.html")]
 struct License<'a> {
     frame: Frame<'a>,
-    verdict: Verdict,
+    status_card: StatusCard,
     is_stored: bool,
     facts: Vec<(&'static str, String)>,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
-    let license = present(visit.fleet().report(request).await?.into_inner().license)?;
-    let command = if visit.may("/license_v2.API/GetActivationCode") {
+    let license = present(context.fleet().report(request).await?.into_inner().license)?;
+    let command = if context.may("/license_v2.API/GetActivationCode") {
         "license get-state"
     } else {
         "cluster report"
     };
-    Ok(visit.show(&License {
-        frame: visit.frame("License", muster(command)),
-        verdict: Verdict::of_license(visit, &license),
+    Ok(context.show(&License {
+        frame: context.frame("License", muster(command)),
+        status_card: StatusCard::of_license(context, &license),
         is_stored: license.state != "NONE",
         facts: vec![
             ("State", license.state.to_lowercase()),
@@ -53,8 +53,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-pub(in crate::console) async fn activate(visit: &Visit) -> Outcome {
-    let own = EnterpriseClient::new(visit.channel()).get_state(GetStateRequest {}).await?;
+pub(in crate::console) async fn activate(context: &RequestContext) -> Outcome {
+    let own = EnterpriseClient::new(context.channel()).get_state(GetStateRequest {}).await?;
     let is_first = own.into_inner().state() == State::None;
     let (command, effect) = if is_first {
         (
@@ -69,25 +69,25 @@ pub(in crate::console) async fn activate(visit: &Visit) -> Outcome {
         )
     };
 
-    let activation_code: String = visit.get("code").split_whitespace().collect();
+    let activation_code: String = context.get("code").split_whitespace().collect();
     let mut losses = Vec::new();
-    if visit.is_post() && !is_first {
-        let active = LicenseClient::new(visit.channel())
+    if context.is_post() && !is_first {
+        let active = LicenseClient::new(context.channel())
             .get_activation_code(GetActivationCodeRequest {})
             .await;
         let active = active.map(|active| active.into_inner().activation_code).unwrap_or_default();
         losses = replacement::losses(&active, &activation_code);
     }
 
-    Form::new(visit, "Activate a license", muster(command), "/console/license")
+    Form::new(context, "Activate a license", muster(command), "/console/license")
         .effect(effect)
         .with_plan(Plan::of_lines(losses))
         .field(Field::new("code", "Activation code", "").multiline().required())
         .run("Activate", async {
             let request = ActivateRequest { activation_code, expires: None };
-            LicenseClient::new(visit.channel()).activate(request).await?;
-            if is_first && let Err(status) = register_server(visit).await {
-                let reason = problem::explain(visit, &status);
+            LicenseClient::new(context.channel()).activate(request).await?;
+            if is_first && let Err(status) = register_server(context).await {
+                let reason = problem::explain(context, &status);
                 let text = format!(
                     "the license is stored, but Muster could not register itself. {reason}"
                 );
@@ -98,9 +98,10 @@ pub(in crate::console) async fn activate(visit: &Visit) -> Outcome {
         .await
 }
 
-async fn register_server(visit: &Visit) -> Result<(), Status> {
-    let info =
-        AdminClient::new(visit.channel()).inspect_cluster(InspectClusterRequest::default()).await?;
+async fn register_server(context: &RequestContext) -> Result<(), Status> {
+    let info = AdminClient::new(context.channel())
+        .inspect_cluster(InspectClusterRequest::default())
+        .await?;
     let request = AddClusterRequest {
         id: SELF_ID.to_owned(),
         address: SELF_ADDRESS.to_owned(),
@@ -109,11 +110,11 @@ async fn register_server(visit: &Visit) -> Result<(), Status> {
         cluster_deployment_id: info.into_inner().deployment_id,
         enterprise_server: true,
     };
-    let added = LicenseClient::new(visit.channel()).add_cluster(request).await?;
+    let added = LicenseClient::new(context.channel()).add_cluster(request).await?;
     let request = enterprise_v2::ActivateRequest {
         id: SELF_ID.to_owned(),
         secret: added.into_inner().secret,
         license_server: SELF_ADDRESS.to_owned(),
     };
-    EnterpriseClient::new(visit.channel()).activate(request).await.map(drop)
+    EnterpriseClient::new(context.channel()).activate(request).await.map(drop)
 }

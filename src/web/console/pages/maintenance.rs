@@ -20,8 +20,8 @@ use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
 use crate::console::inputs::times::{entered_time, entered_zone, zone_field};
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, or_dash, span};
-use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/maintenance";
 const EXTEND_PATH: &str = "/console/maintenance/extend";
@@ -63,19 +63,19 @@ struct Row {
     actions: Vec<Link>,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let mut fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let mut fleet = context.fleet().summary(SummaryRequest {}).await?.into_inner();
     fleet.maintenance.sort_by_key(urgency::of_maintenance);
 
     let running = fleet.maintenance.partition_point(|window| !window.waiting);
     let windows = fleet
         .maintenance
         .iter()
-        .map(|window| Row::new(visit, window, window_actions(visit, window)));
-    let may_change = visit.may("/muster.v1.Fleet/SetAttributes");
+        .map(|window| Row::new(context, window, window_actions(context, window)));
+    let may_change = context.may("/muster.v1.Fleet/SetAttributes");
     let single = fleet.cluster_maintenance.iter().map(|window| {
         let actions = if may_change { cluster_actions(window) } else { Vec::new() };
-        Row::new(visit, window, actions)
+        Row::new(context, window, actions)
     });
     let running_rows = windows.clone().take(running).chain(single);
     let planned_rows = windows.skip(running);
@@ -83,8 +83,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let is_cut = fleet.maintenance.len() + fleet.cluster_maintenance.len() >= ROWS_MAX;
     let cut =
         if is_cut { format!(". The first {ROWS_MAX} entries are shown.") } else { String::new() };
-    Ok(visit.show(&Maintenance {
-        frame: visit.frame("Maintenance", muster("silence list")),
+    Ok(context.show(&Maintenance {
+        frame: context.frame("Maintenance", muster("silence list")),
         rows: running_rows.chain(planned_rows).take(ROWS_MAX).collect(),
         summary: format!(
             "{} of {} in maintenance{cut}",
@@ -102,13 +102,13 @@ fn cluster_actions(window: &MaintenanceWindow) -> Vec<Link> {
     ]
 }
 
-fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<Link> {
+fn window_actions(context: &RequestContext, window: &MaintenanceWindow) -> Vec<Link> {
     let link = |text, delete: &str| Link {
         text,
         url: url("/console/maintenance/end", &[("name", &window.name), ("delete", delete)]),
     };
     match (window.waiting, window.schedule.is_empty()) {
-        _ if !visit.may("/muster.v1.Fleet/EndMaintenance") => Vec::new(),
+        _ if !context.may("/muster.v1.Fleet/EndMaintenance") => Vec::new(),
         (false, true) => vec![
             Link { text: "Extend", url: url(EXTEND_PATH, &[("name", &window.name)]) },
             link("End", ""),
@@ -120,7 +120,7 @@ fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<Link> {
 }
 
 impl Row {
-    fn new(visit: &Visit, window: &MaintenanceWindow, actions: Vec<Link>) -> Row {
+    fn new(context: &RequestContext, window: &MaintenanceWindow, actions: Vec<Link>) -> Row {
         let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
         Row {
             name: if window.name.is_empty() { "Unnamed" } else { &window.name }.to_owned(),
@@ -149,31 +149,31 @@ impl Row {
                 Some((start, end)) if window.waiting => {
                     format!("for {}", span(end.seconds.abs_diff(start.seconds)))
                 }
-                _ => format!("ends {}", visit.relative(window.end).text()),
+                _ => format!("ends {}", context.relative(window.end).text()),
             },
             actions,
         }
     }
 }
 
-async fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
-    let cluster = visit.get("cluster");
-    let selector = visit.get("selector").trim();
+async fn start_form<'a>(context: &'a RequestContext, seconds: &str) -> Form<'a> {
+    let cluster = context.get("cluster");
+    let selector = context.get("selector").trim();
     let command = muster("silence create --for 1h").argument("NAME");
     let name_field = Field::new("name", "Name", "").required();
     let form = if cluster.is_empty() {
         let command =
             command.flag("--selector", if selector.is_empty() { "SELECTOR" } else { selector });
-        Form::new(visit, "Start maintenance", command, PATH)
+        Form::new(context, "Start maintenance", command, PATH)
             .field(
                 name_field
                     .hint("Such as upgrade-eu. A maintenance with the same name is replaced."),
             )
             .field(scope_field("selector"))
-            .fields(KnownLabels::fetch(visit).await.selector_fields(selector))
+            .fields(KnownLabels::fetch(context).await.selector_fields(selector))
     } else {
         let title = format!("Start maintenance of {cluster}");
-        Form::new(visit, &title, command.argument(cluster), &cluster_url(cluster))
+        Form::new(context, &title, command.argument(cluster), &cluster_url(cluster))
             .field(name_field.hint("Such as upgrade."))
     };
 
@@ -186,24 +186,24 @@ async fn start_form<'a>(visit: &'a Visit, seconds: &str) -> Form<'a> {
         .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
 }
 
-pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
-    let cluster = visit.get("cluster");
-    let name = visit.get("name").trim();
-    let reason = visit.get("reason").trim();
-    let seconds = if visit.is_post() { visit.get("seconds") } else { "3600" };
-    let form = start_form(visit, seconds).await;
+pub(in crate::console) async fn start(context: &RequestContext) -> Outcome {
+    let cluster = context.get("cluster");
+    let name = context.get("name").trim();
+    let reason = context.get("reason").trim();
+    let seconds = if context.is_post() { context.get("seconds") } else { "3600" };
+    let form = start_form(context, seconds).await;
 
     let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
-    let start_at = match entered_time(visit, "start", TimeInput::start) {
+    let start_at = match entered_time(context, "start", TimeInput::start) {
         Ok(start_at) => start_at,
         Err(status) => return form.run("Start maintenance", async { Err(status) }).await,
     };
-    let start = start_at.or(visit.server.now().to_proto());
+    let start = start_at.or(context.server.now().to_proto());
     let end = start.zip(seconds).map(|(start, seconds)| later(start, seconds));
     let notice = |clusters: u64| {
         let clusters = count(clusters, "cluster");
         let until =
-            entered_zone(visit).unwrap_or_default().describe(end.unwrap_or_default().seconds);
+            entered_zone(context).unwrap_or_default().describe(end.unwrap_or_default().seconds);
         format!("The maintenance {name} covers {clusters} until {until}.")
     };
     let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"));
@@ -215,14 +215,20 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
             maintenance_reason: reason.to_owned(),
             ..SetAttributesRequest::default()
         });
-        return change(visit, form, "Start maintenance", of_cluster(cluster, request), &notice(1))
-            .await;
+        return change(
+            context,
+            form,
+            "Start maintenance",
+            of_cluster(cluster, request),
+            &notice(1),
+        )
+        .await;
     }
 
-    let request = end.and_then(|end| entered_window(visit, start_at, end));
+    let request = end.and_then(|end| entered_window(context, start_at, end));
     form.planned(request.clone().map(Step::StartMaintenance))
         .run("Start maintenance", async {
-            Ok(notice(visit.fleet().start_maintenance(request?).await?.into_inner().clusters))
+            Ok(notice(context.fleet().start_maintenance(request?).await?.into_inner().clusters))
         })
         .await
 }
@@ -232,30 +238,30 @@ fn later(time: Timestamp, seconds: u32) -> Timestamp {
 }
 
 fn entered_window(
-    visit: &Visit,
+    context: &RequestContext,
     start_at: Option<Timestamp>,
     end: Timestamp,
 ) -> Result<StartMaintenanceRequest, Status> {
-    let cluster = visit.get("cluster");
+    let cluster = context.get("cluster");
     if cluster.is_empty() {
-        check_scope(visit)?;
+        check_scope(context)?;
     }
     let window = MaintenanceWindow {
-        name: visit.get("name").trim().to_owned(),
-        selector: entered_selector(visit),
+        name: context.get("name").trim().to_owned(),
+        selector: entered_selector(context),
         clusters: if cluster.is_empty() { Vec::new() } else { vec![cluster.to_owned()] },
         end: Some(end),
-        reason: visit.get("reason").trim().to_owned(),
+        reason: context.get("reason").trim().to_owned(),
         ..MaintenanceWindow::default()
     };
     Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at })
 }
 
-pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
-    let cluster = visit.get("cluster");
-    let fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
+    let cluster = context.get("cluster");
+    let fleet = context.fleet().summary(SummaryRequest {}).await?.into_inner();
     let found = if cluster.is_empty() {
-        fleet.maintenance.into_iter().find(|window| window.name == visit.get("name"))
+        fleet.maintenance.into_iter().find(|window| window.name == context.get("name"))
     } else {
         fleet.cluster_maintenance.into_iter().find(|window| window.clusters == [cluster])
     };
@@ -264,10 +270,10 @@ pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
         .ok_or_else(|| Status::not_found("this maintenance is not running, or has a schedule"))?;
 
     let form =
-        Form::new(visit, &format!("Extend the maintenance {name}"), muster("silence list"), PATH)
+        Form::new(context, &format!("Extend the maintenance {name}"), muster("silence list"), PATH)
             .effect(format!("It now ends at {}.", Time::exact(end).text()))
             .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
-    let end = end.map(|end| later(end, visit.get("seconds").parse().unwrap_or(0)));
+    let end = end.map(|end| later(end, context.get("seconds").parse().unwrap_or(0)));
     let notice = format!("The maintenance {name} lasts until {}.", Time::exact(end).text());
 
     if !cluster.is_empty() {
@@ -277,47 +283,47 @@ pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
             maintenance_reason: reason,
             ..SetAttributesRequest::default()
         };
-        return change(visit, form, "Extend", of_cluster(cluster, Ok(request)), &notice).await;
+        return change(context, form, "Extend", of_cluster(cluster, Ok(request)), &notice).await;
     }
     let window =
         MaintenanceWindow { name, selector, end, reason, clusters, ..MaintenanceWindow::default() };
     let request = StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None };
-    form.run("Extend", async { visit.fleet().start_maintenance(request).await.map(|_| notice) })
+    form.run("Extend", async { context.fleet().start_maintenance(request).await.map(|_| notice) })
         .await
 }
 
-async fn end_for_cluster(visit: &Visit, cluster: &str) -> Outcome {
+async fn end_for_cluster(context: &RequestContext, cluster: &str) -> Outcome {
     let command = muster("silence end").flag("--cluster", cluster);
-    let form = Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
+    let form = Form::new(context, &format!("End the maintenance of {cluster}"), command, PATH)
         .effect(END_EFFECT);
     let request = SetAttributesRequest {
         maintenance_until: Some(Timestamp::default()),
         ..SetAttributesRequest::default()
     };
     let notice = format!("The maintenance of {cluster} has ended.");
-    change(visit, form, "End maintenance", of_cluster(cluster, Ok(request)), &notice).await
+    change(context, form, "End maintenance", of_cluster(cluster, Ok(request)), &notice).await
 }
 
-pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
-    let cluster = visit.get("cluster");
+pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
+    let cluster = context.get("cluster");
     if !cluster.is_empty() {
-        return end_for_cluster(visit, cluster).await;
+        return end_for_cluster(context, cluster).await;
     }
 
-    let name = visit.get("name");
-    let delete_schedule = !visit.get("delete").is_empty();
+    let name = context.get("name");
+    let delete_schedule = !context.get("delete").is_empty();
     let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
     let (words, schedule) = if delete_schedule {
         ("silence delete", "Its schedule is deleted, so it does not start again.")
     } else {
         ("silence end", "If it has a schedule, it starts again at the next time.")
     };
-    Form::new(visit, &format!("End the maintenance {name}"), muster(words).argument(name), PATH)
+    Form::new(context, &format!("End the maintenance {name}"), muster(words).argument(name), PATH)
         .effect(END_EFFECT)
         .effect(schedule)
         .planned(Ok(Step::EndMaintenance(request.clone())))
         .run("End maintenance", async {
-            let recurs = visit.fleet().end_maintenance(request).await?.into_inner().recurs;
+            let recurs = context.fleet().end_maintenance(request).await?.into_inner().recurs;
             Ok(format!(
                 "The maintenance {name} has ended{}.",
                 if recurs { " until its next start" } else { "" }

@@ -11,8 +11,8 @@ use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
 use crate::console::inputs::times::{entered_zone, zone_field};
+use crate::console::request_context::RequestContext;
 use crate::console::text::count;
-use crate::console::visit::Visit;
 
 const DAYS: [(&str, &str); 7] = [
     ("MON", "Monday"),
@@ -32,7 +32,7 @@ const WEEKS: [(&str, &str); 5] = [
     ("#4", "On the fourth such day of each month"),
 ];
 
-pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
     let command = muster("silence create --for 2h --selector SELECTOR")
         .flag("--schedule", "0 2 * * SAT")
         .argument("NAME");
@@ -40,12 +40,12 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         .hint("Such as patch-day. A maintenance with the same name is replaced.");
     let days = DAYS.map(|(value, text)| (value.to_owned(), text.to_owned()));
 
-    let request = entered(visit);
-    Form::new(visit, "Schedule recurring maintenance", command, PATH)
+    let request = entered(context);
+    Form::new(context, "Schedule recurring maintenance", command, PATH)
         .effect("During each occurrence, receivers are not notified of problems of these clusters.")
         .field(name.required())
         .field(scope_field("selector"))
-        .fields(KnownLabels::fetch(visit).await.selector_fields(""))
+        .fields(KnownLabels::fetch(context).await.selector_fields(""))
         .field(Field::new("days", "Days", "").tags(days.into()).required())
         .field(Field::new("week", "Repeat", "").options(&WEEKS))
         .field(Field::new("time", "Start", "02:00").time_of_day().required())
@@ -54,37 +54,40 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
         .planned(request.clone().map(Step::StartMaintenance))
         .run("Schedule maintenance", async {
-            notice(visit, visit.fleet().start_maintenance(request?).await?.into_inner())
+            notice(context, context.fleet().start_maintenance(request?).await?.into_inner())
         })
         .await
 }
 
-fn entered(visit: &Visit) -> Result<StartMaintenanceRequest, Status> {
-    check_scope(visit)?;
-    let time = visit.get("time").split_once(':');
+fn entered(context: &RequestContext) -> Result<StartMaintenanceRequest, Status> {
+    check_scope(context)?;
+    let time = context.get("time").split_once(':');
     let time =
         time.and_then(|(hour, minute)| hour.parse::<u8>().ok().zip(minute.parse::<u8>().ok()));
     let (hour, minute) =
         time.ok_or_else(|| Status::invalid_argument("the start must be like 02:00"))?;
-    let seconds =
-        visit.get("seconds").parse().map_err(|_| Status::invalid_argument("choose a duration"))?;
-    let days: Vec<_> = visit.all("days").into_iter().map(|day| day + visit.get("week")).collect();
+    let seconds = context
+        .get("seconds")
+        .parse()
+        .map_err(|_| Status::invalid_argument("choose a duration"))?;
+    let days: Vec<_> =
+        context.all("days").into_iter().map(|day| day + context.get("week")).collect();
 
     let window = MaintenanceWindow {
-        name: visit.get("name").trim().to_owned(),
-        selector: entered_selector(visit),
-        reason: visit.get("reason").trim().to_owned(),
+        name: context.get("name").trim().to_owned(),
+        selector: entered_selector(context),
+        reason: context.get("reason").trim().to_owned(),
         schedule: format!("{minute} {hour} * * {}", days.join(",")),
-        time_zone: entered_zone(visit)?.name().to_owned(),
+        time_zone: entered_zone(context)?.name().to_owned(),
         duration: Some(prost_types::Duration { seconds, nanos: 0 }),
         ..MaintenanceWindow::default()
     };
     Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None })
 }
 
-fn notice(visit: &Visit, started: StartMaintenanceResponse) -> Result<String, Status> {
+fn notice(context: &RequestContext, started: StartMaintenanceResponse) -> Result<String, Status> {
     let MaintenanceWindow { name, next_start, .. } = started.window.unwrap_or_default();
-    let next = entered_zone(visit)?.describe(next_start.unwrap_or_default().seconds);
+    let next = entered_zone(context)?.describe(next_start.unwrap_or_default().seconds);
     let clusters = count(started.clusters, "cluster");
     Ok(format!("The maintenance {name} is scheduled for {clusters}. It next starts on {next}."))
 }

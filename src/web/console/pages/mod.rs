@@ -24,7 +24,7 @@ pub(super) mod overview;
 mod own_registration;
 pub(super) mod replicas;
 mod section;
-mod verdict;
+mod status_card;
 
 use super::text::Tone;
 

@@ -16,7 +16,7 @@ use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::inputs::clusters::{KnownLabels, entered_selector};
-use crate::console::visit::{Visit, url};
+use crate::console::request_context::{RequestContext, url};
 
 /// Each with its name in commands and URLs. The first one is the default.
 const KINDS: [(&str, Kind); 7] = [
@@ -43,22 +43,22 @@ struct WebhookSecret<'a> {
     test_url: String,
 }
 
-pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
-    let found = KINDS.into_iter().find(|(word, _)| ["", word].contains(&visit.get("kind")));
+pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
+    let found = KINDS.into_iter().find(|(word, _)| ["", word].contains(&context.get("kind")));
     let (word, kind) =
         found.ok_or_else(|| Status::not_found("there is no such kind of receiver"))?;
-    let name = visit.get("name").trim();
-    let request = entered(visit, kind);
+    let name = context.get("name").trim();
+    let request = entered(context, kind);
 
-    let mut form = form(visit, word, kind).await;
-    if visit.is_post() {
+    let mut form = form(context, word, kind).await;
+    if context.is_post() {
         form = form.planned(Ok(Step::SetReceiver(request.clone())));
     }
     let mut secret = String::new();
     let response = form
         .run("Add the receiver", async {
             secret =
-                NotificationClient::new(visit.channel()).set(request).await?.into_inner().secret;
+                NotificationClient::new(context.channel()).set(request).await?.into_inner().secret;
             Ok(format!("{name} is added. Choose Test to send it a sample."))
         })
         .await;
@@ -66,15 +66,15 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         return response;
     }
 
-    let frame = visit.frame(&format!("{name} is added"), muster("receiver test").argument(name));
+    let frame = context.frame(&format!("{name} is added"), muster("receiver test").argument(name));
     let test_url = url("/console/notifications/test", &[("name", name)]);
-    Ok(visit.show(&WebhookSecret { frame: frame.without_updates(), secret, test_url }))
+    Ok(context.show(&WebhookSecret { frame: frame.without_updates(), secret, test_url }))
 }
 
-async fn form<'a>(visit: &'a Visit, word: &str, kind: Kind) -> Form<'a> {
+async fn form<'a>(context: &'a RequestContext, word: &str, kind: Kind) -> Form<'a> {
     let tabs = KINDS.map(|(word, other)| Tab {
         name: kind_name(other),
-        url: url(visit.request.path(), &[("kind", word)]),
+        url: url(context.request.path(), &[("kind", word)]),
         count: String::new(),
         is_current: other == kind,
     });
@@ -84,7 +84,7 @@ async fn form<'a>(visit: &'a Visit, word: &str, kind: Kind) -> Form<'a> {
         _ => "URL",
     };
     let command = muster(&format!("receiver create {word} NAME {arguments}"));
-    let form = Form::new(visit, "Add a receiver", command, PATH)
+    let form = Form::new(context, "Add a receiver", command, PATH)
         .with_tabs(tabs.into())
         .effect(
             "Credentials and the path of a URL are stored encrypted, and are never shown again.",
@@ -99,7 +99,7 @@ async fn form<'a>(visit: &'a Visit, word: &str, kind: Kind) -> Form<'a> {
     }
     form.effect("Without a choice of labels, the receiver gets the incidents of all clusters and of Muster itself.")
         .field(Field::new("severity", "Severity", "info").options(&SEVERITIES))
-        .fields(KnownLabels::fetch(visit).await.selector_fields(""))
+        .fields(KnownLabels::fetch(context).await.selector_fields(""))
 }
 
 fn destination_fields(kind: Kind) -> Vec<Field> {
@@ -134,23 +134,23 @@ fn destination_fields(kind: Kind) -> Vec<Field> {
     }
 }
 
-fn entered(visit: &Visit, kind: Kind) -> SetReceiverRequest {
-    let text = |name| visit.get(name).trim().to_owned();
+fn entered(context: &RequestContext, kind: Kind) -> SetReceiverRequest {
+    let text = |name| context.get(name).trim().to_owned();
     let words = |list: &str| list.split_whitespace().map(str::to_owned).collect();
     let receiver = NotificationReceiver {
         name: text("name"),
         kind: kind.into(),
-        urls: words(visit.get("url")),
+        urls: words(context.get("url")),
         min_severity: text("severity"),
-        selector: entered_selector(visit),
+        selector: entered_selector(context),
         email_from: text("from"),
-        email_to: words(&visit.get("to").replace([',', ';'], " ")),
+        email_to: words(&context.get("to").replace([',', ';'], " ")),
         ..NotificationReceiver::default()
     };
     let credentials = ReceiverCredentials {
         username: text("username"),
         // Spaces may be part of a password.
-        password: visit.get("password").to_owned(),
+        password: context.get("password").to_owned(),
         token: text("token"),
         routing_key: text("routing-key"),
         headers: Vec::new(),

@@ -15,8 +15,8 @@ use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, count_of, number, sentence};
-use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/notifications";
 const ROWS_MAX: usize = 200;
@@ -40,15 +40,15 @@ struct Row {
     actions: Vec<Link>,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let response = NotificationClient::new(visit.channel()).list(ListReceiversRequest {}).await?;
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let response = NotificationClient::new(context.channel()).list(ListReceiversRequest {}).await?;
     let mut receivers = response.into_inner().receivers;
     receivers.sort_by_key(urgency::of_receiver);
     let total = count_of(&receivers, "receiver");
-    let mut rows: Vec<Row> = receivers.iter().map(|status| Row::new(visit, status)).collect();
+    let mut rows: Vec<Row> = receivers.iter().map(|status| Row::new(context, status)).collect();
     rows.truncate(ROWS_MAX);
-    Ok(visit.show(&Notifications {
-        frame: visit.frame("Receivers", muster("receiver list")),
+    Ok(context.show(&Notifications {
+        frame: context.frame("Receivers", muster("receiver list")),
         summary: if rows.len() < receivers.len() {
             format!("{ROWS_MAX} of {total}")
         } else {
@@ -59,13 +59,13 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 }
 
 impl Row {
-    fn new(visit: &Visit, status: &ReceiverStatus) -> Row {
+    fn new(context: &RequestContext, status: &ReceiverStatus) -> Row {
         let receiver = status.receiver.clone().unwrap_or_default();
         let (state, error) = state_and_error(status);
 
         let link = |text: &'static str| {
             let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
-            visit.may(&format!("/muster.v1.Notification/{text}")).then_some(Link { text, url })
+            context.may(&format!("/muster.v1.Notification/{text}")).then_some(Link { text, url })
         };
         let retry = if error.is_empty() { None } else { link("Retry") };
         let actions = [link("Test"), retry, link("Remove")].into_iter().flatten();
@@ -81,7 +81,7 @@ impl Row {
             waiting: number(
                 status.queue.saturating_add(u64::try_from(status.failed.len()).unwrap_or_default()),
             ),
-            last_attempt: visit.relative(last),
+            last_attempt: context.relative(last),
             actions: actions.collect(),
         }
     }
@@ -136,9 +136,9 @@ fn scope(receiver: &NotificationReceiver) -> String {
     parts.join(" ")
 }
 
-pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
-    let name = visit.get("name");
-    Form::new(visit, &format!("Test {name}"), muster("receiver test").argument(name), PATH)
+pub(in crate::console) async fn test(context: &RequestContext) -> Outcome {
+    let name = context.get("name");
+    Form::new(context, &format!("Test {name}"), muster("receiver test").argument(name), PATH)
         .effect(
             "This replica sends a sample to the receiver now. The people behind it may be \
              notified.",
@@ -146,7 +146,7 @@ pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
         .run("Send a sample", async {
             let request = TestReceiverRequest { name: name.to_owned() };
             let response =
-                NotificationClient::new(visit.channel()).test(request).await?.into_inner();
+                NotificationClient::new(context.channel()).test(request).await?.into_inner();
             match response.attempts.iter().find(|attempt| !attempt.error.is_empty()) {
                 None => Ok(format!("{name} has accepted the sample.")),
                 Some(attempt) => Err(Status::failed_precondition(format!(
@@ -158,9 +158,9 @@ pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
-    let name = visit.get("name");
-    Form::new(visit, &format!("Retry {name}"), muster("receiver retry").argument(name), PATH)
+pub(in crate::console) async fn retry(context: &RequestContext) -> Outcome {
+    let name = context.get("name");
+    Form::new(context, &format!("Retry {name}"), muster("receiver retry").argument(name), PATH)
         .effect(
             "All failed notifications are sent again, and the receiver is enabled if it was \
              disabled.",
@@ -168,7 +168,7 @@ pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
         .run("Retry", async {
             let request = RetryDeliveriesRequest { name: name.to_owned() };
             let response =
-                NotificationClient::new(visit.channel()).retry(request).await?.into_inner();
+                NotificationClient::new(context.channel()).retry(request).await?.into_inner();
             Ok(format!(
                 "Muster sends {} to {name} again.",
                 count(response.deliveries, "notification")
@@ -177,10 +177,10 @@ pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
-    let name = visit.get("name");
+pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
+    let name = context.get("name");
     let request = RemoveReceiverRequest { name: name.to_owned() };
-    Form::new(visit, &format!("Remove {name}"), muster("receiver delete").argument(name), PATH)
+    Form::new(context, &format!("Remove {name}"), muster("receiver delete").argument(name), PATH)
         .effect(
             "The receiver gets no further notifications, not even the end of open incidents. Its \
              settings and credentials are deleted.",
@@ -189,7 +189,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
         .planned(Ok(Step::RemoveReceiver(request.clone())))
         .run("Remove the receiver", async {
             let response =
-                NotificationClient::new(visit.channel()).remove(request).await?.into_inner();
+                NotificationClient::new(context.channel()).remove(request).await?.into_inner();
             Ok(match response.open_incidents {
                 0 => format!("{name} is removed."),
                 open => format!(

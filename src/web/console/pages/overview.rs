@@ -13,12 +13,12 @@ use super::first_steps::FirstSteps;
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentList, critical};
 use super::own_registration::is_own;
-use super::verdict::Verdict;
+use super::status_card::StatusCard;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Time, count, number};
-use crate::console::visit::Visit;
 
 const INCIDENTS: u32 = 5;
 const EVENTS: u32 = 8;
@@ -30,7 +30,7 @@ struct Overview<'a> {
     frame: Frame<'a>,
     /// Incidents are open, and there is no receiver.
     is_unheard: bool,
-    verdicts: Vec<Verdict>,
+    status_cards: Vec<StatusCard>,
     incidents: IncidentList,
     open_incidents: String,
     map: Option<FleetMap>,
@@ -41,8 +41,8 @@ struct Overview<'a> {
     windows: Vec<(String, Time)>,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let mut summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let mut summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
     subtract_own_registration(
         summary.own_registration.as_ref(),
         &mut summary.total,
@@ -50,31 +50,34 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     );
 
     let one_of_each = ListIncidentsRequest { limit_per_alert: 1, ..Default::default() };
-    let one_of_each = visit.incident().list(one_of_each).await?.into_inner().incidents;
-    let with_incidents = |verdict: Verdict| {
-        let subject = verdict.subject;
-        verdict.with_worst(one_of_each.iter().filter(|incident| card_of(incident) == subject))
+    let one_of_each = context.incident().list(one_of_each).await?.into_inner().incidents;
+    let with_incidents = |status_card: StatusCard| {
+        let subject = status_card.subject;
+        status_card.with_worst(one_of_each.iter().filter(|incident| card_of(incident) == subject))
     };
 
     let incidents = ListIncidentsRequest { limit: INCIDENTS, ..Default::default() };
     let group = async {
-        let may = visit.may("/muster.v1.Replica/Group");
-        if may { visit.replica().group(GroupStatusRequest {}).await.ok() } else { None }
+        let may = context.may("/muster.v1.Replica/Group");
+        if may { context.replica().group(GroupStatusRequest {}).await.ok() } else { None }
     };
     let (group, report, incidents, clusters, events) = futures::join!(
         group,
-        async { visit.fleet().report(ReportRequest { page_size: 1, ..Default::default() }).await },
-        async { visit.incident().list(incidents).await },
-        all_clusters(visit, &summary),
-        events::newest(visit, EventsRequest { last: EVENTS, ..Default::default() }),
+        async {
+            context.fleet().report(ReportRequest { page_size: 1, ..Default::default() }).await
+        },
+        async { context.incident().list(incidents).await },
+        all_clusters(context, &summary),
+        events::newest(context, EventsRequest { last: EVENTS, ..Default::default() }),
     );
     let incidents = incidents?.into_inner();
     let clusters = clusters?;
     let health = group.and_then(|group| group.into_inner().health);
     // There is no report while the group is upgraded.
     let license = report.ok().map(Response::into_inner).and_then(|report| report.license);
-    let verdicts = [Verdict::of_group(visit, health.as_ref()), Verdict::of_fleet(&summary)];
-    let license = license.map(|license| Verdict::of_license(visit, &license));
+    let status_cards =
+        [StatusCard::of_group(context, health.as_ref()), StatusCard::of_fleet(&summary)];
+    let license = license.map(|license| StatusCard::of_license(context, &license));
     let running = summary
         .maintenance
         .iter()
@@ -83,20 +86,20 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let windows = running.take(WINDOWS).map(|window| {
         let name =
             if window.name.is_empty() { window.clusters.join(", ") } else { window.name.clone() };
-        (name, visit.relative(window.end))
+        (name, context.relative(window.end))
     });
-    Ok(visit.show(&Overview {
+    Ok(context.show(&Overview {
         frame: Frame {
             critical: critical(&incidents),
-            ..visit.frame("Overview", muster("status"))
+            ..context.frame("Overview", muster("status"))
         },
         is_unheard: summary.receivers == 0 && !incidents.incidents.is_empty(),
-        verdicts: verdicts.into_iter().chain(license).map(with_incidents).collect(),
+        status_cards: status_cards.into_iter().chain(license).map(with_incidents).collect(),
         open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),
-        incidents: IncidentList::new(visit, &incidents.incidents),
-        map: (summary.total > 0).then(|| FleetMap::new(visit, &summary.counts, &clusters)),
-        first_steps: FirstSteps::of(visit),
-        events: EventList::new(visit, &events?),
+        incidents: IncidentList::new(context, &incidents.incidents),
+        map: (summary.total > 0).then(|| FleetMap::new(context, &summary.counts, &clusters)),
+        first_steps: FirstSteps::of(context),
+        events: EventList::new(context, &events?),
         in_maintenance: count(summary.in_maintenance, "cluster"),
         windows: windows.collect(),
     }))
@@ -104,7 +107,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 
 /// None if the map does not show single clusters.
 async fn all_clusters(
-    visit: &Visit,
+    context: &RequestContext,
     summary: &SummaryResponse,
 ) -> Result<Vec<FleetCluster>, Status> {
     if summary.total > u64::from(SQUARES_MAX) {
@@ -117,7 +120,7 @@ async fn all_clusters(
         critical_first: true,
         ..ListRequest::default()
     };
-    let mut clusters = visit.fleet().list(request).await?.into_inner().clusters;
+    let mut clusters = context.fleet().list(request).await?.into_inner().clusters;
     clusters.retain(|cluster| !is_own(cluster));
     Ok(clusters)
 }

@@ -12,13 +12,13 @@ use muster_views::urgency;
 use tonic::Status;
 
 use super::Link;
-use super::verdict::Verdict;
+use super::status_card::StatusCard;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, count, number, or_dash, sentence, span};
-use crate::console::visit::{Visit, url};
 use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/replicas";
@@ -27,7 +27,7 @@ const PATH: &str = "/console/replicas";
 #[template(path = "console/replicas.html")]
 struct Replicas<'a> {
     frame: Frame<'a>,
-    verdict: Verdict,
+    status_card: StatusCard,
     remarks: Vec<String>,
     has_unreachable: bool,
     rows: Vec<Row>,
@@ -56,22 +56,22 @@ struct Failure {
     outcome: Badge,
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let mut group = fetch(visit).await?;
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let mut group = fetch(context).await?;
     group.replicas.sort_by_key(urgency::of_replica);
     let health = present(group.health.clone())?;
 
     let leader = group.replicas.iter().find(|report| Some(&report.id) == health.leader.as_ref());
     let leader = leader.and_then(|report| report.status.as_ref());
     let rows: Vec<_> =
-        group.replicas.iter().map(|report| Row::new(visit, &health, leader, report)).collect();
+        group.replicas.iter().map(|report| Row::new(context, &health, leader, report)).collect();
 
-    // The remarks omit the problems that a row or the verdict shows already.
+    // The remarks omit the problems that a row or the status card shows already.
     let is_in_row = |text: &str| {
         rows.iter()
             .any(|row| !row.reason.is_empty() && text.split([' ', ':']).next() == Some(&row.name))
     };
-    let problems = health.problems.iter().filter(|text| visit.has_quorum && !is_in_row(text));
+    let problems = health.problems.iter().filter(|text| context.has_quorum && !is_in_row(text));
     let change = (!group.change.is_empty()).then(|| format!("In progress: {}", group.change));
 
     let expiries = group.replicas.iter().filter_map(|report| {
@@ -79,9 +79,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         (!texts.is_empty()).then(|| (report.name.clone(), texts.join(" ")))
     });
     let domains = health.failure_domains.iter().map(Failure::of_domain);
-    Ok(visit.show(&Replicas {
-        frame: visit.frame("Replicas", muster("replica list")),
-        verdict: Verdict::of_group(visit, group.health.as_ref()),
+    Ok(context.show(&Replicas {
+        frame: context.frame("Replicas", muster("replica list")),
+        status_card: StatusCard::of_group(context, group.health.as_ref()),
         remarks: problems
             .chain(&health.notices)
             .map(|text| remark(text, &health))
@@ -108,7 +108,7 @@ fn remark(text: &str, health: &GroupHealth) -> String {
 
 impl Row {
     fn new(
-        visit: &Visit,
+        context: &RequestContext,
         health: &GroupHealth,
         leader: Option<&ReplicaStatus>,
         report: &Report,
@@ -128,7 +128,7 @@ impl Row {
         let is_removable = !report.voter || health.voters > 1;
         let link = |text, action: &str, rpc: &str| {
             let url = url(&format!("{PATH}/{action}"), &[("id", &report.id)]);
-            (visit.has_quorum && visit.may(rpc)).then_some(Link { text, url })
+            (context.has_quorum && context.may(rpc)).then_some(Link { text, url })
         };
         let mut actions = Vec::new();
         if is_follower {
@@ -210,44 +210,48 @@ fn expiry_text(expiry: &Expiry) -> String {
     sentence(&format!("{} {end}", expiry.what))
 }
 
-pub(in crate::console) async fn transfer(visit: &Visit) -> Outcome {
-    let (Report { id, name, .. }, _) = find(visit).await?;
+pub(in crate::console) async fn transfer(context: &RequestContext) -> Outcome {
+    let (Report { id, name, .. }, _) = find(context).await?;
     let command = muster("replica transfer-leader").flag("--to", &id);
-    Form::new(visit, &format!("Make {name} the leader"), command, PATH)
+    Form::new(context, &format!("Make {name} the leader"), command, PATH)
         .effect(
             "Changes wait for a moment during the transfer. If the group prefers other regions, \
              leadership moves back later.",
         )
         .run("Transfer leadership", async {
             let request = TransferLeaderRequest { to: id.clone() };
-            visit.replica().transfer_leader(request).await.map(|_| format!("{name} is the leader."))
+            context
+                .replica()
+                .transfer_leader(request)
+                .await
+                .map(|_| format!("{name} is the leader."))
         })
         .await
 }
 
-pub(in crate::console) async fn promote(visit: &Visit) -> Outcome {
-    let (Report { id, name, .. }, health) = find(visit).await?;
-    Form::new(visit, &format!("Promote {name}"), muster("replica promote").argument(&id), PATH)
+pub(in crate::console) async fn promote(context: &RequestContext) -> Outcome {
+    let (Report { id, name, .. }, health) = find(context).await?;
+    Form::new(context, &format!("Promote {name}"), muster("replica promote").argument(&id), PATH)
         .effect(format!(
             "{name} becomes a voting replica. {}",
             quorum_text(health.voters.saturating_add(1))
         ))
         .run("Promote", async {
             let request = PromoteRequest { ids: vec![id.clone()], force: false };
-            let promoted = MembershipClient::new(visit.channel()).promote(request).await;
+            let promoted = MembershipClient::new(context.channel()).promote(request).await;
             promoted.map(|_| format!("{name} is a voting replica."))
         })
         .await
 }
 
-pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
-    let (Report { id, name, voter, .. }, health) = find(visit).await?;
+pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
+    let (Report { id, name, voter, .. }, health) = find(context).await?;
     let quorum = if voter {
         quorum_text(health.voters.saturating_sub(1))
     } else {
         "It does not vote, so the quorum stays the same.".to_owned()
     };
-    Form::new(visit, &format!("Remove {name}"), muster("replica remove").argument(&id), PATH)
+    Form::new(context, &format!("Remove {name}"), muster("replica remove").argument(&id), PATH)
         .effect(format!(
             "{name} leaves the group permanently. It can only join again with an empty data \
              directory."
@@ -257,7 +261,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
         .confirm_name(&name)
         .run("Remove the replica", async {
             let request = RemoveRequest { ids: vec![id.clone()], force: false };
-            let removed = MembershipClient::new(visit.channel()).remove(request).await;
+            let removed = MembershipClient::new(context.channel()).remove(request).await;
             removed.map(|_| format!("{name} is removed."))
         })
         .await
@@ -276,14 +280,14 @@ fn quorum_text(voters: u32) -> String {
     )
 }
 
-async fn fetch(visit: &Visit) -> Result<GroupStatus, Status> {
-    Ok(visit.replica().group(GroupStatusRequest {}).await?.into_inner())
+async fn fetch(context: &RequestContext) -> Result<GroupStatus, Status> {
+    Ok(context.replica().group(GroupStatusRequest {}).await?.into_inner())
 }
 
 /// The replica with the ID in the query. A name exists twice while a replica replaces itself.
-async fn find(visit: &Visit) -> Result<(Report, GroupHealth), Status> {
-    let group = fetch(visit).await?;
-    let report = group.replicas.into_iter().find(|report| report.id == visit.get("id"));
+async fn find(context: &RequestContext) -> Result<(Report, GroupHealth), Status> {
+    let group = fetch(context).await?;
+    let report = group.replicas.into_iter().find(|report| report.id == context.get("id"));
     let report =
         report.ok_or_else(|| Status::not_found("the group has no replica with this ID"))?;
     Ok((report, present(group.health)?))

@@ -5,8 +5,8 @@ use muster_views::urgency::Urgency;
 
 use super::PAGE_SIZE;
 use crate::console::frame::Frame;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, count_of, or_dash};
-use crate::console::visit::Visit;
 
 #[derive(Template)]
 #[template(path = "console/sections.html")]
@@ -107,26 +107,26 @@ impl Section {
     /// Shows one page of those `items` whose name contains the parameter `text`, ordered by name.
     pub(super) fn paged<T>(
         self,
-        visit: &Visit,
+        context: &RequestContext,
         after: &str,
         items: impl IntoIterator<Item = (String, T)>,
         cells: impl Fn(&str, T) -> Vec<Cell>,
     ) -> Section {
-        self.urgent_first(visit, after, items, |_| None, cells)
+        self.urgent_first(context, after, items, |_| None, cells)
     }
 
     /// Like [`Section::paged`], but ordered by urgency first. The query parameter with the name `after`
     /// holds the last key of the previous page.
     pub(super) fn urgent_first<T>(
         mut self,
-        visit: &Visit,
+        context: &RequestContext,
         after: &str,
         items: impl IntoIterator<Item = (String, T)>,
         urgency: impl Fn(&T) -> Option<Urgency>,
         cells: impl Fn(&str, T) -> Vec<Cell>,
     ) -> Section {
-        let text = visit.get("text").trim().to_lowercase();
-        let last = visit.get(after);
+        let text = context.get("text").trim().to_lowercase();
+        let last = context.get(after);
         let key = |(name, item): &(String, T)| {
             urgency(item)
                 .map_or_else(|| name.clone(), |urgency| format!("{}-{name}", urgency.rank()))
@@ -138,7 +138,7 @@ impl Section {
 
         let mut remaining = items.into_iter().skip_while(|item| key(item).as_str() <= last);
         let shown: Vec<_> = remaining.by_ref().take(page_size()).collect();
-        let page_url = |key: &str| visit.url_with(visit.request.path(), &[(after, key)]);
+        let page_url = |key: &str| context.url_with(context.request.path(), &[(after, key)]);
         self.next_url = remaining.next().and(shown.last()).map(|item| page_url(&key(item)));
         self.rows =
             shown.into_iter().map(|(name, item)| Row { cells: cells(&name, item), name }).collect();

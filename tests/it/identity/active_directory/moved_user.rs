@@ -1,6 +1,6 @@
 //! An administrator changes a user between the search for the user and the reading of the groups.
 
-use muster_identity::connectors::directory::{KnownAccount, Question, Standing};
+use muster_identity::connectors::directory::{AccountStatus, KnownAccount, LookupScope};
 use serde_json::{Value, json};
 
 use super::super::ldap_connector::{check_password, connector};
@@ -35,10 +35,10 @@ fn start() -> Value {
 async fn a_round_reads_the_groups_at_the_new_place() {
     let ann = KnownAccount { user_id: "ann".into(), email: "ann".into(), other_names: Vec::new() };
 
-    let standings = connector(&start()).look_up(vec![ann], Question::Groups).await.unwrap();
+    let statuses = connector(&start()).look_up(vec![ann], LookupScope::Groups).await.unwrap();
 
     let groups = Some(vec!["staff".to_owned()]);
-    assert_eq!(standings.accounts[0].0, Standing::Present { email: "ann".into(), groups });
+    assert_eq!(statuses.accounts[0].0, AccountStatus::Present { email: "ann".into(), groups });
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use self::muster::KnownMembers;
-use self::rows::{ClusterAccess, Place, RowFilter};
+use self::rows::{ClusterAccess, RoleScope, RowFilter};
 use super::{ManagementService, View};
 use crate::services::fleet::Query;
 
@@ -30,7 +30,7 @@ const PAGE_BYTES_TARGET: usize = 2 << 20;
 /// Where a page begins.
 #[derive(Default)]
 struct Position<'a> {
-    place: Place<'a>,
+    scope: RoleScope<'a>,
     /// Of the cluster's report, because `skipped` means nothing in another one.
     digest: u64,
     /// The number of the cluster's entries that earlier pages have covered.
@@ -44,14 +44,15 @@ impl Position<'_> {
         }
         let (digest, rest) = token.split_once(':')?;
         let (skipped, cluster) = rest.split_once(':')?;
-        let place = if cluster.is_empty() { Place::Muster } else { Place::Cluster(cluster) };
-        Some(Position { place, digest: digest.parse().ok()?, skipped: skipped.parse().ok()? })
+        let scope =
+            if cluster.is_empty() { RoleScope::Muster } else { RoleScope::Cluster(cluster) };
+        Some(Position { scope, digest: digest.parse().ok()?, skipped: skipped.parse().ok()? })
     }
 
     fn token(&self) -> String {
-        let cluster = match self.place {
-            Place::Muster => "",
-            Place::Cluster(id) => id,
+        let cluster = match self.scope {
+            RoleScope::Muster => "",
+            RoleScope::Cluster(id) => id,
         };
         format!("{}:{}:{cluster}", self.digest, self.skipped)
     }
@@ -76,18 +77,18 @@ pub(super) fn list(
         gaps::add(view, clusters().map(|(id, _)| id), &mut page);
     }
 
-    let mut places = Vec::new();
+    let mut scopes = Vec::new();
     if request.filter.as_ref().is_none_or(|it| *it == ClusterFilter::default()) {
-        places.push(Place::Muster);
+        scopes.push(RoleScope::Muster);
     }
-    places.extend(clusters().map(|(id, _)| Place::Cluster(id)));
+    scopes.extend(clusters().map(|(id, _)| RoleScope::Cluster(id)));
 
     let known = KnownMembers::new(view, &filter);
     let mut bytes = page.encoded_len();
-    for place in places.into_iter().filter(|place| *place >= start.place) {
-        let Some(facts) = facts_of(view, place) else { continue };
-        let access = ClusterAccess::new(view, place, &facts, &known);
-        let skipped = if place == start.place { start.skipped } else { 0 };
+    for scope in scopes.into_iter().filter(|scope| *scope >= start.scope) {
+        let Some(facts) = facts_of(view, scope) else { continue };
+        let access = ClusterAccess::new(view, scope, &facts, &known);
+        let skipped = if scope == start.scope { start.skipped } else { 0 };
         if skipped > 0 && access.digest() != start.digest {
             return Err(Status::aborted(
                 "a cluster's access report changed while it was being read: start again",
@@ -97,7 +98,7 @@ pub(super) fn list(
         for (number, entry) in view.search.scan(access.entries().enumerate().skip(skipped)) {
             let Some(row) = access.row(&entry, &filter) else { continue };
             if page.rows.len() == page_size || bytes > PAGE_BYTES_TARGET {
-                let next = Position { place, digest: access.digest(), skipped: number };
+                let next = Position { scope, digest: access.digest(), skipped: number };
                 return Ok(ListAccessResponse { next_page_token: next.token(), ..page });
             }
             bytes += row.encoded_len();
@@ -107,10 +108,10 @@ pub(super) fn list(
     Ok(page)
 }
 
-fn facts_of(view: &View<'_>, place: Place<'_>) -> Option<AccessFacts> {
-    match place {
-        Place::Muster => Some(muster::facts(view)),
-        Place::Cluster(id) => Some(view.state.management().access_reports().get(id)?.facts()),
+fn facts_of(view: &View<'_>, scope: RoleScope<'_>) -> Option<AccessFacts> {
+    match scope {
+        RoleScope::Muster => Some(muster::facts(view)),
+        RoleScope::Cluster(id) => Some(view.state.management().access_reports().get(id)?.facts()),
     }
 }
 
@@ -121,9 +122,9 @@ pub(super) fn is_named(view: &View<'_>, user: &UserName) -> bool {
         return true;
     }
 
-    let places =
-        [Place::Muster].into_iter().chain(view.members().map(|(id, _)| Place::Cluster(id)));
-    places.filter_map(|place| facts_of(view, place)).any(|facts| {
+    let scopes =
+        [RoleScope::Muster].into_iter().chain(view.members().map(|(id, _)| RoleScope::Cluster(id)));
+    scopes.filter_map(|scope| facts_of(view, scope)).any(|facts| {
         let holders = facts.bindings.iter().flat_map(|it| &it.entries).map(|it| &it.principal);
         let members = facts.members.iter().map(|it| &it.principal);
         holders.chain(members).any(|it| user.matches_principal(it))

@@ -15,7 +15,7 @@ use muster_state::auth::roles::ROLES;
 use muster_state::management::policies::Policy;
 use muster_text::case;
 use muster_types::sync_report::AGENT_ROBOT;
-use muster_views::review::{Finding, MUSTER};
+use muster_views::review::{MUSTER, ReviewFinding};
 use prost::Message as _;
 use prost_types::Timestamp;
 use tonic::Status;
@@ -151,17 +151,17 @@ enum Membership {
 
 /// Where roles apply. The review is in this order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place<'a> {
+pub(super) enum RoleScope<'a> {
     #[default]
     Muster,
     Cluster(&'a str),
 }
 
-impl Place<'_> {
+impl RoleScope<'_> {
     fn uses_built_in_provider(self, view: &View<'_>) -> bool {
         match self {
-            Place::Cluster(id) => view.state.provides_login_of(id),
-            Place::Muster => {
+            RoleScope::Cluster(id) => view.state.provides_login_of(id),
+            RoleScope::Muster => {
                 let both = view.state.auth().configuration().zip(view.state.identity().config());
                 both.is_some_and(|(login, provider)| login.issuer == provider.issuer)
             }
@@ -171,7 +171,7 @@ impl Place<'_> {
 
 pub(super) struct ClusterAccess<'a> {
     view: &'a View<'a>,
-    place: Place<'a>,
+    scope: RoleScope<'a>,
     facts: &'a AccessFacts,
     policies: Vec<&'a Policy>,
     members_by_group: BTreeMap<&'a str, BTreeMap<&'a str, Membership>>,
@@ -181,12 +181,12 @@ pub(super) struct ClusterAccess<'a> {
 impl<'a> ClusterAccess<'a> {
     pub(super) fn new(
         view: &'a View<'a>,
-        place: Place<'a>,
+        scope: RoleScope<'a>,
         facts: &'a AccessFacts,
         known: &'a KnownMembers<'a>,
     ) -> ClusterAccess<'a> {
         let mut members_by_group: BTreeMap<&str, BTreeMap<&str, Membership>> = BTreeMap::new();
-        if place.uses_built_in_provider(view) {
+        if scope.uses_built_in_provider(view) {
             for entry in facts.bindings.iter().flat_map(|resource| &resource.entries) {
                 let members = known.of(&entry.principal).iter();
                 let members = members.map(|user| (user.principal(), Membership::FromNextLogin));
@@ -202,13 +202,13 @@ impl<'a> ClusterAccess<'a> {
             }
         }
 
-        let cluster = match place {
-            Place::Muster => None,
-            Place::Cluster(id) => view.state.fleet().get(id),
+        let cluster = match scope {
+            RoleScope::Muster => None,
+            RoleScope::Cluster(id) => view.state.fleet().get(id),
         };
         ClusterAccess {
             view,
-            place,
+            scope,
             facts,
             policies: cluster
                 .map(|it| view.state.management().policies().of(it))
@@ -263,9 +263,9 @@ impl<'a> ClusterAccess<'a> {
 
         let mut row = AccessRow {
             principal: entry.principal.to_owned(),
-            cluster: match self.place {
-                Place::Muster => MUSTER.to_owned(),
-                Place::Cluster(id) => id.to_owned(),
+            cluster: match self.scope {
+                RoleScope::Muster => MUSTER.to_owned(),
+                RoleScope::Cluster(id) => id.to_owned(),
             },
             ..AccessRow::default()
         };
@@ -309,15 +309,15 @@ impl<'a> ClusterAccess<'a> {
         }
 
         // No policy applies to Muster itself.
-        let needs_policy = self.place != Place::Muster
+        let needs_policy = self.scope != RoleScope::Muster
             && [Source::Policy, Source::Person].contains(&bound.source());
         if bound.role == ADMIN && needs_policy && row.policy.is_empty() {
-            Finding::AdminOutsidePolicy.add_to(row);
+            ReviewFinding::AdminOutsidePolicy.add_to(row);
         }
         // Muster has this binding from the start, like pachd, but has no projects.
-        let has_no_effect = self.place == Place::Muster && bound.role == "projectCreator";
+        let has_no_effect = self.scope == RoleScope::Muster && bound.role == "projectCreator";
         if bound.holder == ALL_CLUSTER_USERS && !has_no_effect {
-            Finding::AllUsers.add_to(row);
+            ReviewFinding::AllUsers.add_to(row);
         }
     }
 
@@ -328,7 +328,7 @@ impl<'a> ClusterAccess<'a> {
         if membership == Some(&Membership::FromNextLogin) {
             row.from_next_login = true;
         } else if !self.facts.has_exact_groups {
-            Finding::UnreliableMembership.add_to(row);
+            ReviewFinding::UnreliableMembership.add_to(row);
         }
     }
 
@@ -341,7 +341,7 @@ impl<'a> ClusterAccess<'a> {
         if let Some(lock) = management.locks().of_address(&row.principal).next() {
             row.locked_at = LogTime(lock.locked_us).to_proto();
             if !row.role.is_empty() {
-                Finding::LockedUser.add_to(row);
+                ReviewFinding::LockedUser.add_to(row);
             }
         }
     }
@@ -354,9 +354,9 @@ impl<'a> ClusterAccess<'a> {
         }
 
         // The agent needs one such token, but a second one belongs to somebody else.
-        let expected = u32::from(self.place != Place::Muster && robot.principal == AGENT_ROBOT);
+        let expected = u32::from(self.scope != RoleScope::Muster && robot.principal == AGENT_ROBOT);
         if robot.tokens_without_expiry > expected {
-            Finding::TokenWithoutExpiry.add_to(row);
+            ReviewFinding::TokenWithoutExpiry.add_to(row);
         }
     }
 }

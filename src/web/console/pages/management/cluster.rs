@@ -14,8 +14,8 @@ use crate::console::form::Form;
 use crate::console::pages::cluster::describe;
 use crate::console::pages::section::{Cell, Row, Section, column, optional};
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{cluster_url, or_dash};
-use crate::console::visit::{Visit, url};
 
 #[derive(Template)]
 #[template(path = "console/cluster_management.html")]
@@ -31,12 +31,12 @@ pub(in crate::console::pages) struct ManagementCard {
 impl ManagementCard {
     /// None for an enterprise server.
     pub(in crate::console::pages) fn of(
-        visit: &Visit,
+        context: &RequestContext,
         cluster: &FleetCluster,
     ) -> Option<ManagementCard> {
         let ago = |time: Option<_>| match time {
             None => "never".to_owned(),
-            Some(_) => visit.relative(time).text().to_owned(),
+            Some(_) => context.relative(time).text().to_owned(),
         };
         let fields =
             cluster.management.iter().flat_map(|management| management_fields(management, ago));
@@ -55,14 +55,17 @@ impl ManagementCard {
                 })
                 .collect(),
             enroll_command: enroll.to_string(),
-            rotate_url: (is_managed(cluster) && may(visit, "RotateSecrets"))
+            rotate_url: (is_managed(cluster) && may(context, "RotateSecrets"))
                 .then(|| url("/console/cluster/rotate", &[("id", &cluster.id)])),
         })
     }
 }
 
 /// None without drift.
-pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) -> Option<Section> {
+pub(in crate::console::pages) fn drift(
+    context: &RequestContext,
+    cluster: &FleetCluster,
+) -> Option<Section> {
     let drift = &cluster.management.as_ref()?.drift;
     let row = |drift: &PolicyDrift| {
         let separator = if drift.detail.is_empty() { "" } else { ": " };
@@ -80,7 +83,7 @@ pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) ->
                     drift_name(drift).replace('-', " "),
                     drift.detail
                 )),
-                Cell::Time(visit.relative(drift.since)),
+                Cell::Time(context.relative(drift.since)),
             ],
         }
     };
@@ -93,10 +96,10 @@ pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) ->
     })
 }
 
-pub(in crate::console) async fn rotate(visit: &Visit) -> Outcome {
-    let id = present(describe(visit).await?.cluster)?.id;
+pub(in crate::console) async fn rotate(context: &RequestContext) -> Outcome {
+    let id = present(describe(context).await?.cluster)?.id;
     let command = muster("cluster rotate-secrets").argument(&id);
-    Form::new(visit, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))
+    Form::new(context, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))
         .effect(
             "The agent replaces the secret of pachd's heartbeats and that of its OIDC client. \
              Muster accepts the previous ones until pachd has the new ones, so no heartbeat or \
@@ -105,7 +108,7 @@ pub(in crate::console) async fn rotate(visit: &Visit) -> Outcome {
         .run("Rotate the secrets", async {
             let filter = Some(ClusterFilter { ids: vec![id.clone()], ..ClusterFilter::default() });
             let request = RotateSecretsRequest { filter, all: false, dry_run: false };
-            match total(api(visit).rotate_secrets(request).await?.get_ref().requested.as_ref()) {
+            match total(api(context).rotate_secrets(request).await?.get_ref().requested.as_ref()) {
                 0 => Err(Status::failed_precondition("the cluster has no agent: enroll it first")),
                 _ => Ok("The rotation is requested.".to_owned()),
             }

@@ -16,8 +16,8 @@ use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::pages::section::{Cell, Row, Section, column, optional};
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, count};
-use crate::console::visit::{Visit, url};
 
 fn directory_url(connector: &str) -> String {
     url("/console/users/directory", &[("connector", connector)])
@@ -34,8 +34,8 @@ fn badge(directory: &Directory) -> Badge {
 }
 
 /// None if no connector follows a directory, as during an upgrade.
-pub(super) async fn overview(visit: &Visit) -> Option<Section> {
-    let found = api(visit).list_directories(ListDirectoriesRequest::default()).await.ok()?;
+pub(super) async fn overview(context: &RequestContext) -> Option<Section> {
+    let found = api(context).list_directories(ListDirectoriesRequest::default()).await.ok()?;
     let directories = found.into_inner().directories;
     if directories.is_empty() {
         return None;
@@ -46,7 +46,7 @@ pub(super) async fn overview(visit: &Visit) -> Option<Section> {
         cells: vec![
             Cell::State(badge(directory), String::new()),
             Cell::text(protocol(directory)),
-            Cell::Time(visit.relative(last_contact(directory))),
+            Cell::Time(context.relative(last_contact(directory))),
             Cell::Action("Details", directory_url(&directory.connector)),
         ],
     };
@@ -64,21 +64,21 @@ pub(super) async fn overview(visit: &Visit) -> Option<Section> {
     })
 }
 
-async fn find(visit: &Visit) -> Result<Directory, Status> {
-    let connector = visit.get("connector").to_owned();
+async fn find(context: &RequestContext) -> Result<Directory, Status> {
+    let connector = context.get("connector").to_owned();
     if connector.is_empty() {
         return Err(Status::invalid_argument("the address names no connector"));
     }
-    let found = api(visit).list_directories(ListDirectoriesRequest { connector }).await?;
+    let found = api(context).list_directories(ListDirectoriesRequest { connector }).await?;
     present(found.into_inner().directories.pop())
 }
 
-pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
-    let directory = find(visit).await?;
+pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
+    let directory = find(context).await?;
     let id = directory.connector.as_str();
     let command = muster("directory describe").argument(id);
-    let mut page = Page::new(visit.frame(&format!("Directory of {id}"), command));
-    page.facts = facts(fields(&directory, &|time| visit.relative(Some(time)).text().to_owned()));
+    let mut page = Page::new(context.frame(&format!("Directory of {id}"), command));
+    page.facts = facts(fields(&directory, &|time| context.relative(Some(time)).text().to_owned()));
 
     if total(directory.held.as_ref()) > 0 {
         let text = "A mass removal is paused until you approve it, so these users keep their access. If it is a \
@@ -92,20 +92,20 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
             &url("/console/users/approve", &parameters),
         );
         page.sections.push(held_reasons(&directory));
-        page.sections.push(removals(visit, "Waiting for approval", directory.held.as_ref()));
+        page.sections.push(removals(context, "Waiting for approval", directory.held.as_ref()));
     }
     for gap in &directory.gaps {
         let tone = if gap.is_incident { Tone::Bad } else { Tone::Warn };
         page.banner(tone, format!("{} {}", gap.text, gap.remedy));
     }
     if directory.gaps.iter().any(|gap| !gap.subjects.is_empty()) {
-        page.sections.push(not_covered(visit, &directory));
+        page.sections.push(not_covered(context, &directory));
     }
-    page.sections.push(removals(visit, "Removed", directory.removed.as_ref()));
-    Ok(visit.show(&page))
+    page.sections.push(removals(context, "Removed", directory.removed.as_ref()));
+    Ok(context.show(&page))
 }
 
-fn removals(visit: &Visit, title: &'static str, removals: Option<&Removals>) -> Section {
+fn removals(context: &RequestContext, title: &'static str, removals: Option<&Removals>) -> Section {
     let section = Section {
         title,
         columns: vec![column("Address"), column("Reason"), optional("Time"), column("Action")],
@@ -114,10 +114,10 @@ fn removals(visit: &Visit, title: &'static str, removals: Option<&Removals>) -> 
     };
     let rows = removals.iter().flat_map(|all| &all.listed).map(|it| (it.address.clone(), it));
     let after = format!("after-{}", title.to_lowercase());
-    section.paged(visit, &after, rows, |address, removal: &Removal| {
+    section.paged(context, &after, rows, |address, removal: &Removal| {
         vec![
             Cell::text(&removal.reason),
-            Cell::Time(visit.relative(removal.time)),
+            Cell::Time(context.relative(removal.time)),
             Cell::Action("Details", user_url(address)),
         ]
     })
@@ -146,7 +146,7 @@ fn held_reasons(directory: &Directory) -> Section {
     }
 }
 
-fn not_covered(visit: &Visit, directory: &Directory) -> Section {
+fn not_covered(context: &RequestContext, directory: &Directory) -> Section {
     let section = Section {
         title: "Not covered",
         columns: vec![column("User or group"), column("Gap")],
@@ -154,23 +154,24 @@ fn not_covered(visit: &Visit, directory: &Directory) -> Section {
     };
     let rows =
         directory.gaps.iter().flat_map(|gap| gap.subjects.iter().map(move |it| (it.clone(), gap)));
-    section.paged(visit, "after-gap", rows, |_, gap| vec![Cell::text(&gap.kind.replace('_', " "))])
+    section
+        .paged(context, "after-gap", rows, |_, gap| vec![Cell::text(&gap.kind.replace('_', " "))])
 }
 
-pub(in crate::console) async fn approve(visit: &Visit) -> Outcome {
-    let mut directory = find(visit).await?;
-    let reason = visit.get("reason");
+pub(in crate::console) async fn approve(context: &RequestContext) -> Outcome {
+    let mut directory = find(context).await?;
+    let reason = context.get("reason");
     if !reason.is_empty() && !keep_only_reason(&mut directory, reason) {
         return Err(Status::not_found("no removal with this reason is waiting for approval"));
     }
     let id = directory.connector.as_str();
     // The version comes from the page that showed the list, so that no user is removed unseen.
-    let version = visit.get("held");
+    let version = context.get("held");
     let users = count(total(directory.held.as_ref()), "user");
 
     let command =
         muster("directory approve").argument(id).flag("--reason", reason).flag("--held", version);
-    Form::new(visit, "Approve the removals", command, &directory_url(id))
+    Form::new(context, "Approve the removals", command, &directory_url(id))
         .effect(format!(
             "{users} will be locked or lose groups, at Muster and at all managed clusters. The \
              brake stays on for further removals."
@@ -185,7 +186,7 @@ pub(in crate::console) async fn approve(visit: &Visit) -> Outcome {
                 reason: reason.to_owned(),
                 approve: true,
             };
-            api(visit).decide_removals(request).await?;
+            api(context).decide_removals(request).await?;
             Ok(format!("The removal of {users} is approved."))
         })
         .await

@@ -8,8 +8,8 @@ use super::{Instructions, Page, api, cluster_row, enrollment_tokens, listed, tot
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Section, column, page_size};
+use crate::console::request_context::RequestContext;
 use crate::console::text::{count_of, number};
-use crate::console::visit::Visit;
 
 pub(super) const PATH: &str = "/console/enrollment";
 
@@ -19,9 +19,9 @@ const FILTERS: &[Filter] = &[Filter { name: "text", label: "Token", example: "De
 const SEARCHED_PAGES_MAX: u32 = 10;
 const SEARCHED_PAGE_SIZE: u32 = 1000;
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let frame =
-        visit.frame("Enrollment", muster("cluster enrollment-token list")).without_updates();
+        context.frame("Enrollment", muster("cluster enrollment-token list")).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
     page.offer("CreateEnrollmentToken", "primary", "Create a token", "/console/enrollment/token");
     page.instructions = Some(Instructions {
@@ -39,13 +39,16 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             ),
         ],
     });
-    let (tokens, unmanaged, licenses) =
-        futures::try_join!(enrollment_tokens::section(visit), unmanaged(visit), licenses(visit))?;
+    let (tokens, unmanaged, licenses) = futures::try_join!(
+        enrollment_tokens::section(context),
+        unmanaged(context),
+        licenses(context)
+    )?;
     page.sections = vec![tokens, unmanaged, licenses];
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
-async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
+async fn unmanaged(context: &RequestContext) -> Result<Section, Status> {
     let mut request = ListRequest {
         page_size: SEARCHED_PAGE_SIZE,
         order: ListOrder::Severity.into(),
@@ -54,7 +57,7 @@ async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
     };
     let mut rows = Vec::new();
     for _ in 0..SEARCHED_PAGES_MAX {
-        let list = visit.fleet().list(request.clone()).await?.into_inner();
+        let list = context.fleet().list(request.clone()).await?.into_inner();
         let clusters = list
             .clusters
             .iter()
@@ -87,8 +90,8 @@ async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
     Ok(Section { rows, ..section })
 }
 
-async fn licenses(visit: &Visit) -> Result<Section, Status> {
-    let found = api(visit).get_license_delivery(GetLicenseDeliveryRequest {}).await?.into_inner();
+async fn licenses(context: &RequestContext) -> Result<Section, Status> {
+    let found = api(context).get_license_delivery(GetLicenseDeliveryRequest {}).await?.into_inner();
     let rows = found.pending.iter().flat_map(|sample| &sample.clusters).map(|cluster| {
         let when =
             if cluster.managed { "When its agent reaches it" } else { "With its next heartbeat" };

@@ -17,8 +17,8 @@ use crate::console::form::Form;
 use crate::console::inputs::clusters::KnownLabels;
 use crate::console::pages::cluster_actions::parse_labels;
 use crate::console::pages::section::{Cell, Section, column, optional};
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Time, Tone};
-use crate::console::visit::{Visit, url};
 
 const REUSABLE: &str = "reusable";
 
@@ -46,8 +46,8 @@ fn attributes(token: &EnrollmentToken) -> String {
     attributes_text(&token.region, &token.tier, &token.labels)
 }
 
-pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
-    let found = api(visit).list_enrollment_tokens(ListEnrollmentTokensRequest {}).await?;
+pub(super) async fn section(context: &RequestContext) -> Result<Section, Status> {
+    let found = api(context).list_enrollment_tokens(ListEnrollmentTokensRequest {}).await?;
     let mut section = Section {
         title: "Enrollment tokens",
         columns: vec![
@@ -63,15 +63,15 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
         first_step: "muster cluster enrollment-token create",
         ..Section::default()
     };
-    if may(visit, "RevokeEnrollmentToken") {
+    if may(context, "RevokeEnrollmentToken") {
         section.columns.push(column("Action"));
     }
 
     let tokens = found.into_inner().tokens.into_iter().map(|token| (name(&token), token));
-    Ok(section.paged(visit, "after", tokens, |_, token| {
+    Ok(section.paged(context, "after", tokens, |_, token| {
         vec![
             Cell::Text(uses_text(&token)),
-            Cell::Time(visit.relative(token.expires_at)),
+            Cell::Time(context.relative(token.expires_at)),
             Cell::text(scope(&token)),
             Cell::text(&attributes(&token)),
             Cell::Action("Revoke", url("/console/enrollment/revoke", &[("id", &token.id)])),
@@ -80,45 +80,47 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
 }
 
 /// The response to the form has the token, so that it is in no address and no cookie.
-pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
     let mut failure = Status::ok("");
-    if visit.is_post() {
-        match send(visit).await {
-            Ok(created) => return Ok(visit.show(&created_page(visit, created))),
+    if context.is_post() {
+        match send(context).await {
+            Ok(created) => return Ok(context.show(&created_page(context, created))),
             Err(status) => failure = status,
         }
     }
 
-    let known = KnownLabels::fetch(visit).await;
+    let known = KnownLabels::fetch(context).await;
     let cluster = Field::new("cluster", "Cluster ID", "").hint(
         "It may be registered already. Leave it empty to allow any ID that is not registered.",
     );
-    Form::new(visit, "Create an enrollment token", muster("cluster enrollment-token create"), PATH)
-        .effect(
-            "The holder of the token can enroll clusters, and nothing else. They get the \
+    Form::new(
+        context,
+        "Create an enrollment token",
+        muster("cluster enrollment-token create"),
+        PATH,
+    )
+    .effect(
+        "The holder of the token can enroll clusters, and nothing else. They get the \
              attributes below, and the policies that select them.",
-        )
-        .field(
-            Field::new("description", "Description", "")
-                .hint("For other administrators; optional."),
-        )
-        .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
-        .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
-        .field(cluster)
-        .field(Field::new("region", "Region", "").suggest(known.regions()))
-        .field(Field::new("tier", "Tier", "").suggest(known.tiers()))
-        .field(
-            Field::new("labels", "Labels", "")
-                .hint("Such as team=data,env=test.")
-                .suggest(known.labels()),
-        )
-        .field(Field::new("ca", "Issuer of Muster's certificate", "private").options(&AUTHORITIES))
-        .run("Create the token", async { Err(failure) })
-        .await
+    )
+    .field(Field::new("description", "Description", "").hint("For other administrators; optional."))
+    .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
+    .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
+    .field(cluster)
+    .field(Field::new("region", "Region", "").suggest(known.regions()))
+    .field(Field::new("tier", "Tier", "").suggest(known.tiers()))
+    .field(
+        Field::new("labels", "Labels", "")
+            .hint("Such as team=data,env=test.")
+            .suggest(known.labels()),
+    )
+    .field(Field::new("ca", "Issuer of Muster's certificate", "private").options(&AUTHORITIES))
+    .run("Create the token", async { Err(failure) })
+    .await
 }
 
-async fn send(visit: &Visit) -> Result<CreateEnrollmentTokenResponse, Status> {
-    let text = |name| visit.get(name).trim().to_owned();
+async fn send(context: &RequestContext) -> Result<CreateEnrollmentTokenResponse, Status> {
+    let text = |name| context.get(name).trim().to_owned();
     let reusable = text("seconds") == REUSABLE;
     let mut ttl = None;
     if !reusable {
@@ -134,19 +136,19 @@ async fn send(visit: &Visit) -> Result<CreateEnrollmentTokenResponse, Status> {
         region: text("region"),
         tier: text("tier"),
         reusable,
-        labels: parse_labels(visit.get("labels"))?,
+        labels: parse_labels(context.get("labels"))?,
         max_uses: max_uses
             .ok_or_else(|| Status::invalid_argument("the number of clusters must be 1 to 1000"))?,
         ..EnrollmentToken::default()
     };
     let request = CreateEnrollmentTokenRequest { token: Some(token), ttl };
-    Ok(api(visit).create_enrollment_token(request).await?.into_inner())
+    Ok(api(context).create_enrollment_token(request).await?.into_inner())
 }
 
-fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'_> {
+fn created_page(context: &RequestContext, created: CreateEnrollmentTokenResponse) -> Page<'_> {
     let token = created.token.unwrap_or_default();
     let title = format!("Enrollment token {}", token.id);
-    let mut page = Page::new(visit.frame(&title, Command::default()).without_updates());
+    let mut page = Page::new(context.frame(&title, Command::default()).without_updates());
     page.buttons.push(Button { text: "Done", url: PATH.to_owned(), class: "" });
     page.banner(
         Tone::Warn,
@@ -172,27 +174,27 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
         cluster: &token.cluster,
         server,
         issuer: &created.issuer,
-        has_private_ca: visit.get("ca") == "private",
+        has_private_ca: context.get("ca") == "private",
     };
     steps.extend(setup.steps().into_iter().map(|step| (step.explanation, step.to_paste)));
     page.instructions = Some(Instructions { title: "Enroll a cluster with it", steps });
     page
 }
 
-pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
-    let id = visit.get("id");
+pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {
+    let id = context.get("id");
     if id.is_empty() {
         return Err(Status::invalid_argument("the address names no token"));
     }
     let command = muster("cluster enrollment-token revoke").argument(id);
-    Form::new(visit, &format!("Revoke the enrollment token {id}"), command, PATH)
+    Form::new(context, &format!("Revoke the enrollment token {id}"), command, PATH)
         .effect(
             "The token stops working immediately. The clusters that it has enrolled stay enrolled.",
         )
         .destructive()
         .run("Revoke the token", async {
             let request = RevokeEnrollmentTokenRequest { id: id.to_owned() };
-            let revoked = api(visit).revoke_enrollment_token(request).await;
+            let revoked = api(context).revoke_enrollment_token(request).await;
             revoked.map(|_| format!("The enrollment token {id} is revoked."))
         })
         .await

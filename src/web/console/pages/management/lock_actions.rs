@@ -12,14 +12,14 @@ use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::principals::known_addresses;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::count;
-use crate::console::visit::{Visit, url};
 
 pub(super) const LOCK_PATH: &str = "/console/locks/lock";
 
 /// What Muster knows about the user in the parameter `user`.
-async fn find_user(visit: &Visit) -> Result<GetAccessResponse, Status> {
-    let principal = visit.get("user").trim().to_owned();
+async fn find_user(context: &RequestContext) -> Result<GetAccessResponse, Status> {
+    let principal = context.get("user").trim().to_owned();
     if principal.is_empty() {
         return Err(Status::invalid_argument("the address names no user"));
     }
@@ -28,30 +28,30 @@ async fn find_user(visit: &Visit) -> Result<GetAccessResponse, Status> {
     {
         return Err(Status::invalid_argument("only users can be locked: enter an e-mail address"));
     }
-    Ok(api(visit).get_access(GetAccessRequest { principal, filter: None }).await?.into_inner())
+    Ok(api(context).get_access(GetAccessRequest { principal, filter: None }).await?.into_inner())
 }
 
-pub(in crate::console) async fn choose(visit: &Visit) -> Outcome {
-    let next = url(LOCK_PATH, &[("user", visit.get("user").trim())]);
-    Form::new(visit, "Lock a user", muster("user lock USER"), PATH)
+pub(in crate::console) async fn choose(context: &RequestContext) -> Outcome {
+    let next = url(LOCK_PATH, &[("user", context.get("user").trim())]);
+    Form::new(context, "Lock a user", muster("user lock USER"), PATH)
         .effect("The next page states what the lock does, and asks you to confirm it.")
         .field(
             Field::new("user", "E-mail address", "")
                 .hint("Or a login name, in any case.")
-                .suggest(known_addresses(visit).await)
+                .suggest(known_addresses(context).await)
                 .required(),
         )
-        .run_then("Continue", &next, async { find_user(visit).await.map(|_| String::new()) })
+        .run_then("Continue", &next, async { find_user(context).await.map(|_| String::new()) })
         .await
 }
 
-pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
-    let found = find_user(visit).await?;
+pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
+    let found = find_user(context).await?;
     let user = found.principal.as_str();
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
 
     let command = muster("user lock").argument(address);
-    let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
+    let mut form = Form::new(context, &format!("Lock {address}"), command, PATH)
         .effect(
             "The user can no longer sign in, and their sessions end. Every managed cluster \
              revokes their tokens; an unreachable one does so when it returns. Programs that use \
@@ -75,16 +75,16 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
     } else if found.groups_seen_at.is_none() {
         form = form.effect("Check the spelling: Muster also locks an address that no one has.");
     }
-    if visit.principal.as_ref().is_some_and(|visitor| muster_text::case::is_same(visitor, user)) {
+    if context.principal.as_ref().is_some_and(|visitor| muster_text::case::is_same(visitor, user)) {
         form = form.effect("This is your own account. Only another administrator can unlock it.");
     }
 
     form.field(Field::new("reason", "Reason", "").hint("For other administrators; optional."))
         .confirm_name(address)
         .run_then("Lock the user", &lock_url(user), async {
-            let reason = visit.get("reason").trim().to_owned();
+            let reason = context.get("reason").trim().to_owned();
             let request = LockUserRequest { user: user.to_owned(), reason };
-            let done = api(visit).lock_user(request).await?.into_inner();
+            let done = api(context).lock_user(request).await?.into_inner();
             if !done.known && done.ended_enrollment_tokens.is_empty() {
                 // The next page warns of this, and must not also look like a success.
                 return Ok(String::new());
@@ -101,17 +101,17 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::console) async fn unlock(visit: &Visit) -> Outcome {
-    let user = find_user(visit).await?.principal;
+pub(in crate::console) async fn unlock(context: &RequestContext) -> Outcome {
+    let user = find_user(context).await?.principal;
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(&user);
     let command = muster("user unlock").argument(address);
-    Form::new(visit, &format!("Unlock {address}"), command, &lock_url(&user))
+    Form::new(context, &format!("Unlock {address}"), command, &lock_url(&user))
         .effect(
             "The user can sign in again, and has the same roles as before. Revoked tokens stay \
              revoked.",
         )
         .run_then("Unlock the user", PATH, async {
-            let done = api(visit).unlock_user(UnlockUserRequest { user: user.clone() }).await?;
+            let done = api(context).unlock_user(UnlockUserRequest { user: user.clone() }).await?;
             let state = if done.get_ref().was_locked { "is unlocked" } else { "was not locked" };
             Ok(format!("{address} {state}."))
         })

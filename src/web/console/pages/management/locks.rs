@@ -12,10 +12,10 @@ use super::{Button, Instructions, NOT_MANAGED, Page, api, facts, listed, user_ac
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::pages::section::{Cell, Filter, Section, column, optional};
-use crate::console::pages::verdict::Verdict;
+use crate::console::pages::status_card::StatusCard;
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, sentence};
-use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/locks";
 
@@ -83,16 +83,16 @@ fn groups(status: &LockStatus) -> Vec<Group> {
     ]
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let include_unlocked = !visit.get("all").is_empty();
-    let found = list(visit, include_unlocked).await?;
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let include_unlocked = !context.get("all").is_empty();
+    let found = list(context, include_unlocked).await?;
 
     let (words, text, all) = if include_unlocked {
         ("user list-locks --all", "Hide unlocked users", "")
     } else {
         ("user list-locks", "Show unlocked users", "1")
     };
-    let mut page = Page::new(visit.frame("Locks", muster(words)));
+    let mut page = Page::new(context.frame("Locks", muster(words)));
     page.buttons.push(Button { text, url: url(PATH, &[("all", all)]), class: "" });
     page.offer("LockUser", "primary", "Lock a user", "/console/locks/new");
 
@@ -113,11 +113,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }
 
     page.filters = FILTERS;
-    page.sections.push(users_section(visit, &found.locks));
-    Ok(visit.show(&page))
+    page.sections.push(users_section(context, &found.locks));
+    Ok(context.show(&page))
 }
 
-fn users_section(visit: &Visit, statuses: &[LockStatus]) -> Section {
+fn users_section(context: &RequestContext, statuses: &[LockStatus]) -> Section {
     let section = Section {
         title: "Users",
         columns: vec![
@@ -138,15 +138,18 @@ fn users_section(visit: &Visit, statuses: &[LockStatus]) -> Section {
     };
     let locks = statuses.iter().map(|status| (user(status), status));
     let order = |status: &&LockStatus| Some(urgency::of_lock(status));
-    section.urgent_first(visit, "after", locks, order, |_, status| cells(visit, status))
+    section.urgent_first(context, "after", locks, order, |_, status| cells(context, status))
 }
 
 /// The first pages of the API as one.
-async fn list(visit: &Visit, include_unlocked: bool) -> Result<ListLocksResponse, Status> {
+async fn list(
+    context: &RequestContext,
+    include_unlocked: bool,
+) -> Result<ListLocksResponse, Status> {
     let mut all = ListLocksResponse::default();
     for _ in 0..SEARCHED_PAGES_MAX {
         let request = ListLocksRequest { page_token: all.next_page_token, include_unlocked };
-        let found = api(visit).list_locks(request).await?.into_inner();
+        let found = api(context).list_locks(request).await?.into_inner();
         all.locks.extend(found.locks);
         all.lost.extend(found.lost);
         all.next_page_token = found.next_page_token;
@@ -157,7 +160,7 @@ async fn list(visit: &Visit, include_unlocked: bool) -> Result<ListLocksResponse
     Ok(all)
 }
 
-fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
+fn cells(context: &RequestContext, status: &LockStatus) -> Vec<Cell> {
     let lock = status.lock.clone().unwrap_or_default();
     let groups = groups(status);
     let all = count(groups.iter().map(|group| group.clusters).sum(), "cluster");
@@ -165,20 +168,20 @@ fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
         || Cell::text(""),
         |group| Cell::State(group.badge, format!("{} of {all}", number(group.clusters))),
     );
-    let state = sentence(&lock_state(&lock, |time| visit.relative(time).text().to_owned()));
+    let state = sentence(&lock_state(&lock, |time| context.relative(time).text().to_owned()));
     let state = if is_unmatched(&lock) { Cell::State(UNMATCHED, state) } else { Cell::Text(state) };
     let details = Cell::Action("Details", lock_url(&lock.user));
     vec![state, clusters, Cell::text(&lock.reason), details]
 }
 
-pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
-    let request = DescribeLockRequest { user: visit.get("user").to_owned() };
-    let found = api(visit).describe_lock(request).await?.into_inner();
+pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
+    let request = DescribeLockRequest { user: context.get("user").to_owned() };
+    let found = api(context).describe_lock(request).await?.into_inner();
     let status = present(found.status)?;
     let lock = present(status.lock.clone())?;
 
     let user = lock.user.as_str();
-    let mut page = Page::new(visit.frame(user, muster("user describe-lock").argument(user)));
+    let mut page = Page::new(context.frame(user, muster("user describe-lock").argument(user)));
     let access = url(user_access::PATH, &[("principal", user)]);
     page.buttons.push(Button { text: "See the roles", url: access, class: "" });
 
@@ -209,18 +212,18 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     page.facts = facts(fields);
 
     let groups = groups(&status);
-    page.verdicts = groups.iter().map(verdict).collect();
+    page.status_cards = groups.iter().map(status_card).collect();
     let groups = groups.iter().filter(|group| group.clusters > 0);
-    page.sections = groups.map(|group| section(visit, group, &found.clusters)).collect();
-    Ok(visit.show(&page))
+    page.sections = groups.map(|group| section(context, group, &found.clusters)).collect();
+    Ok(context.show(&page))
 }
 
-fn verdict(group: &Group) -> Verdict {
+fn status_card(group: &Group) -> StatusCard {
     let (tone, headline, detail) = match group.clusters {
         0 => (Tone::Idle, "None".to_owned(), ""),
         clusters => (group.badge.tone, count(clusters, "cluster"), group.meaning),
     };
-    Verdict {
+    StatusCard {
         subject: group.badge.text,
         url: String::new(),
         tone,
@@ -229,7 +232,7 @@ fn verdict(group: &Group) -> Verdict {
     }
 }
 
-fn section(visit: &Visit, group: &Group, all: &[ClusterLock]) -> Section {
+fn section(context: &RequestContext, group: &Group, all: &[ClusterLock]) -> Section {
     let clusters = all.iter().filter(|cluster| cluster.state() == group.state);
     let summary = listed(clusters.clone().count(), group.clusters);
     let section = Section {
@@ -239,7 +242,7 @@ fn section(visit: &Visit, group: &Group, all: &[ClusterLock]) -> Section {
     };
     let after = format!("after-{}", i32::from(group.state));
     let clusters = clusters.map(|cluster| (cluster.id.clone(), sentence(&cluster.reason)));
-    let section = section.paged(visit, &after, clusters, |id, reason| {
+    let section = section.paged(context, &after, clusters, |id, reason| {
         vec![Cell::State(group.badge, reason), Cell::Action("Details", cluster_url(id))]
     });
     Section { summary, ..section }

@@ -20,22 +20,22 @@ use muster_proto::v1::ClusterSample;
 use muster_proto::v1::management_client::ManagementClient;
 
 use super::section::{Cell, Filter, Row, Section};
-use super::verdict::Verdict;
+use super::status_card::StatusCard;
 use super::{Banner, Link};
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Tone, cluster_url, count, number, or_dash};
-use crate::console::visit::Visit;
 
 const NOT_MANAGED: Badge = Badge::new(Tone::Idle, "Not managed");
 
-fn api(visit: &Visit) -> ManagementClient<LocalChannel> {
-    ManagementClient::new(visit.channel())
+fn api(context: &RequestContext) -> ManagementClient<LocalChannel> {
+    ManagementClient::new(context.channel())
 }
 
 /// Whether the visitor may call this method of `muster.v1.Management`.
-fn may(visit: &Visit, method: &str) -> bool {
-    visit.may(&format!("/muster.v1.Management/{method}"))
+fn may(context: &RequestContext, method: &str) -> bool {
+    context.may(&format!("/muster.v1.Management/{method}"))
 }
 
 /// A page that shows these parts in this order, and omits the empty ones.
@@ -46,7 +46,7 @@ struct Page<'a> {
     buttons: Vec<Button>,
     banners: Vec<Banner>,
     filters: &'static [Filter],
-    verdicts: Vec<Verdict>,
+    status_cards: Vec<StatusCard>,
     facts: Vec<(String, String)>,
     instructions: Option<Instructions>,
     sections: Vec<Section>,
@@ -83,7 +83,7 @@ impl<'a> Page<'a> {
             buttons: Vec::new(),
             banners: Vec::new(),
             filters: &[],
-            verdicts: Vec::new(),
+            status_cards: Vec::new(),
             facts: Vec::new(),
             instructions: None,
             sections: Vec::new(),
@@ -97,7 +97,7 @@ impl<'a> Page<'a> {
 
     /// Adds a button if the visitor may call the method that it leads to.
     fn offer(&mut self, method: &str, class: &'static str, text: &'static str, url: &str) {
-        if may(self.frame.visit, method) {
+        if may(self.frame.context, method) {
             self.buttons.push(Button { text, url: url.to_owned(), class });
         }
     }

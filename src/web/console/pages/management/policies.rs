@@ -14,8 +14,8 @@ use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Section, column, optional};
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count};
-use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies";
 pub(super) const EDIT_PATH: &str = "/console/policies/edit";
@@ -30,9 +30,9 @@ pub(super) fn policy_url(name: &str) -> String {
     url("/console/policies/policy", &[("name", name)])
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
-    let mut page = Page::new(visit.frame("Policies", muster("policy list")));
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let found = api(context).list_policies(ListPoliciesRequest::default()).await?.into_inner();
+    let mut page = Page::new(context.frame("Policies", muster("policy list")));
     page.filters = FILTERS;
 
     let newer = total(found.newer_state.as_ref());
@@ -49,11 +49,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let url = user_access::PATH.to_owned();
     page.buttons.push(Button { text: "Look up a user", url, class: "" });
     page.offer("SetPolicy", "primary", "Create a policy", EDIT_PATH);
-    page.sections.push(policies_section(visit, &found.policies));
-    Ok(visit.show(&page))
+    page.sections.push(policies_section(context, &found.policies));
+    Ok(context.show(&page))
 }
 
-fn policies_section(visit: &Visit, statuses: &[PolicyStatus]) -> Section {
+fn policies_section(context: &RequestContext, statuses: &[PolicyStatus]) -> Section {
     let section = Section {
         title: "Access policies",
         columns: vec![
@@ -75,7 +75,7 @@ fn policies_section(visit: &Visit, statuses: &[PolicyStatus]) -> Section {
     };
     let policies = statuses.iter().map(|status| (name(status), status));
     let order = |status: &&PolicyStatus| Some(urgency::of_policy(status));
-    section.urgent_first(visit, "after", policies, order, cells)
+    section.urgent_first(context, "after", policies, order, cells)
 }
 
 fn cells(name: &str, status: &PolicyStatus) -> Vec<Cell> {
@@ -117,20 +117,20 @@ fn state(status: &PolicyStatus) -> Cell {
     }
 }
 
-pub(super) async fn find(visit: &Visit, name: &str) -> Result<PolicyStatus, Status> {
+pub(super) async fn find(context: &RequestContext, name: &str) -> Result<PolicyStatus, Status> {
     if name.is_empty() {
         return Err(Status::invalid_argument("the address names no policy"));
     }
     let request = ListPoliciesRequest { name: name.to_owned(), definitions_only: false };
-    present(api(visit).list_policies(request).await?.into_inner().policies.pop())
+    present(api(context).list_policies(request).await?.into_inner().policies.pop())
 }
 
-pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
-    let status = find(visit, visit.get("name")).await?;
+pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
+    let status = find(context, context.get("name")).await?;
     let policy = present(status.policy.clone())?;
     let name = policy.name.as_str();
     let command = muster("policy describe").argument(name);
-    let mut page = Page::new(visit.frame(&format!("Policy {name}"), command));
+    let mut page = Page::new(context.frame(&format!("Policy {name}"), command));
     page.offer("SetPolicy", "", "Edit", &url(EDIT_PATH, &[("policy", name)]));
     let remove = url("/console/policies/remove", &[("name", name)]);
     page.offer("RemovePolicy", "danger", "Remove", &remove);
@@ -140,7 +140,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
         ("changed by", status.updated_by.clone()),
     ]));
     page.sections.push(clusters(&status));
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
 /// The clusters that need attention come first.

@@ -18,48 +18,51 @@ use crate::console::form::Form;
 use crate::console::inputs::times::entered_zone;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Tone, count, or_dash};
-use crate::console::visit::{Visit, url};
 
 /// Creates a policy, or changes the one in the parameter `policy`. Sending the form shows the plan,
 /// which sends the fields again with `confirmed`.
-pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
-    if !visit.is_post() {
-        return form(visit, &shown(visit).await?).await.run("Show the plan", save(visit)).await;
+pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
+    if !context.is_post() {
+        return form(context, &shown(context).await?)
+            .await
+            .run("Show the plan", save(context))
+            .await;
     }
 
-    let form = form(visit, &entered(visit)).await;
-    let plan = match rehearse(visit).await {
+    let form = form(context, &entered(context)).await;
+    let plan = match rehearse(context).await {
         Ok(plan) => plan,
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,
     };
-    if effects(&plan).is_confirmed(visit) {
-        let next = policy_url(visit.get("name").trim());
-        return form.run_then("Show the plan", &next, save(visit)).await;
+    if effects(&plan).is_confirmed(context) {
+        let next = policy_url(context.get("name").trim());
+        return form.run_then("Show the plan", &next, save(context)).await;
     }
-    show_plan(visit, &plan)
+    show_plan(context, &plan)
 }
 
-fn show_plan(visit: &Visit, plan: &PolicyPlan) -> Outcome {
+fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     let policy = present(plan.current.clone())?;
     let verb = if plan.previous.is_some() { "Change" } else { "Create" };
     let title = format!("{verb} the policy {}", policy.name);
-    let mut page = plan_page(visit, &title, command(&policy), plan);
+    let mut page = plan_page(context, &title, command(&policy), plan);
 
     if let Some(end) = policy.end {
-        let end = entered_zone(visit)?.describe(end.seconds);
+        let end = entered_zone(context)?.describe(end.seconds);
         page.banner(Tone::Info, format!("The roles are removed on {end}."));
     }
     if plan.previous.is_none() && total(plan.added.as_ref()) == 0 {
         page.banner(Tone::Warn, "No cluster matches, so the policy has no effect yet.".to_owned());
     }
 
-    let fields = entered_fields(visit);
+    let fields = entered_fields(context);
     let mut query: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    query.push(("policy", visit.get("policy")));
+    query.push(("policy", context.get("policy")));
     let links = vec![
         Link { text: "Edit again", url: url(EDIT_PATH, &query) },
-        Link { text: "Cancel", url: back(visit) },
+        Link { text: "Cancel", url: back(context) },
     ];
     page.confirmation = Some(Confirmation {
         fields,
@@ -68,23 +71,23 @@ fn show_plan(visit: &Visit, plan: &PolicyPlan) -> Outcome {
         class: "primary",
         links,
     });
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
 /// The stored policy, unless the address has the fields.
-async fn shown(visit: &Visit) -> Result<AccessPolicy, Status> {
-    let name = visit.get("policy");
-    if name.is_empty() || !visit.get("name").is_empty() {
-        return Ok(entered(visit));
+async fn shown(context: &RequestContext) -> Result<AccessPolicy, Status> {
+    let name = context.get("policy");
+    if name.is_empty() || !context.get("name").is_empty() {
+        return Ok(entered(context));
     }
-    present(find(visit, name).await?.policy)
+    present(find(context, name).await?.policy)
 }
 
-async fn rehearse(visit: &Visit) -> Result<PolicyPlan, Status> {
-    let request = SetPolicyRequest { dry_run: true, ..entered_request(visit)? };
-    let plan = api(visit).set_policy(request).await?.into_inner();
+async fn rehearse(context: &RequestContext) -> Result<PolicyPlan, Status> {
+    let request = SetPolicyRequest { dry_run: true, ..entered_request(context)? };
+    let plan = api(context).set_policy(request).await?.into_inner();
 
-    let is_creation = visit.get("policy").is_empty();
+    let is_creation = context.get("policy").is_empty();
     if is_creation && plan.previous.is_some() {
         return Err(Status::already_exists(
             "a policy with this name exists: edit it, or choose another name",
@@ -93,24 +96,24 @@ async fn rehearse(visit: &Visit) -> Result<PolicyPlan, Status> {
     Ok(plan)
 }
 
-async fn save(visit: &Visit) -> Result<String, Status> {
-    let request = entered_request(visit)?;
-    let is_changed = api(visit).set_policy(request).await?.into_inner().changed;
+async fn save(context: &RequestContext) -> Result<String, Status> {
+    let request = entered_request(context)?;
+    let is_changed = api(context).set_policy(request).await?.into_inner().changed;
     Ok(if is_changed { "The policy is saved." } else { "Nothing was changed." }.to_owned())
 }
 
-pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
-    let name = visit.get("name");
+pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
+    let name = context.get("name");
     let request = RemovePolicyRequest { name: name.to_owned(), dry_run: false, keep_newer: false };
     let rehearsal = RemovePolicyRequest { dry_run: true, ..request.clone() };
-    let plan = api(visit).remove_policy(rehearsal).await?.into_inner();
-    if effects(&plan).is_confirmed(visit) {
-        api(visit).remove_policy(request).await?;
-        return Ok(visit.done(PATH, &format!("The policy {name} is removed.")));
+    let plan = api(context).remove_policy(rehearsal).await?.into_inner();
+    if effects(&plan).is_confirmed(context) {
+        api(context).remove_policy(request).await?;
+        return Ok(context.done(PATH, &format!("The policy {name} is removed.")));
     }
 
     let command = muster("policy delete").argument(name);
-    let mut page = plan_page(visit, &format!("Remove the policy {name}"), command, &plan);
+    let mut page = plan_page(context, &format!("Remove the policy {name}"), command, &plan);
     page.confirmation = Some(Confirmation {
         fields: Vec::new(),
         plan: effects(&plan),
@@ -118,7 +121,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
         class: "danger",
         links: vec![Link { text: "Cancel", url: policy_url(name) }],
     });
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
 /// The result includes the stored policy, so a change by another user needs a new confirmation.
@@ -127,9 +130,14 @@ fn effects(plan: &PolicyPlan) -> Plan {
     Plan::of(plan.effects.as_ref(), &stored)
 }
 
-fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyPlan) -> Page<'a> {
-    let mut page = Page::new(visit.frame(title, command).without_updates());
-    if !visit.get("confirmed").is_empty() {
+fn plan_page<'a>(
+    context: &'a RequestContext,
+    title: &str,
+    command: Command,
+    plan: &PolicyPlan,
+) -> Page<'a> {
+    let mut page = Page::new(context.frame(title, command).without_updates());
+    if !context.get("confirmed").is_empty() {
         let text = "The policy or its clusters have changed meanwhile. Check this new plan.";
         page.banner(Tone::Warn, text.to_owned());
     }
@@ -152,11 +160,11 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
     page
 }
 
-pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
-    let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
+pub(in crate::console) async fn confirm(context: &RequestContext) -> Outcome {
+    let found = api(context).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
-    let mut form = Form::new(visit, "Confirm the policies", muster("policy confirm"), PATH);
-    if visit.may("/muster.v1.Management/ConfirmPolicies") {
+    let mut form = Form::new(context, "Confirm the policies", muster("policy confirm"), PATH);
+    if context.may("/muster.v1.Management/ConfirmPolicies") {
         form = form.planned(Ok(Step::ConfirmPolicies(ConfirmPoliciesRequest {})));
     }
     form.effect(format!(
@@ -165,7 +173,7 @@ pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
     ))
     .destructive()
     .run("Confirm the policies", async {
-        let confirmed = api(visit).confirm_policies(ConfirmPoliciesRequest {}).await;
+        let confirmed = api(context).confirm_policies(ConfirmPoliciesRequest {}).await;
         confirmed.map(|_| "The policies are confirmed.".to_owned())
     })
     .await

@@ -15,7 +15,7 @@ use crate::console::form::Form;
 use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
 use crate::console::inputs::principals::known_principals;
 use crate::console::inputs::times::{entered_time, entered_zone, picker_value, zone_field};
-use crate::console::visit::Visit;
+use crate::console::request_context::RequestContext;
 
 const ROLES: [(&str, &str); 14] = [
     ("repoReader", "Reads the data of all repos."),
@@ -46,8 +46,8 @@ const EXISTING_ROLES: [(&str, &str); 2] = [
     ("take-over", "Remove it together with the policy"),
 ];
 
-pub(super) async fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
-    let (title, name) = match visit.get("policy") {
+pub(super) async fn form<'a>(context: &'a RequestContext, policy: &AccessPolicy) -> Form<'a> {
+    let (title, name) = match context.get("policy") {
         "" => {
             let name = Field::new("name", "Name", &policy.name).hint("Such as data-readers.");
             ("Create a policy".to_owned(), name.required())
@@ -61,23 +61,23 @@ pub(super) async fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a
     let description = Field::new("description", "Description", &policy.description)
         .hint("For other administrators; optional.");
 
-    Form::new(visit, &title, command(policy), &back(visit))
+    Form::new(context, &title, command(policy), &back(context))
         .effect("The next page shows the affected clusters before anything changes.")
         .field(name)
-        .fields(principal_fields(visit, policy).await)
+        .fields(principal_fields(context, policy).await)
         .field(roles_field(policy))
         .field(scope_field(if is_for_all(policy) { "all" } else { "selector" }))
-        .fields(KnownLabels::fetch(visit).await.selector_fields(&policy.selector))
-        .fields(end_fields(visit, policy))
+        .fields(KnownLabels::fetch(context).await.selector_fields(&policy.selector))
+        .fields(end_fields(context, policy))
         .fields([project, existing.options(&EXISTING_ROLES), description])
 }
 
-async fn principal_fields(visit: &Visit, policy: &AccessPolicy) -> [Field; 2] {
+async fn principal_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 2] {
     let (single, list) = match policy.principals.as_slice() {
-        [single] if visit.get("policy").is_empty() => (single.as_str(), String::new()),
+        [single] if context.get("policy").is_empty() => (single.as_str(), String::new()),
         all => ("", all.join("\n")),
     };
-    let known = known_principals(visit).await.into_iter().chain([ALL_CLUSTER_USERS.to_owned()]);
+    let known = known_principals(context).await.into_iter().chain([ALL_CLUSTER_USERS.to_owned()]);
     [
         Field::new("principal", "Add a user or group", single)
             .hint("Choose a known one, or enter an e-mail address.")
@@ -94,8 +94,8 @@ fn roles_field(policy: &AccessPolicy) -> Field {
     Field::new("roles", "Roles", &policy.roles.join(",")).checkboxes(&options).required()
 }
 
-fn end_fields(visit: &Visit, policy: &AccessPolicy) -> [Field; 3] {
-    let zone = entered_zone(visit).unwrap_or_default();
+fn end_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 3] {
+    let zone = entered_zone(context).unwrap_or_default();
     [
         Field::new("duration", "Duration", "").options(&DURATIONS),
         Field::new("end", "End", &picker_value(policy.end, zone)).date_and_time(),
@@ -103,52 +103,57 @@ fn end_fields(visit: &Visit, policy: &AccessPolicy) -> [Field; 3] {
     ]
 }
 
-pub(super) fn entered(visit: &Visit) -> AccessPolicy {
-    let text = |name| visit.get(name).trim().to_owned();
+pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
+    let text = |name| context.get(name).trim().to_owned();
     // The names of groups may contain commas and spaces.
-    let principals = visit.get("principals").lines().chain([visit.get("principal")]).map(str::trim);
-    let roles = visit.all("roles").join(" ").replace(',', " ");
+    let principals =
+        context.get("principals").lines().chain([context.get("principal")]).map(str::trim);
+    let roles = context.all("roles").join(" ").replace(',', " ");
     AccessPolicy {
         name: text("name"),
-        selector: entered_selector(visit),
+        selector: entered_selector(context),
         principals: principals.filter(|line| !line.is_empty()).map(principal_of).collect(),
         roles: roles.split_whitespace().map(str::to_owned).collect(),
         project: text("project"),
         description: text("description"),
         take_over: text("by_hand") == "take-over",
-        end: entered_end(visit).unwrap_or_default(),
+        end: entered_end(context).unwrap_or_default(),
     }
 }
 
 /// What was entered, with one value for each field, so that the plan can send it again.
-pub(super) fn entered_fields(visit: &Visit) -> Vec<(&'static str, String)> {
-    let policy = entered(visit);
+pub(super) fn entered_fields(context: &RequestContext) -> Vec<(&'static str, String)> {
+    let policy = entered(context);
     let mut fields = vec![
         ("selector", policy.selector),
         ("principals", policy.principals.join("\n")),
         ("roles", policy.roles.join(",")),
     ];
     let plain = ["name", "scope", "project", "by_hand", "duration", "end", "zone", "description"];
-    fields.extend(plain.map(|name| (name, visit.get(name).to_owned())));
+    fields.extend(plain.map(|name| (name, context.get(name).to_owned())));
     fields
 }
 
-fn entered_end(visit: &Visit) -> Result<Option<Timestamp>, Status> {
-    let field = if visit.get("duration").is_empty() { "end" } else { "duration" };
-    entered_time(visit, field, TimeInput::end)
+fn entered_end(context: &RequestContext) -> Result<Option<Timestamp>, Status> {
+    let field = if context.get("duration").is_empty() { "end" } else { "duration" };
+    entered_time(context, field, TimeInput::end)
 }
 
-pub(super) fn entered_request(visit: &Visit) -> Result<SetPolicyRequest, Status> {
-    let policy = AccessPolicy { end: entered_end(visit)?, ..entered(visit) };
+pub(super) fn entered_request(context: &RequestContext) -> Result<SetPolicyRequest, Status> {
+    let policy = AccessPolicy { end: entered_end(context)?, ..entered(context) };
     if policy.principals.is_empty() {
         return Err(Status::invalid_argument("add a user or a group"));
     }
-    check_scope(visit)?;
+    check_scope(context)?;
     Ok(SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false })
 }
 
-pub(super) fn back(visit: &Visit) -> String {
-    if visit.get("policy").is_empty() { PATH.to_owned() } else { policy_url(visit.get("policy")) }
+pub(super) fn back(context: &RequestContext) -> String {
+    if context.get("policy").is_empty() {
+        PATH.to_owned()
+    } else {
+        policy_url(context.get("policy"))
+    }
 }
 
 fn is_for_all(policy: &AccessPolicy) -> bool {

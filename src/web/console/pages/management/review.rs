@@ -15,8 +15,8 @@ use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::pages::PAGE_SIZE;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, count, or_dash, sentence};
-use crate::console::visit::{Visit, url};
 use crate::console::{Outcome, download};
 
 pub(super) const PATH: &str = "/console/review";
@@ -33,22 +33,27 @@ const FILTERS: &[Filter] = &[
     Filter { name: "selector", label: "Labels", example: "tier=production" },
 ];
 
-fn request(visit: &Visit) -> ListAccessRequest {
-    let principal = visit.get("principal").trim();
+fn request(context: &RequestContext) -> ListAccessRequest {
+    let principal = context.get("principal").trim();
     ListAccessRequest {
         filter: Some(ClusterFilter {
-            text: visit.get("text").trim().to_owned(),
-            selector: visit.get("selector").trim().to_owned(),
+            text: context.get("text").trim().to_owned(),
+            selector: context.get("selector").trim().to_owned(),
             ..ClusterFilter::default()
         }),
         principals: if principal.is_empty() { Vec::new() } else { vec![principal.to_owned()] },
-        roles: visit.get("role").replace(',', " ").split_whitespace().map(str::to_owned).collect(),
-        findings_only: !visit.get("findings").is_empty(),
+        roles: context
+            .get("role")
+            .replace(',', " ")
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect(),
+        findings_only: !context.get("findings").is_empty(),
         ..ListAccessRequest::default()
     }
 }
 
-fn command(visit: &Visit, request: &ListAccessRequest) -> Command {
+fn command(context: &RequestContext, request: &ListAccessRequest) -> Command {
     let words = match (request.principals.is_empty(), request.findings_only) {
         (true, true) => "access list --findings",
         (true, false) => "access list",
@@ -57,22 +62,22 @@ fn command(visit: &Visit, request: &ListAccessRequest) -> Command {
     };
     let command = muster(words)
         .flag("--role", &request.roles.join(","))
-        .flag("--text", visit.get("text").trim())
-        .flag("--selector", visit.get("selector").trim());
+        .flag("--text", context.get("text").trim())
+        .flag("--selector", context.get("selector").trim());
     request.principals.iter().fold(command, |command, principal| command.argument(principal))
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let request = ListAccessRequest { page_size: PAGE_SIZE, ..request(visit) };
-    let frame = visit.frame("Access review", command(visit, &request)).without_updates();
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let request = ListAccessRequest { page_size: PAGE_SIZE, ..request(context) };
+    let frame = context.frame("Access review", command(context, &request)).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
 
-    let from = visit.get("from");
-    let first = match api(visit).list_access(request.clone()).await {
+    let from = context.get("from");
+    let first = match api(context).list_access(request.clone()).await {
         Ok(first) => first.into_inner(),
         Err(status) if status.code() == Code::InvalidArgument => {
             page.banner(Tone::Bad, sentence(status.message()));
-            return Ok(visit.show(&page));
+            return Ok(context.show(&page));
         }
         Err(status) => return Err(status),
     };
@@ -80,24 +85,24 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         first.clone()
     } else {
         let request = ListAccessRequest { page_token: from.to_owned(), ..request.clone() };
-        api(visit).list_access(request).await?.into_inner()
+        api(context).list_access(request).await?.into_inner()
     };
 
     let link =
-        |path, name, value| visit.url_with(path, &[("from", ""), ("skip", ""), (name, value)]);
+        |path, name, value| context.url_with(path, &[("from", ""), ("skip", ""), (name, value)]);
     let (text, findings) =
         if request.findings_only { ("All roles", "") } else { ("Only findings", "1") };
     page.buttons.push(Button { text, url: link(PATH, "findings", findings), class: "" });
     page.offer("RefreshAccess", "", "Read again", "/console/review/refresh");
-    let download = visit.url_with("/console/review.csv", &[("from", "")]);
+    let download = context.url_with("/console/review.csv", &[("from", "")]);
     page.buttons.push(Button { text: "Download CSV", url: download, class: "primary" });
     if let Some(text) = incomplete_text(&first) {
         page.banner(Tone::Idle, format!("{} They are listed below the roles.", sentence(&text)));
     }
 
-    let page_from = |token: &str| visit.url_with(PATH, &[("from", token)]);
+    let page_from = |token: &str| context.url_with(PATH, &[("from", token)]);
     let is_by_person =
-        request.principals.is_empty() && visit.get("view").is_empty() && from.is_empty();
+        request.principals.is_empty() && context.get("view").is_empty() && from.is_empty();
     let section = if is_by_person {
         page.buttons.insert(
             0,
@@ -109,28 +114,28 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             first_url: (!from.is_empty()).then(|| page_from("")),
             next_url: (!shown.next_page_token.is_empty())
                 .then(|| page_from(&shown.next_page_token)),
-            ..roles(visit, &shown.rows)
+            ..roles(context, &shown.rows)
         }
     };
-    page.sections.push(Section { summary: summary(visit, &first), ..section });
+    page.sections.push(Section { summary: summary(context, &first), ..section });
     if first.incomplete > 0 {
         page.sections.push(gaps(&first));
     }
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
-fn summary(visit: &Visit, first: &ListAccessResponse) -> String {
+fn summary(context: &RequestContext, first: &ListAccessResponse) -> String {
     let clusters = count(first.clusters - first.incomplete, "cluster");
     match first.oldest_read_at {
         None => format!("Complete for {clusters}"),
         oldest => {
-            let age = visit.relative(oldest);
+            let age = context.relative(oldest);
             format!("Complete for {clusters}; the oldest report was read {}", age.text())
         }
     }
 }
 
-fn roles(visit: &Visit, rows: &[AccessRow]) -> Section {
+fn roles(context: &RequestContext, rows: &[AccessRow]) -> Section {
     let row = |row: &AccessRow| {
         let mut role = String::new();
         if !row.role.is_empty() {
@@ -142,7 +147,7 @@ fn roles(visit: &Visit, rows: &[AccessRow]) -> Section {
             row.cluster.clone(),
             row.through.clone(),
             source_text(row),
-            activity(visit, row),
+            activity(context, row),
         ];
         let cells = texts.iter().map(|text| Cell::text(text)).chain([finding]).collect();
         Row { name: or_dash(&row.principal), cells }
@@ -164,12 +169,12 @@ fn roles(visit: &Visit, rows: &[AccessRow]) -> Section {
     }
 }
 
-pub(super) fn activity(visit: &Visit, row: &AccessRow) -> String {
+pub(super) fn activity(context: &RequestContext, row: &AccessRow) -> String {
     let expiry = token_expiry(row);
     if row.locked_at.is_some() {
-        format!("Locked {}", visit.relative(row.locked_at).text())
+        format!("Locked {}", context.relative(row.locked_at).text())
     } else if row.last_login_at.is_some() {
-        format!("Signed in {}", visit.relative(row.last_login_at).text())
+        format!("Signed in {}", context.relative(row.last_login_at).text())
     } else if expiry.is_empty() {
         String::new()
     } else {
@@ -203,16 +208,19 @@ fn gaps(first: &ListAccessResponse) -> Section {
 }
 
 /// The first roles of these principals, for the pages about one person.
-pub(super) async fn section(visit: &Visit, principals: Vec<String>) -> Result<Section, Status> {
-    if !super::may(visit, "ListAccess") {
+pub(super) async fn section(
+    context: &RequestContext,
+    principals: Vec<String>,
+) -> Result<Section, Status> {
+    if !super::may(context, "ListAccess") {
         return Ok(Section::needs_role("Roles at Muster and the clusters", "accessViewer"));
     }
     let first_principal = principals.first().cloned().unwrap_or_default();
     let request = ListAccessRequest { principals, page_size: PAGE_SIZE, ..Default::default() };
-    let found = api(visit).list_access(request).await?.into_inner();
+    let found = api(context).list_access(request).await?.into_inner();
 
-    let mut section = roles(visit, &found.rows);
-    section.summary = summary(visit, &found);
+    let mut section = roles(context, &found.rows);
+    section.summary = summary(context, &found);
     if let Some(text) = incomplete_text(&found) {
         section.summary = sentence(&text);
         section.empty.extend([" ", &section.summary]);
@@ -223,8 +231,8 @@ pub(super) async fn section(visit: &Visit, principals: Vec<String>) -> Result<Se
     Ok(section)
 }
 
-pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
-    let start = (api(visit), Some(request(visit)));
+pub(in crate::console) async fn export(context: &RequestContext) -> Outcome {
+    let start = (api(context), Some(request(context)));
     let pages = stream::try_unfold(start, |(mut api, request)| async move {
         let Some(request) = request else { return Ok::<_, Status>(None) };
         let page = api.list_access(request.clone()).await?.into_inner();
@@ -238,11 +246,11 @@ pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     download::csv("access.csv", String::new(), pages.fuse().boxed_local()).await
 }
 
-pub(in crate::console) async fn refresh(visit: &Visit) -> Outcome {
-    Form::new(visit, "Read the clusters again", muster("access list --refresh"), PATH)
+pub(in crate::console) async fn refresh(context: &RequestContext) -> Outcome {
+    Form::new(context, "Read the clusters again", muster("access list --refresh"), PATH)
         .effect("Each agent reads the roles of its cluster now, and not only every hour.")
         .run("Read again", async {
-            api(visit).refresh_access(RefreshAccessRequest::default()).await?;
+            api(context).refresh_access(RefreshAccessRequest::default()).await?;
             Ok("The agents are reading their clusters. Load this page again in a moment."
                 .to_owned())
         })

@@ -10,8 +10,8 @@ use tonic::Status;
 use super::review::{PATH, activity, findings_cell};
 use super::{Page, api, user_access};
 use crate::console::pages::section::{Cell, Row, Section, column, optional, page_size};
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Time, Tone, count_of};
-use crate::console::visit::{Visit, url};
 
 /// Limits the time of a request. Each page has up to 10,000 roles.
 const PAGES_MAX: usize = 30;
@@ -38,13 +38,13 @@ pub(super) async fn section(
     page: &mut Page<'_>,
     request: ListAccessRequest,
 ) -> Result<Section, Status> {
-    let visit = page.frame.visit;
+    let context = page.frame.context;
     let mut request = ListAccessRequest { page_size: 0, ..request };
     let mut holders: BTreeMap<String, Holder> = BTreeMap::new();
     for _ in 0..PAGES_MAX {
-        let found = api(visit).list_access(request.clone()).await?.into_inner();
+        let found = api(context).list_access(request.clone()).await?.into_inner();
         for row in found.rows {
-            holders.entry(row.principal.clone()).or_default().add(visit, row);
+            holders.entry(row.principal.clone()).or_default().add(context, row);
         }
         request.page_token = found.next_page_token;
         if request.page_token.is_empty() {
@@ -60,9 +60,9 @@ pub(super) async fn section(
     let mut holders = Vec::from_iter(holders);
     holders
         .sort_by_key(|(name, holder)| (holder.findings.is_empty(), !name.starts_with(USER_PREFIX)));
-    let start: usize = visit.get("skip").parse().unwrap_or(0);
+    let start: usize = context.get("skip").parse().unwrap_or(0);
     let end = start.saturating_add(page_size());
-    let page_url = |skip: &str| visit.url_with(PATH, &[("skip", skip)]);
+    let page_url = |skip: &str| context.url_with(PATH, &[("skip", skip)]);
     Ok(Section {
         title: "Who has access",
         columns: vec![
@@ -81,9 +81,9 @@ pub(super) async fn section(
 }
 
 impl Holder {
-    fn add(&mut self, visit: &Visit, row: AccessRow) {
+    fn add(&mut self, context: &RequestContext, row: AccessRow) {
         if self.activity.is_empty() || row.tokens_without_expiry > 0 {
-            self.activity = activity(visit, &row);
+            self.activity = activity(context, &row);
         }
         self.findings.extend(row.findings);
 

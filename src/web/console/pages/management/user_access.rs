@@ -17,8 +17,8 @@ use super::{Button, NOT_MANAGED, Page, api, facts, may, review, sample_text, use
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Time, Tone, cluster_url, or_dash, sentence};
-use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies/access";
 const FILTERS: &[Filter] = &[
@@ -26,45 +26,47 @@ const FILTERS: &[Filter] = &[
     Filter { name: "cluster", label: "Only in the cluster", example: "ID" },
 ];
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let principal = visit.get("principal").trim();
-    let cluster = visit.get("cluster").trim();
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let principal = context.get("principal").trim();
+    let cluster = context.get("cluster").trim();
     let is_user = principal_of(principal).starts_with(USER_PREFIX);
-    if is_user && cluster.is_empty() && may(visit, "DescribeUser") {
+    if is_user && cluster.is_empty() && may(context, "DescribeUser") {
         // For an unknown address, the rest of this page still shows the roles of all users.
-        if let Ok(person) = users::person_page(visit, principal).await {
-            return Ok(visit.show(&Page { filters: FILTERS, ..person }));
+        if let Ok(person) = users::person_page(context, principal).await {
+            return Ok(context.show(&Page { filters: FILTERS, ..person }));
         }
     }
 
     let command = muster("access describe")
         .flag("--cluster", cluster)
         .argument(if principal.is_empty() { "USER" } else { principal });
-    let mut page = Page { filters: FILTERS, ..Page::new(visit.frame("Access of a user", command)) };
+    let mut page =
+        Page { filters: FILTERS, ..Page::new(context.frame("Access of a user", command)) };
     if principal.is_empty() {
         let text = "Enter a user or a group to see in which clusters it has roles, and why.";
         page.banner(Tone::Idle, text.to_owned());
-        return Ok(visit.show(&page));
+        return Ok(context.show(&page));
     }
 
     let ids = if cluster.is_empty() { Vec::new() } else { vec![cluster.to_owned()] };
     let filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
     let request = GetAccessRequest { principal: principal.to_owned(), filter };
-    match api(visit).get_access(request).await {
+    match api(context).get_access(request).await {
         Ok(access) => {
             describe(&mut page, access.get_ref());
-            page.sections.push(review::section(visit, vec![access.into_inner().principal]).await?);
+            page.sections
+                .push(review::section(context, vec![access.into_inner().principal]).await?);
         }
         Err(status) if status.code() == Code::InvalidArgument => {
             page.banner(Tone::Bad, sentence(status.message()));
         }
         Err(status) => return Err(status),
     }
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
 fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
-    let visit = page.frame.visit;
+    let context = page.frame.context;
     let principal = &access.principal;
     page.offer(
         "SetPolicy",
@@ -78,7 +80,7 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
             None => "Not known, so policies for the user's groups are not listed.".to_owned(),
             seen => {
                 let groups = or_dash(&access.groups.join(", "));
-                format!("{groups} (seen {})", visit.relative(seen).text())
+                format!("{groups} (seen {})", context.relative(seen).text())
             }
         };
         fields.push(("groups", groups));
@@ -98,13 +100,13 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
 }
 
 pub(super) fn add_roles(page: &mut Page<'_>, access: &GetAccessResponse) {
-    let visit = page.frame.visit;
+    let context = page.frame.context;
     if !access.leftovers.is_empty() {
         page.sections.push(leftovers(&access.leftovers));
     }
     page.sections.push(reasons(&access.grants));
     if !access.grants.is_empty() {
-        page.sections.push(clusters(visit, &access.grants));
+        page.sections.push(clusters(context, &access.grants));
     }
 }
 
@@ -172,7 +174,7 @@ struct ClusterRoles {
 }
 
 /// A grant names only its first clusters, so later ones would lack some of their roles.
-fn clusters(visit: &Visit, grants: &[AccessGrant]) -> Section {
+fn clusters(context: &RequestContext, grants: &[AccessGrant]) -> Section {
     let samples = grants.iter().filter_map(|grant| grant.clusters.as_ref());
     let cut = samples
         .filter(|sample| u64::try_from(sample.clusters.len()).is_ok_and(|len| len < sample.total));
@@ -194,7 +196,7 @@ fn clusters(visit: &Visit, grants: &[AccessGrant]) -> Section {
         ..Section::default()
     };
     let mut section =
-        section.paged(visit, "after", found, |id, ClusterRoles { is_managed, roles }| {
+        section.paged(context, "after", found, |id, ClusterRoles { is_managed, roles }| {
             let roles = roles.join("; ");
             let roles = if is_managed {
                 Cell::Text(roles)

@@ -16,8 +16,8 @@ use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
 use crate::console::pages::{access, identity};
+use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, or_dash};
-use crate::console::visit::{Visit, url};
 
 const FILTERS: &[Filter] =
     &[Filter { name: "text", label: "User", example: "Part of an address or name" }];
@@ -36,15 +36,15 @@ fn state(account: &UserAccount) -> Cell {
     Cell::State(badge, String::new())
 }
 
-pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let text = visit.get("text").trim();
-    let page_token = visit.get("from");
+pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
+    let text = context.get("text").trim();
+    let page_token = context.get("from");
     let request = ListUsersRequest {
         text: text.to_owned(),
         page_token: page_token.to_owned(),
         ..ListUsersRequest::default()
     };
-    let mut found = api(visit).list_users(request).await?.into_inner();
+    let mut found = api(context).list_users(request).await?.into_inner();
     found.accounts.sort_by_cached_key(|account| account.address.to_lowercase());
 
     let row = |account: &UserAccount| {
@@ -56,18 +56,18 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
                 state(account),
                 Cell::text(&account.groups.join(", ")),
                 Cell::Text(account.connector.clone()),
-                Cell::Time(visit.relative(account.last_login_at)),
+                Cell::Time(context.relative(account.last_login_at)),
                 Cell::Action("Details", user_url(&user)),
             ],
         }
     };
     let page_from = |token: &str| url("/console/users", &[("text", text), ("from", token)]);
     let mut page =
-        Page { filters: FILTERS, ..Page::new(visit.frame("People", muster("user list"))) };
+        Page { filters: FILTERS, ..Page::new(context.frame("People", muster("user list"))) };
     let look_up = url(user_access::PATH, &[("principal", text)]);
     page.buttons.push(Button { text: "Look up any address", url: look_up, class: "" });
     page.offer("LockUser", "", "Lock a user", "/console/locks/new");
-    page.sections.extend(directories::overview(visit).await);
+    page.sections.extend(directories::overview(context).await);
     page.sections.push(Section {
         title: "Accounts",
         columns: vec![
@@ -84,26 +84,31 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         next_url: (!found.next_page_token.is_empty()).then(|| page_from(&found.next_page_token)),
         ..Section::default()
     });
-    Ok(visit.show(&page))
+    Ok(context.show(&page))
 }
 
-pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
-    Ok(visit.show(&person_page(visit, visit.get("user").trim()).await?))
+pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
+    Ok(context.show(&person_page(context, context.get("user").trim()).await?))
 }
 
 /// Everything about one person: groups, roles, sessions and lock, with the actions for these.
-pub(super) async fn person_page<'a>(visit: &'a Visit, name: &str) -> Result<Page<'a>, Status> {
-    let user =
-        api(visit).describe_user(DescribeUserRequest { user: name.to_owned() }).await?.into_inner();
+pub(super) async fn person_page<'a>(
+    context: &'a RequestContext,
+    name: &str,
+) -> Result<Page<'a>, Status> {
+    let user = api(context)
+        .describe_user(DescribeUserRequest { user: name.to_owned() })
+        .await?
+        .into_inner();
     let principal = user.access.first().map_or(name, |access| &access.principal);
     let command = muster("user describe").argument(principal);
-    let mut page = Page::new(visit.frame(principal.trim_start_matches(USER_PREFIX), command));
+    let mut page = Page::new(context.frame(principal.trim_start_matches(USER_PREFIX), command));
 
     offer_actions(&mut page, &user, principal);
     let groups: BTreeSet<&str> =
         user.access.iter().flat_map(|it| &it.groups).map(String::as_str).collect();
     page.facts = facts([("groups", Vec::from_iter(groups).join(", "))]);
-    page.facts.extend(facts(fields(&user, &|time| visit.relative(Some(time)).text().to_owned())));
+    page.facts.extend(facts(fields(&user, &|time| context.relative(Some(time)).text().to_owned())));
 
     if let Some((newest, earlier)) = user.access.split_first() {
         // Tokens of an earlier address keep the roles that only that address has.
@@ -115,10 +120,10 @@ pub(super) async fn person_page<'a>(visit: &'a Visit, name: &str) -> Result<Page
         }
         user_access::add_roles(&mut page, &access);
         let principals = user.access.iter().map(|it| it.principal.clone()).collect();
-        page.sections.push(review::section(visit, principals).await?);
+        page.sections.push(review::section(context, principals).await?);
     }
-    page.sections.push(identity::sessions(visit, principal.to_owned()).await?);
-    page.sections.push(accounts(visit, &user.accounts));
+    page.sections.push(identity::sessions(context, principal.to_owned()).await?);
+    page.sections.push(accounts(context, &user.accounts));
     Ok(page)
 }
 
@@ -150,7 +155,7 @@ fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &s
         "Grant a role",
         &url(EDIT_PATH, &[("principal", principal)]),
     );
-    if page.frame.visit.may(access::EXTRACT_TOKENS) {
+    if page.frame.context.may(access::EXTRACT_TOKENS) {
         let roles = url(access::ROLES_PATH, &[("principal", principal)]);
         page.buttons.push(Button { text: "Set roles at Muster", url: roles, class: "" });
         let sign_out = url("/console/identity/end-sessions", &[("user", principal)]);
@@ -159,13 +164,13 @@ fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &s
     page.offer("LockUser", "danger", "Lock the user", &url(LOCK_PATH, &[("user", principal)]));
 }
 
-fn accounts(visit: &Visit, accounts: &[UserAccount]) -> Section {
+fn accounts(context: &RequestContext, accounts: &[UserAccount]) -> Section {
     let row = |account: &UserAccount| Row {
         name: account_name(account),
         cells: vec![
             state(account),
             Cell::Text(or_dash(&account.address)),
-            Cell::Time(visit.relative(account.last_login_at)),
+            Cell::Time(context.relative(account.last_login_at)),
             Cell::Text(or_dash(&account.groups.join(", "))),
         ],
     };

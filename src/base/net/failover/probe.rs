@@ -1,6 +1,6 @@
 //! Looks at each IP address of a server as a client would, and reports what it finds there.
 //!
-//! A visit sends no credential. It accepts any certificate, so that it can say what is wrong with one.
+//! A probe sends no credential. It accepts any certificate, so that it can say what is wrong with one.
 
 use std::error::Error;
 use std::io;
@@ -34,7 +34,7 @@ const SOCKETS_MAX: usize = 20;
 const TRANSPARENCY_OID: &str = "1.3.6.1.4.1.11129.2.4.2";
 
 #[derive(Clone, Debug)]
-pub struct Visit {
+pub struct AddressProbe {
     /// `None` if the name has no address.
     pub socket: Option<SocketAddr>,
     pub outcome: Outcome,
@@ -61,11 +61,11 @@ pub struct ServedCertificate {
     pub end: i64,
     pub has_intermediates: bool,
     pub is_from_public_ca: bool,
-    pub trust: Trust,
+    pub trust: CertificateTrust,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trust {
+pub enum CertificateTrust {
     Trusted,
     Expired,
     /// Its CA is not among the roots, or the chain lacks an intermediate certificate.
@@ -74,10 +74,10 @@ pub enum Trust {
     Invalid(String),
 }
 
-/// Visits all IP addresses at once.
-pub async fn all(address: &Address) -> Vec<Visit> {
+/// Probes all IP addresses at once.
+pub async fn all(address: &Address) -> Vec<AddressProbe> {
     let unresolved = |reason: String| {
-        vec![Visit { socket: None, outcome: Outcome::Silence(reason), chain: Vec::new() }]
+        vec![AddressProbe { socket: None, outcome: Outcome::Silence(reason), chain: Vec::new() }]
     };
     let Address::Tcp { host, port, .. } = address else { return Vec::new() };
     let sockets = match timeout(ANSWER_TIMEOUT, lookup_host((host.as_str(), *port))).await {
@@ -90,7 +90,7 @@ pub async fn all(address: &Address) -> Vec<Visit> {
     join_all(allowed.take(SOCKETS_MAX).map(|socket| one(address, host, socket))).await
 }
 
-async fn one(address: &Address, host: &str, socket: SocketAddr) -> Visit {
+async fn one(address: &Address, host: &str, socket: SocketAddr) -> AddressProbe {
     let verifier = Arc::new(AcceptAnyCertificate::default());
     let asking = async {
         let channel = match connect(address, host, socket, Arc::clone(&verifier)).await {
@@ -110,7 +110,7 @@ async fn one(address: &Address, host: &str, socket: SocketAddr) -> Visit {
     let outcome = timeout(ANSWER_TIMEOUT, Box::pin(asking)).await;
     let outcome = outcome.unwrap_or_else(|_| Outcome::Silence(NO_RESPONSE.to_owned()));
     let chain = std::mem::take(&mut *verifier.chain.lock());
-    Visit { socket: Some(socket), outcome, chain }
+    AddressProbe { socket: Some(socket), outcome, chain }
 }
 
 async fn connect(
@@ -143,7 +143,7 @@ fn is_silence(error: &tonic::transport::Error) -> bool {
         .any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|it| kinds.contains(&it.kind())))
 }
 
-impl Visit {
+impl AddressProbe {
     /// `None` without TLS, or without a handshake.
     pub fn certificate(
         &self,
@@ -154,19 +154,21 @@ impl Visit {
         let (_, own) = parse_x509_certificate(self.chain.first()?).ok()?;
 
         let trust = match roots.verify(&self.chain, host) {
-            Ok(()) => Trust::Trusted,
+            Ok(()) => CertificateTrust::Trusted,
             // A new CA often has the name of the previous one, whose key then does not match.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            )) => Trust::UnknownIssuer,
+            )) => CertificateTrust::UnknownIssuer,
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
-            )) => Trust::Expired,
-            Err(error) => Trust::Invalid(error.to_string()),
+            )) => CertificateTrust::Expired,
+            Err(error) => CertificateTrust::Invalid(error.to_string()),
         };
         // A wrong name is an error whoever has issued the certificate.
         let trust = match verify_name(self.chain.first()?, host) {
-            Err(error) if trust == Trust::UnknownIssuer => Trust::Invalid(error.to_string()),
+            Err(error) if trust == CertificateTrust::UnknownIssuer => {
+                CertificateTrust::Invalid(error.to_string())
+            }
             Ok(()) | Err(_) => trust,
         };
 
@@ -174,7 +176,7 @@ impl Visit {
         // that has an expired part counts without it.
         let mut validity = own.validity().clone();
         for (_, issuer) in self.chain.iter().filter_map(|der| parse_x509_certificate(der).ok()) {
-            let is_unused = trust == Trust::Trusted && !issuer.validity().is_valid();
+            let is_unused = trust == CertificateTrust::Trusted && !issuer.validity().is_valid();
             if !is_unused && issuer.validity().not_after < validity.not_after {
                 validity = issuer.validity().clone();
             }

@@ -7,7 +7,7 @@
 
 /// What has answered at one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sighting {
+pub enum EndpointStatus {
     /// The replica with this name is ready, and has a quorum.
     Serving(String),
     /// A replica has a quorum, but is not ready.
@@ -19,12 +19,12 @@ pub enum Sighting {
 
 /// The result of one search, which a replica makes only while it has a reason to leave its clients.
 #[derive(Clone, Debug, Default)]
-pub struct Surroundings {
+pub struct Reachability {
     /// `None` if the group has no public address. A closed port at an address that has never worked
     /// counts as silence, because a firewall may reject this replica.
-    pub public: Option<Vec<Sighting>>,
+    pub public: Option<Vec<EndpointStatus>>,
     /// One for each other voter.
-    pub voters: Vec<Sighting>,
+    pub voters: Vec<EndpointStatus>,
 }
 
 /// Whether the clients of the public address would get a better replica.
@@ -35,10 +35,10 @@ pub(super) enum Alternative {
     Unknown,
 }
 
-impl Surroundings {
+impl Reachability {
     pub fn has_quorum_elsewhere(&self) -> bool {
-        let mut sightings = self.public.iter().flatten().chain(&self.voters);
-        sightings.any(|it| matches!(it, Sighting::Serving(_) | Sighting::Unready))
+        let mut statuses = self.public.iter().flatten().chain(&self.voters);
+        statuses.any(|it| matches!(it, EndpointStatus::Serving(_) | EndpointStatus::Unready))
     }
 
     /// The one judgement behind the alert, the status and the shared port of a replica without a leader.
@@ -49,9 +49,9 @@ impl Surroundings {
     /// `is_better` judges a serving replica by its name.
     pub(super) fn alternative(&self, is_better: impl Fn(&str) -> bool) -> Alternative {
         let Some(public) = &self.public else { return Alternative::Unknown };
-        if public.iter().any(|it| matches!(it, Sighting::Serving(name) if is_better(name))) {
+        if public.iter().any(|it| matches!(it, EndpointStatus::Serving(name) if is_better(name))) {
             Alternative::Exists
-        } else if public.is_empty() || public.contains(&Sighting::Silence) {
+        } else if public.is_empty() || public.contains(&EndpointStatus::Silence) {
             Alternative::Unknown
         } else {
             Alternative::None
@@ -74,15 +74,16 @@ impl Surroundings {
     /// A replica that is cut off cannot tell that from the death of all other hosts. It assumes the
     /// former, in which case staying would fail the requests of a working group.
     fn may_voters_serve(&self) -> bool {
-        let silent = self.voters.iter().filter(|it| **it == Sighting::Silence).count();
+        let silent = self.voters.iter().filter(|it| **it == EndpointStatus::Silence).count();
         let all_voters = self.voters.len() + 1;
-        silent > all_voters / 2 || self.voters.iter().any(|it| matches!(it, Sighting::Serving(_)))
+        silent > all_voters / 2
+            || self.voters.iter().any(|it| matches!(it, EndpointStatus::Serving(_)))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Sighting::{NoService, Serving, Silence};
+    use super::EndpointStatus::{NoService, Serving, Silence};
     use super::*;
 
     #[test]
@@ -97,7 +98,7 @@ mod tests {
             ("wrong key, no route", Some(vec![Silence]), [b(), NoService], true, true),
             ("no public address", None, [b(), b()], false, true),
         ] {
-            let found = Surroundings { public, voters: voters.into() };
+            let found = Reachability { public, voters: voters.into() };
             assert_eq!(found.should_step_aside("a"), steps_aside, "{situation}");
             assert_eq!(found.has_quorum_elsewhere(), has_quorum, "{situation}");
         }

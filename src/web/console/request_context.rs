@@ -31,7 +31,7 @@ pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(4);
 /// Characters of a notice, which must fit into a cookie.
 const NOTICE_CHARS_MAX: usize = 500;
 
-pub(super) struct Visit {
+pub(super) struct RequestContext {
     pub(super) server: &'static ServerContext,
     pub(super) request: HttpRequest,
     /// Current if there is a quorum. Only for sessions and permissions: data comes from the API.
@@ -48,13 +48,13 @@ pub(super) struct Visit {
     is_notice_shown: Cell<bool>,
 }
 
-impl Visit {
+impl RequestContext {
     pub(super) async fn new(
         server: &'static ServerContext,
         api: &LocalApi,
         request: HttpRequest,
         form: &[u8],
-    ) -> Visit {
+    ) -> RequestContext {
         let current = current_state(server).await;
         let has_quorum = current.is_some();
         let state = current.unwrap_or_else(|| server.reader.local());
@@ -67,7 +67,7 @@ impl Visit {
         let pairs = form_urlencoded::parse(form)
             .chain(form_urlencoded::parse(request.query_string().as_bytes()));
         let parameters = pairs.map(|(name, value)| (name.into(), value.into())).collect();
-        Visit {
+        RequestContext {
             server,
             request,
             state,

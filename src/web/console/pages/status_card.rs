@@ -12,8 +12,8 @@ use muster_views::group_health::findings::{
 };
 
 use super::incidents::next_step;
+use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
-use crate::console::visit::Visit;
 use crate::console::wording;
 
 /// The license is a warning from this time before its end.
@@ -21,8 +21,8 @@ const LICENSE_NOTICE_SECONDS: i64 = 30 * DAY_SECONDS;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 #[derive(Template)]
-#[template(path = "console/verdict.html")]
-pub(super) struct Verdict {
+#[template(path = "console/status_card.html")]
+pub(super) struct StatusCard {
     pub(super) subject: &'static str,
     pub(super) url: String,
     pub(super) tone: Tone,
@@ -30,12 +30,12 @@ pub(super) struct Verdict {
     pub(super) detail: String,
 }
 
-impl Verdict {
+impl StatusCard {
     /// Shows the worst of the open incidents if the card would look better than that one.
     pub(super) fn with_worst<'a>(
         mut self,
         incidents: impl Iterator<Item = &'a FleetIncident>,
-    ) -> Verdict {
+    ) -> StatusCard {
         let Some(incident) = worst_open(incidents) else { return self };
         let tone = Badge::of_severity(&incident.severity).tone;
         if tone > self.tone {
@@ -49,14 +49,14 @@ impl Verdict {
     }
 
     /// `health` is `None` if the visitor may not see the replicas.
-    pub(super) fn of_group(visit: &Visit, health: Option<&GroupHealth>) -> Verdict {
+    pub(super) fn of_group(context: &RequestContext, health: Option<&GroupHealth>) -> StatusCard {
         let level = health.map(|health| including_outside_failures(health.clone()).level());
         let (tone, headline) = match level {
             Some(HealthLevel::Down) if health.is_some_and(is_cut_off) => {
                 (Tone::Bad, "This replica cannot reach the others")
             }
             Some(HealthLevel::Down) => (Tone::Bad, "Muster has no quorum"),
-            None if !visit.has_quorum => (Tone::Bad, visit.quorum_problem()),
+            None if !context.has_quorum => (Tone::Bad, context.quorum_problem()),
             Some(HealthLevel::Healthy) => (Tone::Good, "Muster is healthy"),
             Some(HealthLevel::Degraded) => (Tone::Warn, "Muster is degraded"),
             Some(HealthLevel::Unspecified) | None => (Tone::Good, "Muster is available"),
@@ -65,7 +65,7 @@ impl Verdict {
             Some(health) => group_detail(health),
             None => "The role fleetViewer shows its replicas.".to_owned(),
         };
-        Verdict {
+        StatusCard {
             subject: "Server",
             url: "/console/replicas".to_owned(),
             tone,
@@ -76,7 +76,7 @@ impl Verdict {
 
     /// The headline is the worst state. Late, missing and lost clusters do not count while they are
     /// muted or in maintenance.
-    pub(super) fn of_fleet(summary: &SummaryResponse) -> Verdict {
+    pub(super) fn of_fleet(summary: &SummaryResponse) -> StatusCard {
         let watched = |state, tier: Option<&str>| count_watched(summary, state, tier);
         let text = |state| {
             format!(
@@ -110,11 +110,11 @@ impl Verdict {
             [] => format!("{} in all.", count(summary.total, "cluster")),
             others => sentence(&others.join(", ")),
         };
-        Verdict { subject: "Fleet", url: "/console/clusters".to_owned(), tone, headline, detail }
+        StatusCard { subject: "Fleet", url: "/console/clusters".to_owned(), tone, headline, detail }
     }
 
-    pub(super) fn of_license(visit: &Visit, license: &LicenseUse) -> Verdict {
-        let left = license.expires.map_or(0, |time| visit.seconds_until(time));
+    pub(super) fn of_license(context: &RequestContext, license: &LicenseUse) -> StatusCard {
+        let left = license.expires.map_or(0, |time| context.seconds_until(time));
         let valid = format!("Valid for {}", span(left.unsigned_abs()));
         let (tone, headline) = match license.state.as_str() {
             "NONE" => (Tone::Warn, "No license".to_owned()),
@@ -136,7 +136,13 @@ impl Verdict {
             Some((day, _)) => format!("{} {day}; {used}.", if left > 0 { "Ends" } else { "Ended" }),
             None => "Activate one before you register clusters.".to_owned(),
         };
-        Verdict { subject: "License", url: "/console/license".to_owned(), tone, headline, detail }
+        StatusCard {
+            subject: "License",
+            url: "/console/license".to_owned(),
+            tone,
+            headline,
+            detail,
+        }
     }
 }
 

@@ -35,7 +35,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Why this replica must not create the group alone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum BootstrapBlocker {
     #[error("{0} belongs to a running group")]
     Running(String),
     #[error("{0} is creating the group")]
@@ -45,7 +45,7 @@ pub enum Obstacle {
 }
 
 /// A replica that has neither an identity nor a bootstrap record, and takes part in no bootstrap.
-pub struct Vacancy {
+pub struct EmptyReplica {
     plan: BootstrapSettings,
     tls: Option<PeerTls>,
     resolver: CachingResolver,
@@ -56,10 +56,10 @@ pub struct Vacancy {
 }
 
 /// The exclusive right to create the group, until it is dropped.
-pub struct Claim<'a>(&'a Vacancy);
+pub struct Claim<'a>(&'a EmptyReplica);
 
 impl Claim<'_> {
-    /// Keeps the claim for as long as the [`Vacancy`] responds.
+    /// Keeps the claim for as long as the [`EmptyReplica`] responds.
     pub fn keep(self) {
         std::mem::forget(self);
     }
@@ -71,9 +71,9 @@ impl Drop for Claim<'_> {
     }
 }
 
-impl Vacancy {
-    pub fn new(plan: BootstrapSettings, tls: Option<PeerTls>) -> Vacancy {
-        Vacancy {
+impl EmptyReplica {
+    pub fn new(plan: BootstrapSettings, tls: Option<PeerTls>) -> EmptyReplica {
+        EmptyReplica {
             plan,
             tls,
             resolver: CachingResolver::default(),
@@ -126,13 +126,13 @@ impl Vacancy {
     }
 
     /// Queries the other initial members once.
-    pub async fn survey(&self) -> Result<(), Obstacle> {
+    pub async fn probe_members(&self) -> Result<(), BootstrapBlocker> {
         let queries = self.plan.others().map(|(name, address)| self.query(name, address));
-        let obstacles = join_all(queries).await.into_iter().filter_map(Result::err);
-        obstacles.min_by_key(|it| !matches!(it, Obstacle::Running(_))).map_or(Ok(()), Err)
+        let blockers = join_all(queries).await.into_iter().filter_map(Result::err);
+        blockers.min_by_key(|it| !matches!(it, BootstrapBlocker::Running(_))).map_or(Ok(()), Err)
     }
 
-    async fn query(&self, name: &str, address: &str) -> Result<(), Obstacle> {
+    async fn query(&self, name: &str, address: &str) -> Result<(), BootstrapBlocker> {
         let requester = self.plan.me.clone();
         let request =
             InfoRequest { requester, report: false, member: Some(NO_REPLICA), process: None };
@@ -144,8 +144,10 @@ impl Vacancy {
         let reason = match response {
             Err(error) => format!("{name} at {address} has not responded: {error}"),
             Ok(peer) if peer.name != name => format!("another replica has the address of {name}"),
-            Ok(peer) if !peer.group.is_empty() => return Err(Obstacle::Running(peer.name)),
-            Ok(peer) if peer.is_member == Some(true) => return Err(Obstacle::Claimed(peer.name)),
+            Ok(peer) if !peer.group.is_empty() => return Err(BootstrapBlocker::Running(peer.name)),
+            Ok(peer) if peer.is_member == Some(true) => {
+                return Err(BootstrapBlocker::Claimed(peer.name));
+            }
             Ok(peer) if !peer.reserved_group.is_empty() => {
                 format!("the data directory of {name} is reserved for a group that has not started")
             }
@@ -157,7 +159,7 @@ impl Vacancy {
             }
             Ok(_) => return Ok(()),
         };
-        Err(Obstacle::Unconfirmed(reason))
+        Err(BootstrapBlocker::Unconfirmed(reason))
     }
 
     /// The status of an initial member that belongs to a running group; opaque here.
@@ -182,14 +184,16 @@ impl Vacancy {
 
     /// Also fails if a group still has this replica's address, which shows members that are not
     /// initial ones. Retry after a random delay.
-    pub async fn claim(&self) -> Result<Claim<'_>, Obstacle> {
+    pub async fn claim(&self) -> Result<Claim<'_>, BootstrapBlocker> {
         sleep_until(self.opened + HELLO_INTERVAL_MAX).await;
         if self.last_hello.borrow().is_some_and(|at| at.elapsed() < HELLO_INTERVAL_MAX) {
-            return Err(Obstacle::Running("a replica that connects to this one".to_owned()));
+            return Err(BootstrapBlocker::Running(
+                "a replica that connects to this one".to_owned(),
+            ));
         }
         self.is_claimed.store(true, Ordering::SeqCst);
         let claim = Claim(self);
-        self.survey().await.map(|()| claim)
+        self.probe_members().await.map(|()| claim)
     }
 }
 
@@ -207,20 +211,23 @@ mod tests {
         let list = [member(0), member(1)];
         let [a, b] = ["r0", "r1"].map(|name| {
             let plan = BootstrapSettings::new(name, &list, TokenDigest::of("t")).unwrap();
-            Vacancy { opened: Instant::now() - HELLO_INTERVAL_MAX, ..Vacancy::new(plan, None) }
+            EmptyReplica {
+                opened: Instant::now() - HELLO_INTERVAL_MAX,
+                ..EmptyReplica::new(plan, None)
+            }
         });
         let claims = async {
             let (first, second) = tokio::join!(a.claim(), b.claim());
             assert!(first.is_err() || second.is_err());
             drop((first, second));
             let claim = a.claim().await.unwrap();
-            assert_eq!(b.claim().await.err(), Some(Obstacle::Claimed("r0".to_owned())));
+            assert_eq!(b.claim().await.err(), Some(BootstrapBlocker::Claimed("r0".to_owned())));
             drop(claim);
             b.claim().await.unwrap().keep();
-            assert_eq!(a.claim().await.err(), Some(Obstacle::Claimed("r1".to_owned())));
+            assert_eq!(a.claim().await.err(), Some(BootstrapBlocker::Claimed("r1".to_owned())));
         };
         Box::pin(a.respond_during(&listeners[0], b.respond_during(&listeners[1], claims))).await;
         drop(listeners);
-        assert!(matches!(a.claim().await, Err(Obstacle::Unconfirmed(_))));
+        assert!(matches!(a.claim().await, Err(BootstrapBlocker::Unconfirmed(_))));
     }
 }

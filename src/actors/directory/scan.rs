@@ -1,18 +1,18 @@
 //! Compares the accounts of a connector with its LDAP directory, and changes nothing.
 //!
-//! A *standing* is the directory's answer about one user. A *finding* says how the account differs
+//! A *status* is the directory's answer about one user. A *finding* says how the account differs
 //! from that answer: it has an *absence*, which is the reason why the user is not admitted, or it
 //! lists the groups that the user has left. A finding with neither means that nothing differs. A
 //! finding is *news* if recording it would change the state.
 
 use futures::future::try_join_all;
 use muster_identity::connectors::directory::{
-    EntryFacts, KnownAccount, Question, Standing, Standings,
+    AccountStatus, AccountStatuses, EntryFacts, KnownAccount, LookupScope,
 };
 use muster_identity::connectors::{Connector, ConnectorError};
 use muster_log::{Absence, Account, DirectoryServer, EntryChange, Finding};
 use muster_state::directory::findings::{absence_of, ends_access, is_absent};
-use muster_state::directory::lag::{Trust, may_predate_gain};
+use muster_state::directory::lag::{LagGuard, may_predate_gain};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::level::Feature;
@@ -28,7 +28,7 @@ const GROUP_LISTS_PER_CONNECTION: usize = 50;
 /// The accounts whose groups are read at the same time.
 pub(super) const GROUP_STEP: usize = PARALLEL_CONNECTIONS * GROUP_LISTS_PER_CONNECTION;
 
-pub struct Survey<'a> {
+pub struct DirectoryScan<'a> {
     pub state: &'a State,
     /// The ID of the connector.
     pub id: &'a str,
@@ -41,7 +41,7 @@ pub(super) struct Answers {
     /// One for each account about which the directory has said enough.
     pub(super) findings: Vec<Finding>,
     /// News that may only show that the server lags.
-    pub(super) doubted: Vec<Finding>,
+    pub(super) possibly_stale: Vec<Finding>,
     /// The user IDs of the accounts whose last gain has now arrived from another server.
     pub(super) replicated: Vec<String>,
     pub(super) entry_changes: Vec<EntryChange>,
@@ -61,7 +61,7 @@ impl Answers {
         account: &Account,
         finding: Finding,
         entry: &EntryFacts,
-        question: Question,
+        scope: LookupScope,
     ) {
         if may_predate_gain(account, &finding, entry.changed) {
             tracing::info!(
@@ -73,7 +73,7 @@ impl Answers {
             return;
         }
 
-        let is_complete = matches!(question, Question::Groups) || account.groups.is_empty();
+        let is_complete = matches!(scope, LookupScope::Groups) || account.groups.is_empty();
         if is_complete && !ends_access(&finding) {
             self.replicated.push(finding.user_id.clone());
         }
@@ -91,7 +91,7 @@ pub struct Preview {
     pub error: Option<ConnectorError>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> DirectoryScan<'a> {
     pub(super) fn accounts(&self) -> Vec<&'a Account> {
         // An address is no reason for a lock, but a user whom it has locked earlier can return.
         let ignores_reported = self.state.has(Feature::ExactIdentities);
@@ -119,23 +119,25 @@ impl<'a> Survey<'a> {
     pub(super) async fn ask(
         &self,
         accounts: &[&Account],
-        question: Question,
+        scope: LookupScope,
     ) -> Result<Answers, ConnectorError> {
         let known: Vec<_> = accounts.iter().copied().map(known_account).collect();
-        let status = self.state.directory_status(self.id);
+        let directory_status = self.state.directory_status(self.id);
         let mut accounts = accounts.iter();
 
         let mut answers = Answers::default();
-        for Standings { server, accounts: standings } in self.look_up(&known, question).await? {
-            let trust = Trust::new(status.clone(), &server, self.now);
-            for ((standing, entry), account) in standings.into_iter().zip(accounts.by_ref()) {
-                self.add_entry(&mut answers, account, &standing, &entry, &trust);
-                match self.finding(account, standing) {
-                    Ok(Some(finding)) if self.doubts(account, &finding, &entry, &trust) => {
-                        answers.doubted.push(finding);
+        for AccountStatuses { server, accounts: statuses } in self.look_up(&known, scope).await? {
+            let lag_guard = LagGuard::new(directory_status.clone(), &server, self.now);
+            for ((status, entry), account) in statuses.into_iter().zip(accounts.by_ref()) {
+                self.add_entry(&mut answers, account, &status, &entry, &lag_guard);
+                match self.finding(account, status) {
+                    Ok(Some(finding))
+                        if self.may_be_stale(account, &finding, &entry, &lag_guard) =>
+                    {
+                        answers.possibly_stale.push(finding);
                     }
-                    Ok(Some(finding)) if trust.awaits_replication(account) => {
-                        answers.add_unreplicated(account, finding, &entry, question);
+                    Ok(Some(finding)) if lag_guard.awaits_replication(account) => {
+                        answers.add_unreplicated(account, finding, &entry, scope);
                     }
                     Ok(finding) => answers.findings.extend(finding),
                     Err(error) => answers.error = Some(error),
@@ -150,32 +152,32 @@ impl<'a> Survey<'a> {
     async fn look_up(
         &self,
         accounts: &[KnownAccount],
-        question: Question,
-    ) -> Result<Vec<Standings>, ConnectorError> {
-        let per_connection = match question {
-            Question::Users => USERS_PER_CONNECTION,
-            Question::Groups => GROUP_LISTS_PER_CONNECTION,
+        scope: LookupScope,
+    ) -> Result<Vec<AccountStatuses>, ConnectorError> {
+        let per_connection = match scope {
+            LookupScope::Users => USERS_PER_CONNECTION,
+            LookupScope::Groups => GROUP_LISTS_PER_CONNECTION,
         };
 
         let mut all = Vec::new();
         for step in accounts.chunks(PARALLEL_CONNECTIONS * per_connection) {
             let chunks = step.chunks(per_connection);
-            let lookups = chunks.map(|chunk| self.connector.look_up(chunk.to_vec(), question));
+            let lookups = chunks.map(|chunk| self.connector.look_up(chunk.to_vec(), scope));
             all.extend(try_join_all(lookups).await?);
         }
         Ok(all)
     }
 
-    fn doubts(
+    fn may_be_stale(
         &self,
         account: &Account,
         finding: &Finding,
         entry: &EntryFacts,
-        trust: &Trust,
+        lag_guard: &LagGuard,
     ) -> bool {
         self.state.has(Feature::DirectoryCoverage)
             && self.is_news(finding)
-            && trust.doubts(account, finding, entry.changed)
+            && lag_guard.may_be_stale(account, finding, entry.changed)
     }
 
     /// Notes what the entry of a present user says about the account itself.
@@ -183,11 +185,11 @@ impl<'a> Survey<'a> {
         &self,
         answers: &mut Answers,
         account: &Account,
-        standing: &Standing,
+        status: &AccountStatus,
         entry: &EntryFacts,
-        trust: &Trust,
+        lag_guard: &LagGuard,
     ) {
-        let Standing::Present { email, .. } = standing else { return };
+        let AccountStatus::Present { email, .. } = status else { return };
         if !self.state.has(Feature::DirectoryCoverage) {
             return;
         }
@@ -200,8 +202,8 @@ impl<'a> Survey<'a> {
         let has_moved = current_address(account).is_some_and(|it| !case::is_same(&it.email, email));
         let is_changed = has_moved || entry_id != account.entry_id;
         if is_changed
-            && !trust.awaits_replication(account)
-            && !trust.may_lack(LogTime(account.gained_us))
+            && !lag_guard.awaits_replication(account)
+            && !lag_guard.may_lack(LogTime(account.gained_us))
         {
             let change =
                 EntryChange { user_id: user_id.to_owned(), address: email.clone(), entry_id };
@@ -213,24 +215,24 @@ impl<'a> Survey<'a> {
     fn finding(
         &self,
         account: &Account,
-        standing: Standing,
+        status: AccountStatus,
     ) -> Result<Option<Finding>, ConnectorError> {
         let stored = self.stored_finding(account);
         let mut finding = Finding { user_id: stored.user_id.clone(), ..Finding::default() };
-        match standing {
-            Standing::Absent(absence) => finding.set_absence(absence),
-            Standing::Present { groups: Some(groups), .. } => {
+        match status {
+            AccountStatus::Absent(absence) => finding.set_absence(absence),
+            AccountStatus::Present { groups: Some(groups), .. } => {
                 finding.lost_groups.clone_from(&account.groups);
                 finding.lost_groups.retain(|group| !groups.contains(group));
             }
             // This answer says nothing about groups, so it must not undo a finding about them.
-            Standing::Present { groups: None, .. } => {
+            AccountStatus::Present { groups: None, .. } => {
                 if stored.absence() == Absence::NoAllowedGroup && self.connector.admits_by_group() {
                     return Ok(None);
                 }
                 finding.lost_groups = stored.lost_groups;
             }
-            Standing::Unknown(error) => return Err(error),
+            AccountStatus::Unknown(error) => return Err(error),
         }
         Ok(Some(finding))
     }
@@ -266,14 +268,14 @@ impl<'a> Survey<'a> {
     async fn fill_preview(&self, preview: &mut Preview) -> Result<(), ConnectorError> {
         let mut accounts = self.accounts();
         accounts.retain(|account| !is_absent(account) && !account.is_reported);
-        let users = self.ask(&accounts, Question::Users).await?;
-        preview.findings = [users.findings, users.doubted].concat();
+        let users = self.ask(&accounts, LookupScope::Users).await?;
+        preview.findings = [users.findings, users.possibly_stale].concat();
         preview.unreadable = users.unreadable.len();
         preview.findings.retain(|finding| finding.absence() != Absence::None);
 
         for step in accounts.chunks(GROUP_STEP) {
-            let answers = self.ask(step, Question::Groups).await?;
-            let findings = answers.findings.into_iter().chain(answers.doubted);
+            let answers = self.ask(step, LookupScope::Groups).await?;
+            let findings = answers.findings.into_iter().chain(answers.possibly_stale);
             preview.findings.extend(findings.filter(is_loss_of_groups));
             if answers.error.is_some() {
                 preview.error = answers.error;

@@ -10,7 +10,7 @@ use muster_log::Absence;
 use muster_text::case;
 
 use super::super::directory::{
-    EntryFacts, KnownAccount, Question, SearchableDirectory, Standing, Standings,
+    AccountStatus, AccountStatuses, EntryFacts, KnownAccount, LookupScope, SearchableDirectory,
 };
 use super::super::error::ConnectorError;
 use super::active_directory::{SID, escape_bytes};
@@ -38,20 +38,20 @@ impl SearchableDirectory for LdapConnector {
     async fn look_up(
         &self,
         accounts: Vec<KnownAccount>,
-        question: Question,
-    ) -> Result<Standings, ConnectorError> {
+        scope: LookupScope,
+    ) -> Result<AccountStatuses, ConnectorError> {
         let settings = Arc::clone(&self.settings);
         run_with_timeout(async move {
-            let groups = match question {
-                Question::Users => None,
-                Question::Groups => settings.groups.as_ref(),
+            let groups = match scope {
+                LookupScope::Users => None,
+                LookupScope::Groups => settings.groups.as_ref(),
             };
             let (server, connection) = servers::connect_in_order(&settings).await?;
             let mut lookup = Lookup { connection, settings: &settings, groups };
 
-            let standings = lookup.run(&accounts).await;
+            let statuses = lookup.run(&accounts).await;
             lookup.connection.close().await;
-            Ok(Standings { server, accounts: standings? })
+            Ok(AccountStatuses { server, accounts: statuses? })
         })
         .await
     }
@@ -67,31 +67,31 @@ impl Lookup<'_> {
     async fn run(
         &mut self,
         accounts: &[KnownAccount],
-    ) -> Result<Vec<(Standing, EntryFacts)>, ConnectorError> {
-        let mut standings = Vec::new();
+    ) -> Result<Vec<(AccountStatus, EntryFacts)>, ConnectorError> {
+        let mut statuses = Vec::new();
         for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
             let entries = self.find_entries(some).await?;
             for account in some {
-                let mut standing = self.standing(account, &entries).await?;
+                let mut status = self.status(account, &entries).await?;
                 // Moving or deleting a user is routine work, and must not fail the round.
-                if standing.0 == Standing::Unknown(ENTRY_GONE) {
+                if status.0 == AccountStatus::Unknown(ENTRY_GONE) {
                     let current = self.find_entries(slice::from_ref(account)).await?;
-                    standing = self.standing(account, &current).await?;
+                    status = self.status(account, &current).await?;
                 }
-                standings.push(standing);
+                statuses.push(status);
             }
         }
 
         // A search without the permission to read succeeds, and finds nothing.
-        if standings.iter().all(|(standing, _)| *standing == Standing::Absent(Absence::NotFound)) {
+        if statuses.iter().all(|(status, _)| *status == AccountStatus::Absent(Absence::NotFound)) {
             self.check_sees_users().await?;
         }
         if let Some(groups) = self.groups
-            && !standings.iter().any(|(standing, _)| shows_memberships(standing))
+            && !statuses.iter().any(|(status, _)| shows_memberships(status))
         {
             self.check_sees_members(groups).await?;
         }
-        Ok(standings)
+        Ok(statuses)
     }
 
     /// Searches by ID, and then by address, because a rename or a move changes some kinds of IDs.
@@ -134,17 +134,17 @@ impl Lookup<'_> {
         Ok(entries)
     }
 
-    async fn standing(
+    async fn status(
         &mut self,
         account: &KnownAccount,
         entries: &[LdapEntry],
-    ) -> Result<(Standing, EntryFacts), ConnectorError> {
+    ) -> Result<(AccountStatus, EntryFacts), ConnectorError> {
         let users = &self.settings.users;
         let now = self.settings.clock.now().0;
         let own = entries_of(users, account, entries);
         let enabled = own.iter().find(|entry| account::absence(entry, now) == Absence::None);
         let Some(entry) = enabled.or(own.first()) else {
-            return Ok((Standing::Absent(Absence::NotFound), EntryFacts::default()));
+            return Ok((AccountStatus::Absent(Absence::NotFound), EntryFacts::default()));
         };
 
         let id = entry.value(&users.id_attribute).filter(|_| has_stable_ids(users));
@@ -155,7 +155,7 @@ impl Lookup<'_> {
         };
         let absence = account::absence(entry, now);
         if absence != Absence::None {
-            return Ok((Standing::Absent(absence), facts));
+            return Ok((AccountStatus::Absent(absence), facts));
         }
         Ok((self.present(account, entry).await?, facts))
     }
@@ -164,16 +164,16 @@ impl Lookup<'_> {
         &mut self,
         account: &KnownAccount,
         entry: &LdapEntry,
-    ) -> Result<Standing, ConnectorError> {
+    ) -> Result<AccountStatus, ConnectorError> {
         let users = &self.settings.users;
         let email = users.address(entry).unwrap_or_else(|| account.email.clone());
         let Some(search) = self.groups else {
-            return Ok(Standing::Present { email, groups: None });
+            return Ok(AccountStatus::Present { email, groups: None });
         };
         match groups::search_groups(&mut self.connection, search, entry).await {
-            Ok(groups) => Ok(Standing::Present { email, groups: Some(groups) }),
+            Ok(groups) => Ok(AccountStatus::Present { email, groups: Some(groups) }),
             Err(error @ ConnectorError::Unavailable(_)) => Err(error),
-            Err(error) => Ok(Standing::Unknown(error)),
+            Err(error) => Ok(AccountStatus::Unknown(error)),
         }
     }
 
@@ -212,8 +212,8 @@ impl Lookup<'_> {
 }
 
 /// One group shows nothing, because Active Directory's primary group is found without memberships.
-fn shows_memberships(standing: &Standing) -> bool {
-    matches!(standing, Standing::Present { groups: Some(groups), .. } if groups.len() > 1)
+fn shows_memberships(status: &AccountStatus) -> bool {
+    matches!(status, AccountStatus::Present { groups: Some(groups), .. } if groups.len() > 1)
 }
 
 fn entries_of<'e>(
