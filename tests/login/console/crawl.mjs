@@ -6,7 +6,7 @@ import axe from 'axe-core';
 
 import { findings } from '../flows/accessibility.mjs';
 import { checkCommand } from './commands.mjs';
-import { MARKUP, button, enterToken } from './site.mjs';
+import { MARKUP, button, enterToken, follow, link, menu, row } from './site.mjs';
 
 const LAPTOP = { width: 1280, height: 720 };
 const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
@@ -14,10 +14,25 @@ const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 3
 const EXPECTED = [
   '/cluster', '/cluster/delete', '/cluster/unmute', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
   '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke', '/users', '/checklist',
+  '/users/user', '/review', '/access', '/events', '/license', '/clusters/report', '/maintenance/schedule', '/backups/create',
+  '/notifications/test', '/notifications/remove',
+  ...['webhook', 'slack', 'teams', 'pagerduty', 'email', 'alertmanager', 'watchdog'].map((kind) => `/notifications/new, ${kind}`),
 ];
+const MENU_ENTRIES_MAX = 12;
 
-/// Pages that differ only in their query or in a number are of one kind.
-const kindOf = (url) => new URL(url).pathname.replace(/^\/console/, '').replace(/\d+/g, 'N');
+/// Pages that differ only in their query or in a number are of one kind, but each kind of receiver has its own form.
+function kindOf(url) {
+  const { pathname, searchParams } = new URL(url);
+  const path = pathname.replace(/^\/console/, '').replace(/\d+/g, 'N');
+  return path === '/notifications/new' ? `${path}, ${searchParams.get('kind') ?? 'webhook'}` : path;
+}
+
+/// Asserts that an element can be read without scrolling sideways.
+async function assertReadable(element) {
+  assert.ok(await element.isVisible(), `${element} is hidden`);
+  const { x, width } = await element.boundingBox();
+  assert.ok(x >= 0 && width > 1 && x + width <= element.page().viewportSize().width, `${element} spans ${x} to ${x + width} px`);
+}
 
 /// Creates what pages need to show their rows and actions.
 async function populate(site) {
@@ -29,6 +44,7 @@ async function populate(site) {
   await site.addRobot('backup', 'fleetViewer');
   await site.addIncident('failing');
   await site.addManagement('managed');
+  await site.addPerson();
 }
 
 /// Returns what is wrong with the current page.
@@ -58,6 +74,28 @@ export async function check(page, name, pictures) {
 
 export function crawlScenarios(site, pictures) {
   return {
+    'console: the menu has at most twelve entries': () => site.visit({ token: site.root }, async (page) => {
+      const entries = await menu(page).getByRole('link').allTextContents();
+      assert.ok(entries.includes('People') && entries.length <= MENU_ENTRIES_MAX, entries.join(', '));
+    }),
+
+    'console: a phone shows the findings of the review and a mistyped lock': () => site.visit({ scripts: false, token: site.root }, async (page) => {
+      await site.addRobot('forever', 'debugger');
+      await site.call('muster.v1.Management/LockUser', { user: 'mistyped@example.org' });
+      await page.setViewportSize(NARROW['320 px']);
+      await page.goto(`${site.url}/review`);
+      const finding = page.getByRole('row').filter({ hasText: 'robot:forever' }).getByText(/token that never expires/).first();
+      await assertReadable(finding);
+      await follow(page, link(page, 'List each role'));
+      await assertReadable(finding);
+
+      await page.goto(`${site.url}/locks`);
+      const lock = row(page, 'user:mistyped@example.org');
+      await assertReadable(lock.getByText('Check the spelling'));
+      await follow(page, lock.getByRole('link'));
+      await assertReadable(page.getByText('Check the spelling').first());
+    }),
+
     'console: axe-core finds nothing, and no page scrolls sideways': () => site.visit({}, async (page) => {
       await populate(site);
       await page.goto(site.url);

@@ -43,7 +43,7 @@ export function guardScenarios(site) {
     async 'console: a fleetViewer sees pages but no actions'() {
       const incident = await site.addIncident('watched');
       await site.addManagement('watched-too');
-      const actions = /^(Acknowledge|Create|Delete|Edit|Lock |Mute|Remove|Revoke|Rotate|Start maintenance|Unlock)/;
+      const actions = /^(Acknowledge|Create|Delete|Edit|Grant|Lock |Mute|Remove|Revoke|Rotate|Start maintenance|Unlock)/;
       const paths = [
         '', '/cluster?id=watched', '/incidents', `/incidents/${incident.id}`, '/cluster?id=watched-too', '/policies',
         '/policies/policy?name=watched-too', '/policies/access?principal=watched-too@example.org', '/locks',
@@ -64,7 +64,7 @@ export function guardScenarios(site) {
         const form = { 'form-token': await formToken(page), confirmation: 'watched' };
         const others = [
           `/incidents/acknowledge?id=${incident.id}`, '/policies/remove?name=watched-too', '/locks/lock?user=watched',
-          '/enrollment/token?seconds=60&uses=1',
+          '/enrollment/token?seconds=60&uses=1', '/backups/create',
         ];
         for (const url of [deletion('watched'), ...others.map((it) => site.url + it)]) {
           await assertRefused(await page.request.post(url, { form }), /You need the role/, 'watched');
@@ -74,12 +74,12 @@ export function guardScenarios(site) {
     },
 
     async 'console: the menu has only pages that the role may see'() {
-      for (const [role, wanted] of [['pachdLogReader', 'Audit log'], ['idpAdmin', 'Identity'], ['licenseAdmin', 'Clusters']]) {
-        const firstPage = wanted === 'Clusters' ? 'Overview' : 'Not allowed';
+      for (const [role, wanted] of [['pachdLogReader', 'Audit log'], ['idpAdmin', 'Sign-in'], ['accessViewer', 'People'], ['licenseAdmin', 'Clusters']]) {
+        const firstPage = ['licenseAdmin', 'accessViewer'].includes(role) ? 'Overview' : 'Not allowed';
         await site.visit({ scripts: false, token: await site.addRobot(`menu-${role}`, role), firstPage }, async (page) => {
           const links = page.locator('nav[aria-label=Pages] a');
           assert.ok((await links.allTextContents()).includes(wanted), role);
-          if (wanted !== 'Clusters') await page.locator('main').getByRole('link', { name: wanted }).waitFor();
+          if (firstPage !== 'Overview') await page.locator('main').getByRole('link', { name: wanted }).waitFor();
           for (const url of await links.evaluateAll((all) => all.map((one) => one.href))) {
             assert.equal((await page.goto(url)).status(), 200, `${role} ${url}`);
           }

@@ -8,6 +8,7 @@ import { Group, freePorts } from '../replicas.mjs';
 import { runScenarios } from '../scenarios.mjs';
 import { commandScenarios } from './commands.mjs';
 import { crawlScenarios } from './crawl.mjs';
+import { dailyScenarios } from './daily.mjs';
 import { guardScenarios } from './guards.mjs';
 import { liveScenarios } from './live.mjs';
 import { managementScenarios } from './management.mjs';
@@ -32,6 +33,7 @@ await runScenarios({
   ...sessionScenarios(site),
   ...taskScenarios(site),
   ...managementScenarios(site, pictures),
+  ...dailyScenarios(site, pictures),
   ...crawlScenarios(site, pictures),
   ...commandScenarios,
   ...liveScenarios(site),

@@ -3,18 +3,7 @@
 import assert from 'node:assert/strict';
 
 import { check } from './crawl.mjs';
-import { MARKUP, button, link, sees } from './site.mjs';
-
-const text = (page) => page.locator('main').innerText();
-const row = (page, name) => page.getByRole('row').filter({ has: page.getByRole('rowheader', { name, exact: true }) });
-const field = (page, name) => page.locator(`#field-${name}`);
-
-/// Clicks, and waits for the next page.
-const follow = (page, element) => Promise.all([page.waitForEvent('load'), element.click()]);
-
-async function fill(page, values) {
-  for (const [name, value] of Object.entries(values)) await field(page, name).fill(value);
-}
+import { MARKUP, button, checkbox, fill, follow, link, open, row, sees, text } from './site.mjs';
 
 export function managementScenarios(site, pictures) {
   const visit = (scripts, flow) => site.visit({ scripts, token: site.root }, flow);
@@ -29,7 +18,8 @@ export function managementScenarios(site, pictures) {
       await site.enroll('lab-2', { team: 'lab' });
       await follow(page, link(page, 'Policies'));
       await follow(page, link(page, 'Create a policy'));
-      await fill(page, { name: 'lab', principals: 'user:ada@example.com\ngroup:R, D', roles: 'repoReader', description: MARKUP });
+      await fill(page, { name: 'lab', principals: 'user:ada@example.com\ngroup:R, D', description: MARKUP });
+      await checkbox(page, 'repoReader').check();
       await follow(page, button(page, 'Show the plan'));
       assert.match(await page.getByRole('alert').innerText(), /Either enter a selector, or choose all clusters/);
       await fill(page, { selector: 'team=lab' });
@@ -62,7 +52,8 @@ export function managementScenarios(site, pictures) {
       assert.match(await row(page, 'lab-1').innerText(), /repoReader on cluster \(lab\)/);
       await follow(page, link(page, 'Details of lab'));
       await follow(page, link(page, 'Edit'));
-      await fill(page, { roles: 'repoWriter' });
+      await checkbox(page, 'repoReader').uncheck();
+      await checkbox(page, 'repoWriter').check();
       await follow(page, button(page, 'Show the plan'));
       assert.match(await text(page), /repoReader → repoWriter.*grants repoWriter.*withdraws? repoReader/s);
       await manage('SetPolicy', { policy: { ...await policy('lab'), project: 'images' } });
@@ -77,6 +68,19 @@ export function managementScenarios(site, pictures) {
       await follow(page, button(page, 'Remove the policy'));
       assert.equal(await page.getByRole('status').innerText(), 'The policy lab is removed.');
       assert.equal(await policy('lab'), undefined);
+    }),
+
+    'console: a role that is unchecked after "Edit again" is not granted': () => visit(false, async (page) => {
+      await open(page, 'Policies', 'Create a policy');
+      await fill(page, { name: 'corrected', principal: 'group:interns', selector: 'team=interns' });
+      await checkbox(page, 'clusterAdmin').check();
+      await follow(page, button(page, 'Show the plan'));
+      await follow(page, link(page, 'Edit again'));
+      await checkbox(page, 'clusterAdmin').uncheck();
+      await checkbox(page, 'repoReader').check();
+      await follow(page, button(page, 'Show the plan'));
+      await follow(page, button(page, 'Save the policy'));
+      assert.deepEqual((await policy('corrected')).roles, ['repoReader']);
     }),
 
     'console: a label and a maintenance take effect only after their effects were confirmed': () => visit(true, async (page) => {
@@ -108,7 +112,7 @@ export function managementScenarios(site, pictures) {
       for (const id of ['near', 'away', 'alone']) await site.enroll(id);
       await site.sync('near');
       await site.sync('away', { problem: 'cannot revoke tokens' });
-      await follow(page, link(page, 'Locks'));
+      await open(page, 'People', 'Locks');
       await follow(page, link(page, 'Lock a user'));
       await fill(page, { user: 'pach:root' });
       await follow(page, button(page, 'Continue'));
@@ -123,13 +127,15 @@ export function managementScenarios(site, pictures) {
       await follow(page, button(page, 'Lock the user'));
       await sees(page, `user:${user}`);
       assert.ok(await isLocked(user));
-      assert.match(await page.getByRole('status').innerText(), /is locked.*knows no login of this user/);
+      assert.match(await text(page), /This lock matched nobody.*Check the spelling/);
+      assert.equal(await page.getByRole('status').count(), 0);
       assert.match(await row(page, 'near').innerText(), /Pending/);
       assert.match(await row(page, 'away').innerText(), /Unreachable\s+Cannot revoke tokens/);
       assert.match(await row(page, 'alone').innerText(), /Not managed/);
       assert.match(await text(page), /has left.*pachctl auth revoke --user user:eve@example.com/s);
       await site.sync('near');
       await row(page, 'near').getByText('Confirmed').waitFor();
+      assert.doesNotMatch(await text(page), /have revoked/);
 
       assert.match(await (await page.request.get(`${site.url}/locks/lock?user=${user}`)).text(), /locked already/);
       for (const [part, expected] of [['EVE', /user:eve@.*1 result/s], ['bob', /Nothing matches/]]) {
@@ -145,7 +151,7 @@ export function managementScenarios(site, pictures) {
     }),
 
     'console: an enrollment token is shown once, and works until it is revoked': () => visit(true, async (page) => {
-      await follow(page, link(page, 'Enrollment'));
+      await open(page, 'Clusters', 'Enrollment');
       await follow(page, link(page, 'Create a token'));
       await fill(page, { uses: '0', labels: 'team=guests' });
       await follow(page, button(page, 'Create the token'));

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { USER, button, enterToken, link, sees } from './site.mjs';
+import { USER, button, enterToken, link, sees, signInAtProvider } from './site.mjs';
 
 const SIGN_IN = 'Sign in to the console';
 
@@ -12,10 +12,7 @@ export function sessionScenarios(site) {
   return {
     'console: the provider signs in and returns to the requested page': () => site.visit({ scripts: false }, async (page) => {
       await page.goto(`${site.url}/clusters?text=pay`);
-      await link(page, 'Sign in with your company account').click();
-      await page.getByLabel('Username').fill('admin');
-      await page.getByLabel('Password').fill('password');
-      await button(page, 'Sign in').click();
+      await signInAtProvider(page);
       await sees(page, 'Clusters');
       assert.equal(page.url(), `${site.url}/clusters?text=pay`);
       assert.equal(await principal(page), USER);

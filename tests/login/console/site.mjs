@@ -1,6 +1,7 @@
 // Three replicas whose console and provider are behind load balancers with HTTPS, and another website.
 
 import assert from 'node:assert/strict';
+import fs from 'node:fs';
 import https from 'node:https';
 
 import { Visitor } from '../flows/visitor.mjs';
@@ -10,7 +11,8 @@ import { until } from '../replicas.mjs';
 /// A cluster ID that is markup and a formula, and wider than a phone.
 export const MARKUP = `=1+1,"><img src=x id=injected>'&amp;${'W'.repeat(40)}`;
 /// The user of the connector `mockPassword`.
-export const USER = 'user:kilgore@kilgore.trout';
+export const EMAIL = 'kilgore@kilgore.trout';
+export const USER = `user:${EMAIL}`;
 
 const agentSecret = (id) => `the-secret-of-the-agent-of-${id}`;
 
@@ -29,7 +31,9 @@ export class Site {
 
   async start() {
     const { group, front, provider } = this;
-    for (const member of group.members) member.flags = ['--console-url', front.url];
+    fs.mkdirSync(group.file('backups'));
+    const backups = ['--backup-to', group.file('backups'), '--backup-schedule', '@daily'];
+    for (const member of group.members) member.flags = ['--console-url', front.url, ...backups];
     const other = new Promise((done) => this.other.listen(this.otherPort, '127.0.0.1', done));
     await Promise.all([front.start(), provider.start(), other, group.start({})]);
     this.root = group.environment.AUTH_ROOT_TOKEN;
@@ -63,6 +67,15 @@ export class Site {
   async addRobot(robot, role) {
     await this.grant(`robot:${robot}`, role);
     return (await this.call('auth_v2.API/GetRobotToken', { robot })).token;
+  }
+
+  /// Signs `USER` in, so that Muster knows the person.
+  addPerson() {
+    return this.visit({ scripts: false }, async (page) => {
+      await page.goto(this.url);
+      await signInAtProvider(page);
+      await sees(page, 'Overview');
+    });
   }
 
   /// Adds a healthy cluster, unless it exists.
@@ -118,8 +131,8 @@ export class Site {
 
   /// Runs `flow` with the page of a new browser profile, which is signed in if there is a `token`. Fails if a script has
   /// failed or a page has violated its Content-Security-Policy.
-  visit({ scripts = true, token, firstPage = 'Overview' }, flow) {
-    return Visitor.with(this.browser, { scripts }, async ({ page }) => {
+  visit({ scripts = true, timezoneId, token, firstPage = 'Overview' }, flow) {
+    return Visitor.with(this.browser, { scripts, timezoneId }, async ({ page }) => {
       const faults = [];
       page.on('pageerror', (error) => faults.push(`${page.url()}: ${error.stack}`));
       page.on('console', (said) => { if (/Content.Security.Policy/.test(said.text())) faults.push(`${page.url()}: ${said.text()}`); });
@@ -144,6 +157,44 @@ export function link(page, name) {
 
 export function button(page, name) {
   return page.getByRole('button', { name, exact: true });
+}
+
+export function checkbox(page, name) {
+  return page.getByRole('checkbox', { name });
+}
+
+export function row(page, name) {
+  return page.getByRole('row').filter({ has: page.getByRole('rowheader', { name, exact: true }) });
+}
+
+export function menu(page) {
+  return page.getByRole('navigation', { name: 'Pages', exact: true });
+}
+
+export function text(page) {
+  return page.locator('main').innerText();
+}
+
+/// Clicks, and waits for the next page.
+export function follow(page, element) {
+  return Promise.all([page.waitForEvent('load'), element.click()]);
+}
+
+/// Chooses an entry of the menu, and then follows the links with these names.
+export async function open(page, entry, ...names) {
+  await follow(page, link(menu(page), entry));
+  for (const name of names) await follow(page, link(page.locator('main'), name));
+}
+
+export async function fill(page, values) {
+  for (const [name, value] of Object.entries(values)) await page.locator(`#field-${name}`).fill(value);
+}
+
+export async function signInAtProvider(page) {
+  await link(page, 'Sign in with your company account').click();
+  await page.getByLabel('Username').fill('admin');
+  await page.getByLabel('Password').fill('password');
+  await button(page, 'Sign in').click();
 }
 
 export async function enterToken(page, token) {

@@ -70,7 +70,7 @@ export function taskScenarios(site) {
 
       await site.addRobot('typed', 'debugger');
       await page.goto(`${site.url}/access/roles`);
-      await page.getByLabel('Principal').fill('robot:typed');
+      await page.getByLabel('User, group or robot').fill('robot:typed');
       await page.getByLabel('licenseAdmin').check();
       await send('Set the roles');
       assert.match(await page.getByLabel('Effects').innerText(), /robot:typed loses the role debugger/);
@@ -89,8 +89,8 @@ export function taskScenarios(site) {
       await button(page, 'Menu').click();
       await Promise.all([page.waitForEvent('load'), button(page, 'Dark').click()]);
       await button(page, 'Menu').click();
-      await link(page, 'Events').click();
-      await sees(page, 'Events');
+      await link(page, 'Receivers').click();
+      await sees(page, 'Receivers');
       await page.waitForLoadState();
       assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), 'dark');
     }),

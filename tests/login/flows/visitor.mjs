@@ -6,8 +6,8 @@ import { until } from '../replicas.mjs';
 
 export class Visitor {
   /// Runs `visit` with a visitor. After a failure, prints the page.
-  static async with(browser, { scripts }, visit) {
-    const context = await browser.newContext({ ignoreHTTPSErrors: true, javaScriptEnabled: scripts });
+  static async with(browser, { scripts, timezoneId }, visit) {
+    const context = await browser.newContext({ ignoreHTTPSErrors: true, javaScriptEnabled: scripts, timezoneId });
     const visitor = new Visitor(await context.newPage(), scripts);
     try {
       await visit(visitor);
