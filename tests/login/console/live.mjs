@@ -52,7 +52,7 @@ export function liveScenarios(site) {
       const banner = page.locator('#no-quorum');
       assert.equal(await banner.count(), 0);
       await Promise.all(others.map((it) => group.kill(it)));
-      assert.match(await banner.innerText(), /no quorum\. It shows what it still knows, which is \d+ ?s\w* old/);
+      assert.match(await banner.innerText(), /no quorum\. The data on this page is \d+ ?s\w* old/);
       assert.ok(await link(page, 'remembered').isVisible());
 
       await site.visit({ scripts: false, token: site.root }, async (second) => {
