@@ -139,7 +139,9 @@ impl Core {
             let index = self.node.raft.raft_log.last_index();
             self.controller.placement.proposed_move = is_appended.then_some(index);
         } else if let Some(command) = self.round_trip_update() {
-            self.controller.placement.next_proposal_tick = self.ticks + 2 * self.election_ticks();
+            // The voters report a recovered network one after the other. A long pause here would keep
+            // an intermediate value, and with it a slow failover. So wait only for the commit.
+            self.controller.placement.next_proposal_tick = self.ticks + self.heartbeat_ticks();
             self.propose_command(command, now);
         }
         false

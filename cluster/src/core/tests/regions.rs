@@ -74,6 +74,23 @@ fn timeouts_follow_the_round_trip_time_unless_they_are_fixed() {
 }
 
 #[test]
+fn timeouts_shorten_promptly_when_the_network_recovers_in_steps() {
+    let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
+    let mut adapt_to = |delay: u64| {
+        let start = group.now;
+        group.remote_delay = delay;
+        group.until("the new round trip", |it| {
+            it.record(ReplicaId(1)).round_trip_us.abs_diff(2 * delay) <= delay / 2
+        });
+        group.now - start
+    };
+    adapt_to(250_000);
+    adapt_to(150_000);
+    let needed = adapt_to(50_000);
+    assert!(needed <= 2_000_000, "after {needed} µs");
+}
+
+#[test]
 fn fixed_timeouts_that_are_too_short_for_an_election_are_ignored() {
     let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
     group.remote_delay = 0;
