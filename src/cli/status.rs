@@ -269,18 +269,19 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
     subtract_own_registration(fleet.own_registration.as_ref(), &mut fleet.total, &mut fleet.counts);
 
     let counts = STATES.map(|state| (count(&fleet, state), state_name(state).to_lowercase()));
-    let mut parts: Vec<String> = counts
+    let parts: Vec<String> = counts
         .into_iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, state)| format!("{count} {state}"))
         .collect();
-    if fleet.in_maintenance > 0 {
-        parts.push(format!("{} in maintenance", fleet.in_maintenance));
-    }
     if parts.is_empty() {
         return fleet.total.to_string();
     }
-    format!("{}: {}", fleet.total, parts.join(", "))
+    let text = format!("{}: {}", fleet.total, parts.join(", "));
+    match fleet.in_maintenance {
+        0 => text,
+        clusters => format!("{text}; {clusters} of them in maintenance"),
+    }
 }
 
 pub(crate) struct StatusProblem {
@@ -463,7 +464,7 @@ mod tests {
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
             survives: no further failure of a voter
             license:  ACTIVE, expires in 212d
-            clusters: 10000: 4 lost, 1 late, 9995 healthy, 40 in maintenance
+            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of them in maintenance
 
             c does not respond: no connection
               try: muster replica status
@@ -513,7 +514,7 @@ mod tests {
             group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
             survives: no failure of a voter
             license:  NONE
-            clusters: 10000: 4 lost, 1 late, 9995 healthy, 40 in maintenance
+            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of them in maintenance
 
             critical: 1 cluster is LOST: payroll (2h49m)
               try: muster incident describe 7

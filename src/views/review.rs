@@ -63,10 +63,10 @@ pub fn incomplete_text(first: &ListAccessResponse) -> Option<String> {
     Some(format!("the report is incomplete for {incomplete} of {clusters} cluster(s)"))
 }
 
-/// Such as `policy admins, until TIME`, or `granted directly, also policy admins`.
+/// Such as `policy admins, until TIME`, or `a direct grant, also policy admins`.
 pub fn source_text(row: &AccessRow) -> String {
     let AccessRow { source, policy, .. } = row;
-    let source = if source == "person" { "granted directly" } else { source };
+    let source = if source == "person" { "a direct grant" } else { source };
     let mut text = match (source, policy.as_str()) {
         ("policy", "") => "an ended policy".to_owned(),
         ("policy", name) => format!("policy {name}"),

@@ -94,7 +94,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         debugger, repoReader  cluster  readers  group:data  2 clusters: a, plain (1 not managed)  never
 
         REPORTED ROLE  ON       CLUSTER  BOUND TO    GIVEN BY
-        debugger       cluster  a        group:data  person, also policy readers
+        debugger       cluster  a        group:data  a direct grant, also policy readers
         repoReader     cluster  a        group:data  policy readers
         The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster access list names them
@@ -112,11 +112,11 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         no policy grants a role
 
         REPORTED ROLE   ON               CLUSTER   BOUND TO         GIVEN BY
-        projectCreator  cluster          (muster)  allClusterUsers  person
-        projectCreator  cluster          a         allClusterUsers  person
-        projectWriter   project default  a         allClusterUsers  person
-        projectCreator  cluster          b         allClusterUsers  person
-        projectWriter   project default  b         allClusterUsers  person
+        projectCreator  cluster          (muster)  allClusterUsers  a direct grant
+        projectCreator  cluster          a         allClusterUsers  a direct grant
+        projectWriter   project default  a         allClusterUsers  a direct grant
+        projectCreator  cluster          b         allClusterUsers  a direct grant
+        projectWriter   project default  b         allClusterUsers  a direct grant
         The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster access list names them
         $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
