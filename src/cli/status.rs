@@ -278,7 +278,7 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
         return fleet.total.to_string();
     }
     let text = format!("{}: {}", fleet.total, parts.join(", "));
-    match fleet.in_maintenance {
+    match fleet.in_maintenance.min(fleet.total) {
         0 => text,
         clusters => format!("{text}; {clusters} of them in maintenance"),
     }

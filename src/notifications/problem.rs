@@ -46,7 +46,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
     (Kind::ClusterUnobserved, "MusterClusterUnobserved", "unobserved", "Check the cluster directly, and repair the Muster replicas that it connects to."),
-    (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Check the network of the cluster, and whether its expected interval is correct."),
+    (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Read the causes in the events of the cluster. If it was only silent, check its network and its expected interval."),
     (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If pachd is not restarting repeatedly, set the expected heartbeat \
          interval with muster fleet set --interval."),
     (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{
     ClusterCount, ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent,
-    FleetIncident, IntervalSource, ProbeOutcome,
+    FleetIncident, IntervalSource, ProbeOutcome, SummaryResponse,
 };
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
@@ -20,6 +20,12 @@ pub const STATES: [ClusterState; 6] = [
     ClusterState::Pending,
     ClusterState::Healthy,
 ];
+
+/// Such as `2 of 12 clusters are in maintenance`, without Muster's own registration.
+pub fn maintenance_text(summary: &SummaryResponse) -> String {
+    let total = summary.total.saturating_sub(u64::from(summary.own_registration.is_some()));
+    format!("{} of {total} clusters are in maintenance", summary.in_maintenance.min(total))
+}
 
 /// Muster registers itself for its license, but is not a cluster to its users. So counts for people omit it.
 pub fn subtract_own_registration(

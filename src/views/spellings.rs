@@ -19,7 +19,7 @@ pub const VERBS: &[(&str, &str, &str)] = &[
     ("policy", "list", "fleet policy list"),
     ("policy", "describe", "fleet policy describe"),
     ("policy", "create", "fleet policy set"),
-    ("policy", "update", "fleet policy set"),
+    ("policy", "update", "fleet policy update"),
     ("policy", "delete", "fleet policy remove"),
     ("policy", "confirm", "fleet policy confirm"),
     ("access", "list", "fleet access"),

@@ -112,8 +112,12 @@ impl ListFormatter {
         }
         Ok(match self.format {
             FleetFormat::Table | FleetFormat::Wide => {
-                let own = if response.own_registration.is_some() { " (the total includes localhost, which is Muster itself)" } else { "" };
-format!("{} of {} clusters{own}\n", self.count, response.total)
+                let own = if response.own_registration.is_some() {
+                    " (the total includes localhost, which is Muster itself)"
+                } else {
+                    ""
+                };
+                format!("{} of {} clusters{own}\n", self.count, response.total)
             }
             FleetFormat::Json if self.count == 0 => format!("{fields:#}\n"),
             FleetFormat::Json => format!("{fields:#}\n").replacen('{', "\n  ],", 1),

@@ -122,6 +122,12 @@ impl Start {
 
         let name_as_id = ClusterFilter { ids: vec![self.name.clone()], ..ClusterFilter::default() };
         let (plan, now) = matching(&server, name_as_id.clone()).await?;
+        if plan.clusters == 0 && self.ids.is_empty() {
+            let all = fetch_page(&server, ListRequest::default()).await?.clusters;
+            if let Some(id) = no_match::closest(&self.name, all.iter().map(|it| &it.id)) {
+                output::write_stderr_line(&format!("note: the closest ID of a cluster is {id:?}"));
+            }
+        }
         self.ids = self.chosen_ids(plan.clusters > 0)?;
         if self.times.is_planned() {
             return self.start_window(&server).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
 use muster_text::format_duration;
+use muster_views::fleet::maintenance_text;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -18,10 +19,7 @@ pub(super) fn format_windows(summary: &SummaryResponse) -> String {
     let running = running.filter(|window| !window.waiting);
     let rows: Vec<_> = running.map(|window| running_row(window, now)).collect();
     let running = table(["NAME", "CLUSTERS", "START", "END", "REASON"], &rows);
-    let mut text = format!(
-        "{running}{} of {} clusters are in maintenance\n",
-        summary.in_maintenance, summary.total
-    );
+    let mut text = format!("{running}{}\n", maintenance_text(summary));
 
     let planned = summary.maintenance.iter().filter(|it| it.waiting || !it.schedule.is_empty());
     let planned: Vec<_> = planned.map(|window| planned_row(window, now)).collect();

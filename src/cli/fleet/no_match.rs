@@ -8,7 +8,7 @@ use muster_views::shell::quote;
 use crate::client::connect::Server;
 use crate::output::{self, Failure};
 
-const SIMILARITY_MIN: f64 = 0.8;
+const EDITS_MAX: usize = 2;
 
 /// Such a selector is allowed, because its clusters may come later.
 pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
@@ -39,13 +39,21 @@ pub(crate) fn unknown_name<'a>(
     name: &str,
     known: impl Iterator<Item = &'a String>,
 ) -> Failure {
-    let rated =
-        known.map(|it| (strsim::jaro_winkler(&name.to_lowercase(), &it.to_lowercase()), it));
-    let similar = rated.filter(|(similarity, _)| *similarity >= SIMILARITY_MIN);
-    match similar.min_by(|one, other| other.0.total_cmp(&one.0)) {
-        Some((_, closest)) => failure.hint(format!("muster {noun} describe {}", quote(closest))),
+    match closest(name, known) {
+        Some(closest) => failure.hint(format!("muster {noun} describe {}", quote(closest))),
         None => failure.hint(format!("muster {noun} list")),
     }
+}
+
+/// The most similar of the `known` names, if `name` looks like a typing error of it.
+pub(crate) fn closest<'a>(
+    name: &str,
+    known: impl Iterator<Item = &'a String>,
+) -> Option<&'a String> {
+    let name = name.to_lowercase();
+    let rated = known.map(|it| (strsim::damerau_levenshtein(&name, &it.to_lowercase()), it));
+    let (edits, closest) = rated.min()?;
+    (edits <= EDITS_MAX && edits < name.len() / 2).then_some(closest)
 }
 
 /// The label that most resembles the first term of the selector that no cluster has.

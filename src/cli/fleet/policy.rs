@@ -33,6 +33,14 @@ use crate::output::{self, Exit, Failure};
 pub(crate) enum Policy {
     /// Create or replace a policy, after a plan with the affected clusters.
     Set(Box<Set>),
+    /// Change the given settings of a policy, and keep the others. Given roles replace all of its roles,
+    /// and given users or groups replace all of its users and groups.
+    #[command(
+        mut_arg("role", |flag| flag.required(false)),
+        mut_group("clusters", |group| group.required(false)),
+        mut_group("holders", |group| group.required(false))
+    )]
+    Update(Box<Set>),
     /// Remove a policy. Agents remove only the roles that they have added.
     Remove {
         /// Name of the policy.
@@ -55,6 +63,7 @@ pub(crate) enum Policy {
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("clusters").args(["selector", "all"]).required(true)))]
+#[command(group(ArgGroup::new("holders").args(["principal", "user", "group"]).required(true).multiple(true)))]
 pub(crate) struct Set {
     /// Name of the policy.
     name: String,
@@ -67,7 +76,7 @@ pub(crate) struct Set {
     all: bool,
     /// `user:EMAIL`, `group:NAME`, `robot:NAME` or `allClusterUsers`. Can be repeated, or be a list
     /// with commas.
-    #[arg(long, required_unless_present_any = ["user", "group"])]
+    #[arg(long)]
     principal: Vec<String>,
     /// Short for `--principal user:EMAIL`.
     #[arg(long, value_name = "EMAIL", value_delimiter = ',')]
@@ -103,7 +112,17 @@ pub(crate) struct Set {
 impl Policy {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
-            Policy::Set(set) => set.run(invocation).await,
+            Policy::Set(set) => {
+                let server = set.options.remote.connect_for_plan(invocation).await?;
+                set.apply_to(AccessPolicy::default(), &server, invocation).await
+            }
+            Policy::Update(set) => {
+                let server = set.options.remote.connect_for_plan(invocation).await?;
+                let stored =
+                    list(&server, set.name.clone()).await?.policies.pop().and_then(|it| it.policy);
+                let stored = stored.ok_or_else(|| Failure::new("there is no such policy"))?;
+                set.apply_to(stored, &server, invocation).await
+            }
             Policy::Remove { name, options } => {
                 let server = options.remote.connect_for_plan(invocation).await?;
                 change(&server, &name, None, &options).await
@@ -125,21 +144,33 @@ impl Policy {
 }
 
 impl Set {
-    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.options.remote.connect_for_plan(invocation).await?;
-        let end = self.end(&server, invocation).await?;
-        let policy = AccessPolicy {
-            end,
-            principals: self.principals(),
-            name: self.name,
-            selector: self.selector.unwrap_or_default(),
-            roles: self.role,
-            project: self.project.unwrap_or_default(),
-            description: self.description,
-            take_over: self.take_over,
-        };
-        no_match::warn_of_selector(&server, &policy.selector).await;
-        change(&server, &policy.name, Some(&policy), &self.options).await
+    /// Stores `policy` with the settings that are given.
+    async fn apply_to(
+        self,
+        mut policy: AccessPolicy,
+        server: &Server,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        policy.end = self.end(server, invocation).await?.or(policy.end);
+        let principals = self.principals();
+        if !principals.is_empty() {
+            policy.principals = principals;
+        }
+        if !self.role.is_empty() {
+            policy.roles = self.role;
+        }
+        if self.all || self.selector.is_some() {
+            policy.selector = self.selector.unwrap_or_default();
+        }
+        if !self.description.is_empty() {
+            policy.description = self.description;
+        }
+        policy.name = self.name;
+        policy.project = self.project.unwrap_or(policy.project);
+        policy.take_over |= self.take_over;
+
+        no_match::warn_of_selector(server, &policy.selector).await;
+        change(server, &policy.name, Some(&policy), &self.options).await
     }
 
     fn principals(&self) -> Vec<String> {

@@ -138,7 +138,15 @@ impl Acknowledge {
         let note = self.note.unwrap_or_default();
         let request = AcknowledgeIncidentsRequest { ids: self.ids.clone(), note };
         let response = server.call(server.incident().acknowledge(request)).await;
-        response.map_err(|status| failure(&server, "cannot acknowledge incidents of", &status))?;
+        if let Err(status) = response {
+            let failure = failure(&server, "cannot acknowledge incidents of", &status);
+            return Err(match self.ids.as_slice() {
+                [id] if status.message().contains("resolved") => failure
+                    .cause("a recovery, a silence or muting resolves an incident")
+                    .hint(format!("muster incident describe {id}")),
+                _ => failure,
+            });
+        }
 
         self.remote.output.print(
             || match self.ids.as_slice() {

@@ -75,7 +75,7 @@ pub(crate) async fn run(command: User, invocation: &Invocation) -> Result<(), Fa
 }
 
 /// All pages, ordered by address.
-async fn all_accounts(
+pub(crate) async fn all_accounts(
     server: &Server,
     mut request: ListUsersRequest,
 ) -> Result<ListUsersResponse, Status> {

@@ -15,13 +15,13 @@ use muster_pachyderm::identity_v2::{
 };
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::management_client::ManagementClient;
-use muster_proto::v1::{DescribeRequest, UnlockUserRequest};
+use muster_proto::v1::{ListRequest, UnlockUserRequest};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::company::{CONNECTOR, Company, Employee, Employment, RESEARCH};
-use super::example_fleet::{COMMANDS, ExampleCluster, FAILING, LAB, TEAM};
+use super::example_fleet::{COMMANDS, ExampleCluster, FAILING, LAB, OTHERS, TEAM};
 use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::stand_in::StandIn;
@@ -89,10 +89,21 @@ impl ManagementDemo {
     /// Sets up the login, and enrolls clusters that are no part of the story. Prints nothing.
     pub(super) async fn prepare(&mut self, examples: &[ExampleCluster]) -> Result<(), Failure> {
         in_time(Box::pin(async {
+            self.delete_earlier_clusters().await?;
             self.set_up_login().await?;
             if examples.is_empty() { Ok(()) } else { self.populate(examples).await }
         }))
         .await
+    }
+
+    /// The stand-ins of an earlier run are gone, and their agents would be waited for.
+    async fn delete_earlier_clusters(&self) -> Result<(), Failure> {
+        for id in self.succeed("cluster list -o name").await?.lines() {
+            if LAB.iter().chain(&OTHERS).any(|example| example.id == id) {
+                self.succeed(&format!("cluster delete {id} --yes")).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn populate(&mut self, examples: &[ExampleCluster]) -> Result<(), Failure> {
@@ -177,10 +188,10 @@ impl ManagementDemo {
         .await?;
         self.company.provision_all().await?;
 
-        // The user of the demo may have locked them by hand.
+        // The story needs these two, whom the user of an earlier run may have locked.
         retry_on_replicas("end an earlier lock", None, self.channels.clone(), async |channel| {
             let mut api = ManagementClient::new(channel);
-            for employee in Employee::ALL {
+            for employee in [LEAVER, Employee::Grace] {
                 api.unlock_user(UnlockUserRequest { user: employee.email() }).await?;
             }
             Ok(())
@@ -196,8 +207,6 @@ impl ManagementDemo {
         let ExampleCluster { id, team, tier } = example;
         let region = example.region();
         let pachd = StandIn::start(format!("stand-in-{id}")).await.map_err(|it| io_failure(&it))?;
-        // The stand-in of an earlier run is gone, and its agent would be waited for.
-        drop(self.succeed(&format!("cluster delete {id} --yes")).await);
 
         let create = format!(
             "cluster enrollment-token create --cluster {id} --reusable --region {region} --tier {tier} --label {TEAM}={team}"
@@ -233,9 +242,11 @@ impl ManagementDemo {
     async fn wait_for_agent(&self, id: &str) -> Result<(), Failure> {
         loop {
             for channel in &self.channels {
-                let request = DescribeRequest { id: id.to_owned() };
-                let described = FleetClient::new(channel.clone()).describe(request).await;
-                let management = described.ok().and_then(|it| it.into_inner().cluster?.management);
+                let request =
+                    ListRequest { id_prefix: id.to_owned(), page_size: 1, ..Default::default() };
+                let listed = FleetClient::new(channel.clone()).list(request).await;
+                let management =
+                    listed.ok().and_then(|it| it.into_inner().clusters.pop()?.management);
                 if management.is_some_and(|it| it.locks_applied) {
                     return Ok(());
                 }

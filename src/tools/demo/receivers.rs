@@ -6,9 +6,9 @@ use muster_log::ReceiverKind;
 use muster_notifications::check_receiver_url;
 use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::{
-    NotificationReceiver, NotificationReceiverKind, RemoveReceiverRequest, SetReceiverRequest,
+    ListReceiversRequest, NotificationReceiver, NotificationReceiverKind, RemoveReceiverRequest,
+    SetReceiverRequest,
 };
-use tonic::Code;
 
 use super::example_fleet::TEAM;
 use super::replicas::RootChannel;
@@ -105,14 +105,14 @@ async fn add_one(
 
 /// Removes the receivers, so that a later run with the same data sends nothing to them.
 pub(super) async fn remove(apis: &[NotificationClient<RootChannel>]) -> Result<(), Failure> {
-    for name in [NOTIFY, INBOX] {
-        retry_on_replicas("remove a receiver", None, apis.to_vec(), async |mut api| {
-            match api.remove(RemoveReceiverRequest { name: name.to_owned() }).await {
-                Err(status) if status.code() != Code::NotFound => Err(status),
-                Ok(_) | Err(_) => Ok(()),
+    retry_on_replicas("remove a receiver", None, apis.to_vec(), async |mut api| {
+        let listed = api.list(ListReceiversRequest {}).await?.into_inner().receivers;
+        for NotificationReceiver { name, .. } in listed.into_iter().filter_map(|it| it.receiver) {
+            if [NOTIFY, INBOX].contains(&name.as_str()) {
+                api.remove(RemoveReceiverRequest { name }).await?;
             }
-        })
-        .await?;
-    }
-    Ok(())
+        }
+        Ok(())
+    })
+    .await
 }

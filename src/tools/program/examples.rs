@@ -50,6 +50,7 @@ const EXAMPLES: &[&str] = &[
     "silence end upgrade",
     "policy create readers --selector team=data --group data --role repoReader",
     "policy create staging --selector tier=staging --user ann@example.com --role repoReader --until friday",
+    "policy update staging --for 1w",
     "policy list",
     "policy describe readers",
     "policy delete readers",

@@ -7,9 +7,10 @@ use super::actions::{action_of, method, past_tense};
 use crate::directory::TimeFormat;
 
 /// Prefixes of resources that the sentence expresses in words.
-const KINDS: [&str; 9] = [
+const KINDS: [&str; 10] = [
     "cluster:",
     "policy:",
+    "enrollment-token:",
     "maintenance:",
     "incident:",
     "connector:",
@@ -57,7 +58,17 @@ fn listed(rpc: &str, resource: &str) -> Option<Predicate> {
     let (name, change) = resource.split_once(": ").unwrap_or((resource, ""));
     let name = KINDS.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
     let name = if name.is_empty() { "(name not recorded)" } else { name };
-    Some((verb, with_note(&object.replace("{}", name), change)))
+    Some((verb, with_note(&object.replace("{}", name), &with_duration(change))))
+}
+
+/// Replaces a number of seconds, such as the lifetime of a token, by a readable duration.
+fn with_duration(change: &str) -> String {
+    let replaced = change.split_once(" seconds").and_then(|(before, after)| {
+        let (start, number) = before.rsplit_once(' ')?;
+        let milliseconds = number.parse::<u64>().ok()?.checked_mul(1000)?;
+        Some(format!("{start} {}{after}", muster_text::format_duration(milliseconds)))
+    });
+    replaced.unwrap_or_else(|| change.to_owned())
 }
 
 /// Reads `policy:NAME: [ROLES] on project P until TIME in SELECTOR for PRINCIPALS`.

@@ -89,7 +89,7 @@ impl Field {
 
     pub(super) fn keep_entered_value(&mut self, context: &RequestContext) {
         self.value = if matches!(self.control, Control::Checkboxes | Control::Tags) {
-            context.all(self.name).join(",")
+            context.checked(self.name).join(",")
         } else {
             context.get(self.name).to_owned()
         };

@@ -45,6 +45,8 @@ pub(super) struct RequestContext {
     secret: String,
     /// The parameters of the form, followed by the parameters of the query.
     parameters: Vec<(String, String)>,
+    /// How many of the parameters belong to the form.
+    form_parameters: usize,
     is_notice_shown: Cell<bool>,
 }
 
@@ -77,6 +79,7 @@ impl RequestContext {
             api: api.clone(),
             secret: if secret.is_empty() { entropy::browser_secret() } else { secret },
             parameters,
+            form_parameters: form_urlencoded::parse(form).count(),
             is_notice_shown: Cell::new(false),
         }
     }
@@ -112,6 +115,14 @@ impl RequestContext {
     pub(super) fn all(&self, name: &str) -> Vec<String> {
         let pairs = self.parameters.iter().filter(|(key, value)| key == name && !value.is_empty());
         pairs.map(|(_, value)| value.clone()).collect()
+    }
+
+    /// The checked boxes of a field. A browser does not send the others, so the query that has filled
+    /// in a form must not count once the form is sent.
+    pub(super) fn checked(&self, name: &str) -> Vec<String> {
+        let relevant = if self.is_post() { self.form_parameters } else { self.parameters.len() };
+        let pairs = self.parameters.iter().take(relevant);
+        pairs.filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect()
     }
 
     /// Path and query of the request.

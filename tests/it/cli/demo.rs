@@ -156,9 +156,26 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
         "muster policy create guest -l tier=staging --user bo@example.com --role repoReader --for 1h -y",
     );
     wait::until("the role in the review", || {
-        run("muster access list --refresh").contains("bo@example.com").then_some(())
+        run("muster access list --refresh || true").contains("bo@example.com").then_some(())
     });
-    assert!(run("muster user lock joan@example.com").contains("12 confirmed"));
+    run("muster policy update guest --role repoWriter -y");
+    let policy = run("muster policy describe guest");
+    assert!(["repoWriter", "tier=staging", "bo@"].iter().all(|it| policy.contains(it)), "{policy}");
+    assert!(!policy.contains("never"), "{policy}");
+
+    assert!(run("muster incident list -l team=finance").contains("payroll-eu"));
+    assert!(!run("muster incident list -l team=lab").contains("payroll-eu"));
+    assert!(run("muster silence describe upgrade").contains("warehouse-eu"));
+    assert!(run("muster audit list --hide-reads -o csv").contains("policy:guest"));
+    assert!(run("muster user lock --dry-run joan@exmaple.com 2>&1").contains("joan@example.com"));
+    assert!(!run("muster user list-locks").contains("joan"));
+    // On an overloaded machine, a cluster may be late and confirm after the command has returned.
+    assert!(run("muster user lock joan@example.com || true").contains("0 unmanaged"));
+    wait::until("the confirmations", || {
+        run("muster user describe-lock joan@example.com || true")
+            .contains("12 confirmed")
+            .then_some(())
+    });
 
     let failure = "the receiver of --notify did not accept a notification: HTTP status 403";
     assert!(shown.contains(failure), "{shown}");

@@ -59,7 +59,7 @@ fn arguments(name: &str, command: &Command) -> String {
         "fleet maintenance start" | "silence create" | "silence update" => "m a --for 1h",
         "fleet outage" | "cluster outage" => "--from 2h --until 1h",
         "upgrade run" => "-- true",
-        "fleet policy set" | "policy create" | "policy update" => {
+        "fleet policy set" | "fleet policy update" | "policy create" | "policy update" => {
             "p --all --principal user:a --role repoReader"
         }
         "fleet maintenance end"

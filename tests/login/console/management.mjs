@@ -83,6 +83,16 @@ export function managementScenarios(site, pictures) {
       assert.deepEqual((await policy('corrected')).roles, ['repoReader']);
     }),
 
+    'console: a user who is replaced in a prefilled form gets no role': () => visit(false, async (page) => {
+      await page.goto(`${site.url}/policies/edit?principal=user:first@example.com`);
+      await fill(page, { name: 'replaced', principal: 'second@example.com', selector: 'team=interns' });
+      await checkbox(page, 'repoReader').check();
+      await follow(page, button(page, 'Show the plan'));
+      assert.match(await text(page), /Check the spelling and case of user:second@example.com/);
+      await follow(page, button(page, 'Save the policy'));
+      assert.deepEqual((await policy('replaced')).principals, ['user:second@example.com']);
+    }),
+
     'console: a label and a maintenance take effect only after their effects were confirmed': () => visit(true, async (page) => {
       const cluster = async () => (await site.call('muster.v1.Fleet/Describe', { id: 'moved' })).cluster;
       await site.addIncident('moved');

@@ -6,7 +6,7 @@ use muster_log as log;
 use muster_log::{LockUser, ReleaseFromLock, UnlockUser};
 use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, DescribeLockResponse, ListLocksRequest, ListLocksResponse,
-    LockState, LockStatus, LockUserRequest, LockUserResponse, ReleaseFromLockRequest,
+    LockState, LockStatus, LockUserRequest, LockUserResponse, ProbeOutcome, ReleaseFromLockRequest,
     ReleaseFromLockResponse, UnlockUserRequest, UnlockUserResponse, UserLock,
 };
 use muster_replica::status::require_feature;
@@ -145,7 +145,12 @@ impl LockEnforcement {
         let conditions = view.state.conditions(id, view.now)?;
         let health = cluster.health.status;
         let failure = conditions.lock_obstacle().map(str::to_owned);
-        let silence = (health >= Health::Late).then(|| format!("the cluster is {}", health.name()));
+        // A failed probe shows that the agent and pachd both respond, so a lock can still arrive.
+        let mut probes = cluster.report.iter().flat_map(|report| &report.probes);
+        let has_failed_probe = probes.any(|probe| probe.outcome == i32::from(ProbeOutcome::Failed))
+            && !view.state.fleet().monitoring().is_silent(cluster, view.now);
+        let silence = (health >= Health::Late && !has_failed_probe)
+            .then(|| format!("the cluster is {}", health.name()));
         Some(LockEnforcement {
             applied: conditions.applied_locks,
             is_enforcing: failure.is_none(),

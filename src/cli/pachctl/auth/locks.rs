@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
     DescribeLockRequest, DescribeLockResponse, DescribeUserRequest, DescribeUserResponse,
-    ListLocksRequest, LockState, LockStatus, LockUserRequest, UnlockUserRequest, UserLock,
+    ListLocksRequest, ListUsersRequest, LockState, LockStatus, LockUserRequest, UnlockUserRequest,
+    UserLock,
 };
 use muster_text::go_duration;
 use muster_views::enrollment::ended_tokens_text;
@@ -21,11 +22,12 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::client::remote::{Format, Remote};
 use crate::fleet::cluster::time_json;
-use crate::fleet::fleet_failure;
 use crate::fleet::review::ReportedRoles;
+use crate::fleet::{fleet_failure, no_match};
 use crate::format::relative_time::{ago, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
 use crate::output::{self, Exit, Failure};
+use crate::user::all_accounts;
 
 /// Clusters of each state in the table.
 const SHOWN_MAX: usize = 20;
@@ -124,6 +126,7 @@ impl UserArgs {
             output::write_stderr_line(
                 "warning: Muster knows no login of this user: check the spelling, or search with muster user list",
             );
+            suggest_address(&server, &self.user).await;
         }
         let user = &self.user;
         self.remote.output.print(
@@ -170,6 +173,7 @@ impl UserArgs {
             output::write_stderr_line(
                 "warning: the lock matched nobody, as Muster knows no login of this user: check the spelling, or search with muster user list",
             );
+            suggest_address(&server, &user).await;
             if !user.contains('@') {
                 output::write_stderr_line(
                     "warning: locking an unknown login name blocks no login: lock the user's \
@@ -262,6 +266,14 @@ impl UserArgs {
                 .hint(format!("run pachctl auth revoke --user {user} in each of them"));
         }
         Err(failure.exit(Exit::Degraded))
+    }
+}
+
+async fn suggest_address(server: &Server, user: &str) {
+    let Ok(found) = all_accounts(server, ListUsersRequest::default()).await else { return };
+    let addresses = found.accounts.iter().map(|account| &account.address);
+    if let Some(address) = no_match::closest(user.trim_start_matches("user:"), addresses) {
+        output::write_stderr_line(&format!("warning: the closest known address is {address:?}"));
     }
 }
 

@@ -80,7 +80,7 @@ pub(in crate::console) fn scope_field(scope: &str) -> Field {
 }
 
 pub(in crate::console) fn entered_selector(context: &RequestContext) -> String {
-    selector_of(&context.all("label"), context.get("selector").trim())
+    selector_of(&context.checked("label"), context.get("selector").trim())
 }
 
 /// An empty selector matches all clusters, which must not happen because a field was overlooked.

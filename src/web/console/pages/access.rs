@@ -133,7 +133,7 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
     let others = current.iter().filter(|role| ROLES.iter().all(|(known, _)| known != role));
     let options: Vec<_> = ROLES.into_iter().chain(others.map(|role| (role.as_str(), ""))).collect();
 
-    let entered = context.all("roles").join(",");
+    let entered = context.checked("roles").join(",");
     let roles = entered.split([',', ' ']).filter(|role| !["", "none"].contains(role));
     let roles: Vec<String> = roles.map(str::to_owned).collect();
     let wanted = if context.is_post() { roles.join(",") } else { checked.clone() };

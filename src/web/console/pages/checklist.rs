@@ -1,5 +1,7 @@
 //! The checks of `muster doctor`.
 
+use std::cmp::Reverse;
+
 use askama::Template;
 use muster_proto::v1::{DoctorCheck, DoctorRequest};
 use muster_views::spellings;
@@ -20,7 +22,11 @@ struct Checklist<'a> {
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let checks = context.replica().doctor(DoctorRequest {}).await?.into_inner().checks;
-    let (passed, failed) = checks.into_iter().partition(|check| check.findings.is_empty());
+    let (passed, mut failed): (_, Vec<DoctorCheck>) =
+        checks.into_iter().partition(|check| check.findings.is_empty());
+    failed.sort_by_key(|check| {
+        Reverse(check.findings.iter().map(|it| badge(&it.severity).tone).max())
+    });
     let frame = context.frame("Checklist", muster("doctor")).without_updates();
     Ok(context.show(&Checklist { frame, passed, failed }))
 }

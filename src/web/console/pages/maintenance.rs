@@ -7,12 +7,14 @@ use muster_proto::v1::{
     EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest,
     SummaryRequest,
 };
+use muster_views::fleet::maintenance_text;
 use muster_views::urgency;
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::Link;
 use super::cluster_actions::{change, of_cluster};
+use super::maintenance_schedule::in_words;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
@@ -21,7 +23,7 @@ use crate::console::frame::Frame;
 use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
 use crate::console::inputs::times::{entered_time, entered_zone, zone_field};
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, or_dash, span};
+use crate::console::text::{Badge, Time, Tone, cluster_url, count, or_dash, span};
 
 pub(super) const PATH: &str = "/console/maintenance";
 const EXTEND_PATH: &str = "/console/maintenance/extend";
@@ -86,11 +88,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     Ok(context.show(&Maintenance {
         frame: context.frame("Maintenance", muster("silence list")),
         rows: running_rows.chain(planned_rows).take(ROWS_MAX).collect(),
-        summary: format!(
-            "{} of {} in maintenance{cut}",
-            number(fleet.in_maintenance),
-            count(fleet.total, "cluster")
-        ),
+        summary: maintenance_text(&fleet) + &cut,
     }))
 }
 
@@ -140,7 +138,10 @@ impl Row {
             schedule: if window.schedule.is_empty() {
                 String::new()
             } else {
-                format!("{} {zone}", window.schedule)
+                format!(
+                    "{} {zone}",
+                    in_words(&window.schedule).as_ref().unwrap_or(&window.schedule)
+                )
             },
             reason: or_dash(&window.reason),
             start: Time::minute(window.start),

@@ -71,7 +71,7 @@ fn entered(context: &RequestContext) -> Result<StartMaintenanceRequest, Status> 
         .parse()
         .map_err(|_| Status::invalid_argument("choose a duration"))?;
     let days: Vec<_> =
-        context.all("days").into_iter().map(|day| day + context.get("week")).collect();
+        context.checked("days").into_iter().map(|day| day + context.get("week")).collect();
 
     let window = MaintenanceWindow {
         name: context.get("name").trim().to_owned(),
@@ -90,4 +90,38 @@ fn notice(context: &RequestContext, started: StartMaintenanceResponse) -> Result
     let next = entered_zone(context)?.describe(next_start.unwrap_or_default().seconds);
     let clusters = count(started.clusters, "cluster");
     Ok(format!("The maintenance {name} is scheduled for {clusters}. It next starts on {next}."))
+}
+
+/// A schedule that this form can create, such as `second Tuesday of the month at 02:00`.
+pub(super) fn in_words(schedule: &str) -> Option<String> {
+    let (time, days) = schedule.split_once(" * * ")?;
+    let (minute, hour) = time.split_once(' ')?;
+    let time = format!("{:02}:{:02}", hour.parse::<u8>().ok()?, minute.parse::<u8>().ok()?);
+
+    let mut texts = Vec::new();
+    for day in days.split(',') {
+        let (code, week) = day.split_once('#').unwrap_or((day, ""));
+        let (_, name) = DAYS.iter().find(|(known, _)| known.eq_ignore_ascii_case(code))?;
+        texts.push(match week {
+            "" => format!("every {name}"),
+            "1" => format!("first {name} of the month"),
+            "2" => format!("second {name} of the month"),
+            "3" => format!("third {name} of the month"),
+            "4" => format!("fourth {name} of the month"),
+            _ => return None,
+        });
+    }
+    Some(format!("{} at {time}", texts.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_simple_schedules_are_put_into_words() {
+        let text = in_words("30 2 * * SAT,TUE#2").unwrap();
+        assert_eq!(text, "every Saturday, second Tuesday of the month at 02:30");
+        assert_eq!(in_words("0 2 1 * SAT").or(in_words("*/5 2 * * SAT")), None);
+    }
 }

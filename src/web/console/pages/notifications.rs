@@ -127,7 +127,7 @@ fn scope(receiver: &NotificationReceiver) -> String {
     }];
     let regions = receiver.regions.join(", ");
     for (word, value) in
-        [("in", regions.as_str()), ("of clusters whose labels match", receiver.selector.as_str())]
+        [("in", regions.as_str()), ("of clusters with the label", receiver.selector.as_str())]
     {
         if !value.is_empty() {
             parts.extend([word, value]);

@@ -67,7 +67,11 @@ impl StatusCard {
         };
         StatusCard {
             subject: "Server",
-            url: "/console/replicas".to_owned(),
+            url: if context.may("/muster.v1.Replica/Group") {
+                "/console/replicas".to_owned()
+            } else {
+                String::new()
+            },
             tone,
             headline: headline.into(),
             detail,

@@ -29,8 +29,8 @@ and `receiver` under other names.
 | --- | --- | --- |
 | a time with an offset | `2030-01-31T18:00+01:00` | its offset |
 | a date, with or without a time | `2030-01-31`, `2030-01-31 18:00` | UTC, unless a maintenance names a zone |
-| a time of day, or a named day | `18:00`, `friday`, `yesterday`, `friday 18:00` | that of this machine, and UTC in the console |
-| a duration before or after now | `4h`, `1w` | |
+| a time of day, or a named day | `18:00`, `6pm`, `friday`, `last monday`, `yesterday`, `friday 18:00` | that of this machine |
+| a duration before or after now | `4h`, `1w`, `2 days ago` | |
 
 Files accept only the first two forms. As an end, a named day includes that day, but a date means the start of its day.
 A period from one date to the same date covers that day.

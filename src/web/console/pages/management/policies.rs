@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::v1::{ClusterSample, ListPoliciesRequest, PolicyStatus};
+use muster_base::calendar::Zone;
+use muster_proto::v1::{AccessPolicy, ClusterSample, ListPoliciesRequest, PolicyStatus};
 use muster_views::management::{policy_fields, resource_text, selector_text};
 use muster_views::urgency;
 use tonic::Status;
@@ -117,6 +118,14 @@ fn state(status: &PolicyStatus) -> Cell {
     }
 }
 
+/// The settings of a policy, with the weekday of its end.
+pub(super) fn policy_facts(policy: &AccessPolicy) -> [(&'static str, String); 6] {
+    policy_fields(policy).map(|(name, value)| match (name, policy.end) {
+        ("ends", Some(end)) => (name, Zone::default().describe(end.seconds)),
+        _ => (name, value),
+    })
+}
+
 pub(super) async fn find(context: &RequestContext, name: &str) -> Result<PolicyStatus, Status> {
     if name.is_empty() {
         return Err(Status::invalid_argument("the address names no policy"));
@@ -134,7 +143,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     page.offer("SetPolicy", "", "Edit", &url(EDIT_PATH, &[("policy", name)]));
     let remove = url("/console/policies/remove", &[("name", name)]);
     page.offer("RemovePolicy", "danger", "Remove", &remove);
-    page.facts = facts(policy_fields(&policy).into_iter().chain([
+    page.facts = facts(policy_facts(&policy).into_iter().chain([
         ("selects", sample_text(status.clusters.as_ref())),
         ("changed", Time::exact(status.updated_at).text().to_owned()),
         ("changed by", status.updated_by.clone()),

@@ -5,16 +5,18 @@ use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_views::management::{old_agents_text, policy_fields};
+use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_views::management::old_agents_text;
 use prost::Message;
 use tonic::Status;
 
-use super::policies::{EDIT_PATH, PATH, find, policy_url};
+use super::policies::{EDIT_PATH, PATH, find, policy_facts, policy_url};
 use super::policy_form::{back, command, entered, entered_fields, entered_request, form};
 use super::{Confirmation, Link, Page, api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
+use crate::console::inputs::principals::known_principals;
 use crate::console::inputs::times::entered_zone;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
@@ -40,10 +42,10 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
         let next = policy_url(context.get("name").trim());
         return form.run_then("Show the plan", &next, save(context)).await;
     }
-    show_plan(context, &plan)
+    show_plan(context, &plan).await
 }
 
-fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
+async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     let policy = present(plan.current.clone())?;
     let verb = if plan.previous.is_some() { "Change" } else { "Create" };
     let title = format!("{verb} the policy {}", policy.name);
@@ -55,6 +57,17 @@ fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     }
     if plan.previous.is_none() && total(plan.added.as_ref()) == 0 {
         page.banner(Tone::Warn, "No cluster matches, so the policy has no effect yet.".to_owned());
+    }
+
+    let known = known_principals(context).await;
+    let people = policy
+        .principals
+        .iter()
+        .filter(|it| it.starts_with(USER_PREFIX) || it.starts_with(GROUP_PREFIX));
+    let unknown: Vec<&str> = people.filter(|it| !known.contains(*it)).map(String::as_str).collect();
+    if !unknown.is_empty() {
+        let names = unknown.join(", ");
+        page.banner(Tone::Warn, format!("Check the spelling and case of {names}: Muster has found no such active user or group."));
     }
 
     let fields = entered_fields(context);
@@ -146,8 +159,8 @@ fn plan_page<'a>(
         page.banner(Tone::Warn, format!("Note that {text}."));
     }
 
-    let previous = plan.previous.as_ref().map(policy_fields);
-    let current = plan.current.as_ref().map(policy_fields);
+    let previous = plan.previous.as_ref().map(policy_facts);
+    let current = plan.current.as_ref().map(policy_facts);
     page.facts = match (previous, current) {
         (Some(previous), Some(current)) => {
             facts(previous.into_iter().zip(current).map(|((name, old), (_, new))| {

@@ -19,10 +19,10 @@ use crate::console::request_context::RequestContext;
 
 const ROLES: [(&str, &str); 14] = [
     ("repoReader", "Reads the data of all repos."),
-    ("repoWriter", "Also writes data and runs pipelines."),
-    ("repoOwner", "Also deletes repos and shares them."),
+    ("repoWriter", "Reads and writes data, and runs pipelines."),
+    ("repoOwner", "Reads, writes, deletes and shares repos."),
     ("projectViewer", "Lists the repos of projects."),
-    ("projectWriter", "Also creates repos."),
+    ("projectWriter", "Lists and creates repos."),
     ("projectOwner", "Deletes projects and shares them."),
     ("projectCreator", "Creates projects."),
     ("secretAdmin", "Manages the secrets of pipelines."),
@@ -98,7 +98,9 @@ fn end_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 3] {
     let zone = entered_zone(context).unwrap_or_default();
     [
         Field::new("duration", "Duration", "").options(&DURATIONS),
-        Field::new("end", "End", &picker_value(policy.end, zone)).date_and_time(),
+        Field::new("end", "End", &picker_value(policy.end, zone))
+            .hint("Ignored if you have chosen a period above.")
+            .date_and_time(),
         zone_field(policy.end.map(|_| zone)),
     ]
 }
@@ -108,7 +110,7 @@ pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
     // The names of groups may contain commas and spaces.
     let principals =
         context.get("principals").lines().chain([context.get("principal")]).map(str::trim);
-    let roles = context.all("roles").join(" ").replace(',', " ");
+    let roles = context.checked("roles").join(" ").replace(',', " ");
     AccessPolicy {
         name: text("name"),
         selector: entered_selector(context),
@@ -127,6 +129,8 @@ pub(super) fn entered_fields(context: &RequestContext) -> Vec<(&'static str, Str
     let mut fields = vec![
         ("selector", policy.selector),
         ("principals", policy.principals.join("\n")),
+        // This overrides the user in the URL, who may have been replaced in the form.
+        ("principal", String::new()),
         ("roles", policy.roles.join(",")),
     ];
     let plain = ["name", "scope", "project", "by_hand", "duration", "end", "zone", "description"];

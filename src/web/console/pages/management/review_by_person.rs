@@ -93,7 +93,11 @@ impl Holder {
             None => "",
         };
         let grant = Grant {
-            role: if row.role.is_empty() { "no role".to_owned() } else { row.role },
+            role: if row.role.is_empty() {
+                "an account without roles".to_owned()
+            } else {
+                row.role
+            },
             is_at_muster: row.cluster == MUSTER,
             scope,
             end: Time::minute(row.ends_at).text().to_owned(),
