@@ -77,9 +77,9 @@ impl std::fmt::Debug for AgentRegistration {
 /// The text with which a license server rejects an existing id.
 const ID_NOT_UNIQUE: &str = "cluster ID is not unique";
 
-const ONLY_ONE_SECRET_ERROR: &str = "the ID is registered, and this enterprise server has only one \
-                                     secret for it, which pachd may use: upgrade the server, set \
-                                     ENTERPRISE_SECRET to that secret, or use another --id";
+const ONLY_ONE_SECRET_ERROR: &str = "the cluster ID is already registered, and this enterprise server has only one secret for it, \
+     which pachd may be using: upgrade the server, set ENTERPRISE_SECRET to that secret, or use \
+     another --id";
 
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 

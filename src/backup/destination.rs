@@ -30,7 +30,8 @@ impl FromStr for Destination {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || ['.', '-', '_'].contains(&c);
         if bucket.is_empty() || !bucket.chars().all(is_allowed) {
             return Err(
-                "has an invalid bucket name; server and credentials are environment variables",
+                "has an invalid bucket name; set the server and credentials in environment \
+                 variables",
             );
         }
         if cloud == Cloud::Azure && (bucket.contains('.') || prefix.contains('?')) {

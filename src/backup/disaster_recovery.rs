@@ -137,9 +137,9 @@ pub fn restore(
     let RestoreChanges { drop_tokens, reset_clock } = changes;
     let RestorableSnapshot { meta, mut state } = verified;
     if reset_clock {
-        state = state
-            .with_clock_at(LogTime(SystemClock.now().0))
-            .map_err(|_| RecoveryError::Inconsistent("its clock cannot be reset"))?;
+        state = state.with_clock_at(LogTime(SystemClock.now().0)).map_err(|_| {
+            RecoveryError::Inconsistent("the clock of the restored state cannot be reset")
+        })?;
     }
     let cause = RestoreCause::Snapshot;
     let log_end = LogEnd { index: meta.index, term: meta.term };

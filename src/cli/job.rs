@@ -86,7 +86,7 @@ impl JobOptions {
         }
         let Some((url, bearer)) = &environment.github_token_request else {
             return Err(Failure::new("no token from this job's CI platform was found")
-                .hint("in GitHub Actions, give it the permission id-token: write")
+                .hint("in GitHub Actions, give the job the permission id-token: write")
                 .hint("elsewhere, set MUSTER_JOB_TOKEN or add --job-token-file FILE"));
         };
 

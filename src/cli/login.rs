@@ -190,7 +190,7 @@ impl Login {
         let before = who_am_i(&server).await;
         if before.as_ref().is_err_and(is_auth_inactive) {
             select(&named, environment)?;
-            return output::data("Auth is not active there, so you need not sign in.\n");
+            return output::data("Auth is not active on this server, so you need not sign in.\n");
         }
         // Only a login that has succeeded changes the server of later commands.
         let user = self.sign_in(&mut server, given_token, environment).await?;
@@ -287,7 +287,7 @@ impl Login {
         server.set_token(&token)?;
         let who = who_am_i(server).await;
         Ok(who
-            .map_err(|status| request_failure(server, "the token is refused by", &status))?
+            .map_err(|status| request_failure(server, "the token was rejected by", &status))?
             .username)
     }
 }

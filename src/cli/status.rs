@@ -239,7 +239,11 @@ fn problems_text(problems: &[StatusProblem]) -> String {
 
 fn group_text(group: &GroupStatus, health: &GroupHealth) -> String {
     let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
-    let doubt = if is_cut_off(health) { " here; the others may still be serving" } else { "" };
+    let doubt = if is_cut_off(health) {
+        " as seen by this replica; the other replicas may still be serving"
+    } else {
+        ""
+    };
     format!(
         "{}, {}, {}{doubt}",
         level_name(health).to_uppercase(),

@@ -65,7 +65,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
     (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
     (Kind::QuotaNear, "MusterQuotaNear", "quota near", "Delete unused registrations, or activate a license for more clusters."),
-    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Renew it with muster tls renew, or with create-secrets --renew for the Helm chart, and install the new files. The replica reloads it."),
+    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Renew the certificate with muster tls renew, or with create-secrets --renew for the Helm \
+         chart, and install the new files. The replica reloads it."),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
     (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, reapply the user locks and other changes that the restore \

@@ -61,7 +61,7 @@ impl Text {
                 if *omitted > 0 {
                     text.lists.push(format!("And {omitted} more: muster incident list"));
                 }
-                text.lists.push("To end the reminders: muster incident ack ID".to_owned());
+                text.lists.push("To stop the reminders: muster incident ack ID".to_owned());
                 text
             }
             Message::Test(_) => Text {

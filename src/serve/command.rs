@@ -98,7 +98,9 @@ fn handle_failure(error: &ServeError, volume: Option<PodVolume>) -> Failure {
                 "the data is now in {}, and the next start joins the group",
                 folder.display()
             )),
-            Err(error) => failure.caused_by(&error).hint("delete the pod and its claim"),
+            Err(error) => {
+                failure.caused_by(&error).hint("delete the pod and its PersistentVolumeClaim")
+            }
         };
     }
 

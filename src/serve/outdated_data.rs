@@ -55,7 +55,7 @@ pub(super) async fn wait_until_replaced(
         return;
     }
 
-    let status = "replacing the outdated replica: do not stop or revert another one yet";
+    let status = "replacing the outdated replica: do not stop or revert another replica yet";
     tracing::info!("{status}");
     ops.set_start_status(status.to_owned());
     systemd.enter(Phase::WaitingForPeers(ops.clone()));

@@ -223,7 +223,7 @@ fn select(
 fn check_latest(name: BackupName, snapshot: &RestorableSnapshot) -> Result<(), RestoreError> {
     let group = snapshot.meta.group;
     if !name.belongs_to(group) {
-        let reason = format!("it was renamed, and belongs to group {group}");
+        let reason = format!("the backup was renamed, and belongs to group {group}");
         return Err(RestoreError::Unsuitable { name, reason });
     }
     if snapshot.is_empty() {

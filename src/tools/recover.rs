@@ -65,8 +65,9 @@ impl ForceNewGroup {
         let Some(survivor) = &self.survivor else { return output::data(&comparison) };
         output::write_stderr(&comparison);
 
-        let chosen = disaster_recovery::select_survivor(all, survivor)
-            .map_err(|error| recovery_failure("cannot recover with that survivor", &error))?;
+        let chosen = disaster_recovery::select_survivor(all, survivor).map_err(|error| {
+            recovery_failure("cannot recover with the chosen surviving replica", &error)
+        })?;
         self.confirm(&chosen)?;
 
         let old_group = chosen.summary().identity.group;
@@ -78,8 +79,8 @@ impl ForceNewGroup {
             || {
                 format!(
                     "created {}, the first replica of group {}, epoch {}; group {old_group} is \
-                 abandoned\nstart it: muster serve --data {} --name {}\nthen run muster restore \
-                 status, and join the others with empty data directories\n",
+                     abandoned\nstart it: muster serve --data {} --name {}\nthen run muster \
+                     restore status, and join the other replicas with empty data directories\n",
                     identity.name,
                     identity.group,
                     identity.lineage.epoch,
@@ -110,7 +111,7 @@ impl ForceNewGroup {
                  them can still start, abort. They are: {}",
                 format_replicas(others)
             );
-            let flag = "--lost ID for each of them";
+            let flag = "--lost ID for each abandoned replica";
             return confirm::require_typed(&question, &list, flag);
         }
 

@@ -229,7 +229,7 @@ impl RestoreTarget {
         if undecryptable > 0 {
             output::write_stderr_line(&format!(
                 "warning: {undecryptable} secrets are encrypted with another data key: start the \
-                 replicas with it as --previous-data-key-file, or set these secrets again"
+                 replicas with that key as --previous-data-key-file, or set these secrets again"
             ));
         }
         Ok(())
@@ -262,8 +262,8 @@ impl RestoreTarget {
             || {
                 format!(
                     "created {}, the first replica of group {}, from index {index} of group \
-                 {old_group}\nstart it: muster serve --data {} --name {}\nthen run muster restore \
-                 status, and join the others with empty data directories\n",
+                     {old_group}\nstart it: muster serve --data {} --name {}\nthen run muster \
+                     restore status, and join the other replicas with empty data directories\n",
                     identity.name,
                     identity.group,
                     self.data.display(),

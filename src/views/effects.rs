@@ -107,7 +107,7 @@ fn line(effect: &Effect) -> String {
 
     let what = match effect.kind() {
         EffectKind::RolesBegin => format!("Policy {name} grants {roles}{scope} to {principals} in"),
-        EffectKind::RolesEnd if effect.name.is_empty() => format!("A lost policy no longer grants {roles}{scope} to {principals} in"),
+        EffectKind::RolesEnd if effect.name.is_empty() => format!("A policy lost in a restore no longer grants {roles}{scope} to {principals} in"),
         EffectKind::RolesEnd => format!("Policy {name} withdraws {roles}{scope} from {principals} in"),
         EffectKind::MaintenanceBegins => format!("Maintenance {name} covers"),
         EffectKind::MaintenanceEnds => format!("Maintenance {name} no longer covers"),
@@ -117,10 +117,11 @@ fn line(effect: &Effect) -> String {
         EffectKind::RoutingBegins => format!("Receiver {name} gets the {incidents} of"),
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
-        EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
+        EffectKind::IncidentsEnd => format!("Open {name} incidents end although the problem persists, for"),
         EffectKind::RolesStay => format!("{principals} keeps {roles}{scope}, which was granted manually (to revoke it, first \
              set policy {name} with --take-over), in"),
-        EffectKind::RolesMayEnd => format!("Policy {name} no longer grants {roles}{scope} to {principals}. That stays if it was also given by hand, which the agent has not reported, in"),
+        EffectKind::RolesMayEnd => format!("Policy {name} no longer grants {roles}{scope} to {principals}. Any identical manual \
+             grant remains; the agent has not reported whether one exists in"),
         EffectKind::SimilarTier => format!("Only the tier production makes a loss critical, not the tier {name} of"),
         EffectKind::OwnRolesEnd => return format!("You ({name}) lose {roles} at Muster, which only another administrator can give back"),
         EffectKind::Unspecified => format!("{name} affects"),

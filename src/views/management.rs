@@ -150,7 +150,7 @@ pub fn lock_fields(lock: &UserLock) -> Vec<(&'static str, String)> {
         ("Also revoked", lock.other_names.join(", ")),
     ];
     if lock.matched_nobody {
-        fields.push(("matched", "nobody who has logged in: check the spelling".to_owned()));
+        fields.push(("matched", "no user who has logged in: check the spelling".to_owned()));
     }
     fields.retain(|(_, value)| !value.is_empty());
     fields

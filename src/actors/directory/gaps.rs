@@ -36,7 +36,8 @@ pub fn wording(gap: &Gap) -> GapWording {
         ),
         GapKind::StateUnreadable => (
             "state_unreadable",
-            "The search account cannot read userAccountControl, so disabling a user ends no access."
+            "The search account cannot read userAccountControl, so disabling a user does not \
+             revoke their access."
                 .to_owned(),
             of_problem,
         ),
@@ -57,7 +58,9 @@ pub fn wording(gap: &Gap) -> GapWording {
         ),
         GapKind::UnknownMemberships => (
             "unknown_memberships",
-            format!("Clusters have {total} membership(s) with roles that no known login has given."),
+            format!(
+                "Clusters have {total} membership(s) with roles that no known login has given."
+            ),
             "These memberships are removed at the user's next login to that cluster. To revoke \
              access sooner, lock the user.",
         ),
@@ -69,7 +72,9 @@ pub fn wording(gap: &Gap) -> GapWording {
         ),
         GapKind::UnlistedMembers => (
             "unlisted_members",
-            format!("{total} membership(s) with roles are not in their SCIM groups, so SCIM cannot end them."),
+            format!(
+                "{total} membership(s) with roles are not in their SCIM groups, so SCIM cannot end them."
+            ),
             "Providers leave out the members of nested groups. Give the roles to groups with direct \
              members.",
         ),

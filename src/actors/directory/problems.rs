@@ -79,8 +79,8 @@ impl Report {
                 &self.connector,
                 |id| {
                     format!(
-                        "connector {id}: the checks of its directory fail, so leavers keep their \
-                     access: see the cause with muster directory describe {id}"
+                        "connector {id}: the checks of its directory fail, so users removed from \
+                         it keep their access: see the cause with muster directory describe {id}"
                     )
                 },
             ));

@@ -105,8 +105,8 @@ impl Round {
         if !self.possibly_stale.is_empty() && self.result.error.is_empty() {
             let server = self.result.server.clone().unwrap_or_default().name;
             self.result.error = format!(
-                "the changes of {} account(s) wait, because the server {server} may lag behind the \
-                 one that answered before",
+                "the changes of {} account(s) are postponed, because the server {server} may lag \
+                 behind the one that answered before",
                 self.possibly_stale.len()
             );
         }

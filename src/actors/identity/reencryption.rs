@@ -36,7 +36,8 @@ use crate::license::reencrypt_registration;
 
 /// OIDC clients per log entry.
 const CLIENTS_PER_ENTRY: usize = 500;
-const UNREADABLE: &str = "none of this replica's data keys can decrypt it: set the secret again";
+const UNREADABLE: &str =
+    "none of this replica's data keys can decrypt the secret: set the secret again";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReencryptionReport {
@@ -351,8 +352,8 @@ fn signing_key(
     for retired in
         state.identity().all_keys().filter(|it| needs_reencryption(key, &it.private_sealed))
     {
-        let reason = "it signs no new tokens and is deleted when its last token has expired: no \
-                      action is needed";
+        let reason = "this key signs no new tokens and is deleted when its last token has expired: no \
+             action is needed";
         remaining.push((format!("signing key:{}", retired.kid), reason.to_owned()));
     }
     None
@@ -367,8 +368,8 @@ fn note_refresh_tokens(state: &State, key: &DataKey, remaining: &mut RemainingSe
     });
     let count = sealed.filter(|sealed| needs_reencryption(key, sealed)).count();
     if count > 0 {
-        let reason = "each one is re-encrypted at its next use; if the previous data key is \
-                      removed before that, its user must sign in again";
+        let reason = "each of these secrets is re-encrypted at its next use; if the previous data key is \
+             removed before that, its user must sign in again";
         remaining.push((format!("refresh tokens ({count})"), reason.to_owned()));
     }
 }

@@ -176,7 +176,7 @@ fn unreached(public: &PublicAddressProbe) -> Vec<String> {
 fn defect(served: &ServedCertificate, earlier: &History) -> Option<String> {
     let needs_intermediates = served.is_from_public_ca || earlier.had_intermediates;
     match &served.trust {
-        CertificateTrust::Invalid(reason) => Some(format!("{}; install the right one", shorten(reason))),
+        CertificateTrust::Invalid(reason) => Some(format!("{}; install a valid certificate", shorten(reason))),
         CertificateTrust::UnknownIssuer if needs_intermediates && !served.has_intermediates => Some(
             "its chain is incomplete; add the intermediate certificates, or, if a private root has \
              issued it, add that root to issuer-ca"

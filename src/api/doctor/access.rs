@@ -46,7 +46,7 @@ pub(super) fn auth(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     }
     vec![advice(
         "Auth is off, so everybody is an administrator.",
-        "Activate it, and keep the root token safe.",
+        "Activate auth, and keep the root token safe.",
         &command,
     )]
 }
@@ -64,7 +64,8 @@ pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
     if config.peer_tls.is_none() && group.replicas.len() > 1 {
         findings.push(advice(
             "The replicas talk to each other without TLS.",
-            "Restart all of them at once with --peer-ca, --peer-cert and --peer-key, as muster tls init prints them.",
+            "Restart all replicas at once with --peer-ca, --peer-cert and --peer-key, as muster \
+             tls init prints them.",
             "",
         ));
     }
@@ -82,7 +83,8 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     let Some(login) = state.auth().configuration() else {
         return vec![advice(
             "Muster has no login for users.",
-            "Set it up with the URL of the shared port.",
+            "Set up user login with this command, where URL is the address of Muster's shared \
+             port.",
             "muster auth activate --enterprise --issuer URL/dex --redirect URL/authorization-code/callback",
         )];
     };
@@ -96,7 +98,11 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     }
     let text = "There is no connector, so nobody can log in.";
     if config.environment.identity.connectors.is_some() {
-        return vec![advice(text, "Add one to IDP_CONNECTORS (in Helm, identity.connectors).", "")];
+        return vec![advice(
+            text,
+            "Add a connector to IDP_CONNECTORS (in Helm, identity.connectors).",
+            "",
+        )];
     }
     vec![advice(text, "Add your identity provider.", "muster idp create-connector --config FILE")]
 }
@@ -161,7 +167,8 @@ pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFin
         for text in connector.ignored_restrictions().iter().map(String::as_str).chain(forks) {
             findings.push(advice(
                 &format!("Connector {}: {text}.", record.id),
-                "Correct its configuration, and check in the audit log who has signed in through it.",
+                "Correct the connector's configuration, and check in the audit log who has signed \
+                 in through it.",
                 &format!("muster idp get-connector {}", quote(&record.id)),
             ));
         }
@@ -214,7 +221,7 @@ pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorF
     }
     vec![advice(
         text,
-        "Give that role to a group.",
+        "Give the role clusterAdmin to a group.",
         "muster auth set enterprise clusterAdmin group:NAME",
     )]
 }
@@ -225,7 +232,8 @@ pub(super) fn agents(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let Some(first) = ids.first() else { return Vec::new() };
     vec![advice(
         &format!("No agent applies locks and policies in {}.", clusters(&ids)),
-        "Install it, or read its log. This command prints the steps.",
+        "Install the agent, or read its log if it is installed. This command prints the \
+         installation steps.",
         &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
     )]
 }

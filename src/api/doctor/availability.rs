@@ -31,9 +31,9 @@ pub(super) fn public_address(Facts { public_address: checked, .. }: &Facts) -> V
     if checked.failure.is_some() {
         let finding = advice(
             &format!("This replica no longer reaches the public address ({unreached})."),
-            "If clients can still reach it, allow the replicas to connect to it, so that they can \
-             monitor it and its certificate. If your network forbids that, use --ignore \
-             public_address.",
+            "If clients can still reach the public address, allow the replicas to connect to it, \
+             so that they can monitor it and its certificate. If your network forbids that, use \
+             --ignore public_address.",
             "",
         );
         return vec![DoctorFinding { added_in: Release::V0_7.to_string(), ..finding }];
@@ -182,8 +182,9 @@ pub(super) fn addresses(Facts { state, single_addresses, .. }: &Facts) -> Vec<Do
                 "{address} leads to one replica, and is the license server of {}.",
                 clusters(&ids)
             ),
-            "Give their agents the address of a load balancer. For a cluster that you have enrolled by hand, \
-             run this in the same directory, and give its agent the new credentials.",
+            "Configure the agents of these clusters with the address of a load balancer in front \
+             of all replicas. For a manually enrolled cluster, run this command in the directory \
+             where you first ran muster fleet enroll, and give its agent the new credentials.",
             "muster fleet enroll ID --cluster PACHD --enterprise-server-address BALANCER",
         )
     };

@@ -19,7 +19,8 @@ pub(crate) fn check(server: &ServerContext, path: &str) -> Result<(), Status> {
         return Ok(());
     }
 
-    let text = "this server is a copy for a drill: connect to the production server instead";
+    let text =
+        "this server is a copy for a recovery drill: connect to the production server instead";
     if OF_CLUSTERS.contains(&path) {
         return Err(Status::unavailable(text));
     }

@@ -45,8 +45,8 @@ impl backup_server::Backup for BackupService {
         let written =
             tokio::time::timeout(WRITE_TIMEOUT, Box::pin(manual::write(self.server, options)))
                 .await;
-        let written =
-            written.map_err(|_| Status::failed_precondition("the destination does not respond"))?;
+        let written = written
+            .map_err(|_| Status::failed_precondition("the backup destination does not respond"))?;
         let stored = written.map_err(|error| Status::failed_precondition(error.to_string()))?;
         call.origin.set_action(format!("backup:{}", stored.name));
         Ok(Response::new(CreateBackupResponse {
@@ -112,7 +112,7 @@ fn file_message(backup: &StoredBackup) -> BackupFile {
 async fn stored_in_time(options: &'static BackupOptions) -> Result<Vec<StoredBackup>, String> {
     match tokio::time::timeout(STORE_TIMEOUT, stored(options)).await {
         Ok(listed) => listed.map_err(|error| error.to_string()),
-        Err(_) => Err("the destination does not respond".to_owned()),
+        Err(_) => Err("the backup destination does not respond".to_owned()),
     }
 }
 

@@ -235,8 +235,8 @@ fn check_columns(source: &Source, header_line: u64, columns: &[Column]) -> Resul
         let is_repeated = || columns.iter().take(index).any(|earlier| earlier == column);
         if let Column::Unknown(title) = column {
             output::write_stderr_line(&format!(
-                "warning: {}:{header_line}: the column {title:?} is ignored; the title of a label \
-                 is like label:team",
+                "warning: {}:{header_line}: the column {title:?} is ignored; a label column needs \
+                 a title such as label:team",
                 source.name
             ));
         } else if *column != Column::Unused && is_repeated() {

@@ -58,7 +58,8 @@ pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(
                 let done = done.get();
                 let all = changes.len();
                 request_failure(server, &what, &status).cause(format!(
-                    "{done} of {all} changes are confirmed: repeat the command for the others"
+                    "{done} of {all} changes are confirmed: repeat the command to apply the \
+                     remaining changes"
                 ))
             })?;
         }

@@ -132,13 +132,14 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<EntryProblem>> {
         {
             return Err(vec![EntryProblem::new(
                 field,
-                "it has no value: give it one, or remove the line",
+                "this key has no value: give it one, or remove the line",
             )]);
         }
 
         if fields.get("until").and_then(Value::as_str).is_some_and(|it| it.trim().is_empty()) {
             crate::output::write_stderr_line(
-                "warning: a policy has an empty until, so its roles never end: give it a time, or remove the line",
+                "warning: a policy has an empty until, so its roles never expire: set a time, or \
+                 remove the line",
             );
         }
 

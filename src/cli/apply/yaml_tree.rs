@@ -131,7 +131,7 @@ impl<'a> Documents<'a> {
             Some("null") => Node::Null,
             Some("binary") => {
                 let decoded = decode_binary(&text)
-                    .ok_or_else(|| self.yaml_error("it is not a text in Base64"))?;
+                    .ok_or_else(|| self.yaml_error("the value is not Base64-encoded text"))?;
                 Node::Text(decoded.into())
             }
             Some("str") => Node::Text(text),

@@ -268,7 +268,7 @@ impl Choice<'_> {
         if let Some(reason) = server.reason_of_failover() {
             let given = &server.address;
             output::write_stderr_line(&format!(
-                "warning: {given}{origin} does not serve, using {reached}: {reason}"
+                "warning: {given}{origin} is unavailable, using {reached}: {reason}"
             ));
         }
         if self.invocation.verbose {

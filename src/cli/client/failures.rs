@@ -75,7 +75,8 @@ fn hint(status: &Status) -> Option<&'static str> {
         ("enterprise license is not valid", "muster license activate"),
         (
             "cluster does not have enterprise features enabled",
-            "at Muster, run muster license activate; for a cluster, muster cluster enrollment-token create",
+            "for Muster, run muster license activate; for a cluster, run muster cluster \
+             enrollment-token create",
         ),
         (
             "disabled when the license key is configured via environment",

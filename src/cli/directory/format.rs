@@ -86,7 +86,7 @@ fn decision_text(directory: &Directory) -> String {
     text.extend(["  ", &approve, " --held ", &directory.held_version, "\n"]);
     if rows.len() > 1 {
         text.extend([
-            "To approve one reason and leave the others:\n  ",
+            "To approve only the removals with a given reason:\n  ",
             &approve,
             " --reason REASON\n",
         ]);

@@ -91,7 +91,7 @@ fn read_next(file: &Path) -> Result<String, Failure> {
             continue;
         };
         return Err(Failure::new(format!("{subject} in {} {mistake}", file_name(file)))
-            .hint("name the CA that signs Muster's next certificate, such as api-ca.crt")
+            .hint("specify the CA that signs Muster's next certificate, such as api-ca.crt")
             .exit(Exit::Usage));
     }
     Ok(certificates)
@@ -106,7 +106,7 @@ impl Progress {
         let server = self.remote.connect(invocation).await?;
         let response = server.call(server.management().announce_ca(request)).await;
         response.map_err(|status| {
-            fleet_failure(&server, "cannot change the announcement at", &status)
+            fleet_failure(&server, "cannot change the CA announcement at", &status)
         })?;
         self.show(server, invocation).await
     }
@@ -122,7 +122,7 @@ impl Progress {
         self.remote.output.print(|| description(&found), || description_json(&found))?;
         if found.unready > 0 {
             return Err(Failure::new(format!("{} cluster(s) are not ready", found.unready))
-                .hint("if pachd cannot use its issuer, give it the CA and restart it")
+                .hint("if pachd cannot connect to its OIDC issuer, give it the CA and restart it")
                 .hint("muster cluster ca status")
                 .exit(Exit::Degraded));
         }
@@ -169,7 +169,7 @@ fn description(found: &DescribeCaResponse) -> String {
     if !announced.finished && !names.is_empty() {
         lines.push((
             "pachd",
-            "needs the CA and a restart, which Muster cannot see in advance".to_owned(),
+            "needs the CA and a restart; Muster cannot check this in advance".to_owned(),
         ));
     }
     lines.push(("clusters", format!("{ready} ready, {unready} not ready, {unmanaged} unmanaged")));

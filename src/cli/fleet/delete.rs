@@ -76,7 +76,7 @@ impl Delete {
         let cluster = described.cluster.unwrap_or_default();
         if cluster.id == SELF_ID && cluster.enterprise_server {
             return Err(Failure::new(
-                "localhost is Muster's own registration, without which it refuses most users",
+                "localhost is Muster's own registration, without which Muster rejects most users",
             ));
         }
 

@@ -108,9 +108,8 @@ impl Create {
         })?;
         let token = created.token.unwrap_or_default();
         if self.reusable && !token.reusable {
-            return Err(
-                Failure::new("the server has no reusable tokens").hint("upgrade all replicas")
-            );
+            return Err(Failure::new("the server does not support reusable tokens: upgrade it")
+                .hint("upgrade all replicas"));
         }
 
         let address = address_for_clusters(&server, created.shared_address);

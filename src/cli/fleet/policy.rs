@@ -208,8 +208,8 @@ impl Set {
             }
         };
         if seconds <= now.seconds {
-            return Err(Failure::new("the end of the policy is in the past")
-                .hint("give a later time, or end the policy with muster policy delete")
+            return Err(Failure::new("the expiry time of the policy is in the past")
+                .hint("give a later time, or delete the policy with muster policy delete")
                 .exit(Exit::Usage));
         }
 
@@ -331,7 +331,7 @@ async fn plan_confirmation(server: &Server) -> Result<(ListPoliciesResponse, Eff
         // A viewer may see the list with `--dry-run`.
         Err(status) if status.code() == Code::PermissionDenied => {
             output::write_stderr_line(
-                "warning: you may not confirm the policies, so no effects are shown",
+                "warning: you lack permission to confirm the policies, so no effects are shown",
             );
             Ok((listed, Effects::default()))
         }
@@ -349,7 +349,8 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
         let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
             listed.policies.iter().map(|status| status.policy.clone()).collect()
         };
-        let question = "These policies replace the newer ones of all agents";
+        let question =
+            "These policies will replace the newer policies that agents kept after the restore";
         let is_same = |(listed, current): &(_, _)| {
             definitions(listed) == definitions(&response) && effects::are_same(&effects, current)
         };

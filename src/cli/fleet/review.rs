@@ -45,7 +45,8 @@ pub(super) async fn refresh(
 ) -> Result<(), Failure> {
     let refresh = RefreshAccessRequest { filter: request.filter.clone() };
     let response = server.call(server.management().refresh_access(refresh)).await;
-    response.map_err(|status| fleet_failure(server, "cannot ask for new reports at", &status))?;
+    response
+        .map_err(|status| fleet_failure(server, "cannot request new access reports at", &status))?;
 
     let only_gaps =
         ListAccessRequest { filter: request.filter.clone(), page_size: 1, ..Default::default() };
@@ -120,7 +121,7 @@ fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
         failure = failure.cause(format!("{} ({}): {}", gap.cluster, gap_name(gap), gap.detail));
     }
     if first.gaps.len() > GAPS_SHOWN_MAX {
-        failure = failure.hint("-o json and -o csv name all of them");
+        failure = failure.hint("use -o json or -o csv to list all affected clusters");
     }
     Err(failure)
 }
@@ -272,7 +273,7 @@ impl ReportedRoles {
             text.extend([&age, "\n"]);
         }
         if let Some(incomplete) = incomplete_text(all) {
-            text.extend([&incomplete, ": muster access list names them\n"]);
+            text.extend([&incomplete, ": muster access list shows the affected clusters\n"]);
         }
         text
     }

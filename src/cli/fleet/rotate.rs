@@ -61,7 +61,8 @@ impl RotateSecrets {
         let unlisted = |status| fleet_failure(&server, "cannot list the clusters of", &status);
         for id in matching(&server, &filter, lacks_client).await.map_err(unlisted)? {
             output::write_stderr_line(&format!(
-                "warning: the OIDC client of {id} is not linked, and keeps its secret: enroll the cluster again"
+                "warning: the OIDC client of {id} is not linked to the cluster, so its secret is \
+                 not rotated: enroll the cluster again"
             ));
         }
 
@@ -128,7 +129,7 @@ fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
     let left =
         Plan { clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX), ids, ..Plan::default() };
     Err(Failure::new(format!("the rotation is not finished in {}", left.text()))
-        .cause("their agents continue it, and the previous secrets stay valid meanwhile")
+        .cause("their agents continue the rotation, and the previous secrets stay valid meanwhile")
         .hint(format!("muster cluster describe {first}"))
         .exit(Exit::Degraded))
 }

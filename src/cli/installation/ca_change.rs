@@ -13,9 +13,9 @@ use super::bundle::Bundle;
 use super::site::Site;
 use crate::output;
 
-const PROCEDURE: &str = "Clusters and agents that do not trust its CA are cut off when you \
-    install it. First run `muster cluster ca announce`, as the runbook \"Move the clusters to a new CA\" \
-    describes";
+const PROCEDURE: &str = "Clusters and agents that do not trust the new CA cannot connect once you install the \
+     certificate. First run `muster cluster ca announce`, as the runbook \"Move the clusters to a \
+     new CA\" describes";
 
 /// The successor of a CA often has the same name, but never the same key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -20,7 +20,7 @@ use crate::pachctl::idp::connectors;
 pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value, Failure> {
     let name = muster_text::file_name(file);
     let invalid =
-        |reason: String| Failure::new(format!("{name} is no valid connector")).cause(reason);
+        |reason: String| Failure::new(format!("{name} is not a valid connector")).cause(reason);
     let document = muster_config::read(&files::read(file)?).map_err(invalid)?;
     let connector = connectors::read(document).map_err(invalid)?;
 

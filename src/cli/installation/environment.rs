@@ -46,7 +46,9 @@ fn misreading(name: &str, value: &str) -> Option<&'static str> {
     let is_name = !name.starts_with(|first: char| first.is_ascii_digit())
         && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
     if name.is_empty() || !is_name {
-        return Some("systemd ignores it, because a name may only have letters, digits and _");
+        return Some(
+            "systemd ignores the line, because a name may only have letters, digits and _",
+        );
     }
 
     let quote = value.chars().next().filter(|first| ['"', '\''].contains(first));

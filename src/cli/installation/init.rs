@@ -141,7 +141,9 @@ impl Init {
         let proxies = self.proxies.iter().map(IpAddr::to_string).collect();
         let site = Site { url: self.url.clone(), hosts, proxies };
         if site.shared_port() == 0 || OWN_PORTS.contains(&site.shared_port()) {
-            return Err("the port of --url is not available for it: use 443 or 31660");
+            return Err(
+                "the port of --url is 0 or reserved for another Muster listener: use 443 or 31660",
+            );
         }
         Ok(site)
     }

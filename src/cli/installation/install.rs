@@ -180,7 +180,7 @@ impl Install {
         ))?;
         if plan.result.files.contains_key(ENVIRONMENT) {
             output::data(&format!(
-                "it needs the variables in {}\n",
+                "the replica needs the variables in {}\n",
                 target.config.join(ENVIRONMENT).display()
             ))?;
         }
@@ -191,9 +191,10 @@ impl Install {
 /// Says how that has ended.
 fn start_previous(settings: &Table, activation: Activation) -> &'static str {
     if systemd::configure(settings, None).is_ok() && systemd::activate(activation).is_ok() {
-        "it runs with its previous files again"
+        "the replica was rolled back, and runs with its previous files again"
     } else {
-        "its previous files are back, but do not start either: see journalctl --unit muster"
+        "the replica was rolled back to its previous files, but still does not start: see \
+         journalctl --unit muster"
     }
 }
 

@@ -136,9 +136,9 @@ impl Installation {
         let mut revisions = Revisions::parse(&files::read(&file).unwrap_or_default());
         if let Some(number) = revisions.number_with_outdated_secrets(&current) {
             output::write_stderr_line(&format!(
-                "warning: the keys, certificates and variables here are those of revision {number}, but \
-                 {revisions} has others: copy the current ones here; to go back to these, delete the later \
-                 lines of {}",
+                "warning: the keys, certificates and variables here are those of revision \
+                 {number}, but {revisions} has different ones: copy the current files into this \
+                 directory; to roll back instead, delete the later lines of {}",
                 file.display()
             ));
             // The file stays, so that these bundles do not pass for the newest ones.

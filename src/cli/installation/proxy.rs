@@ -66,7 +66,7 @@ pub(super) fn pack(installation: &Installation, site: &Site) -> Result<(), Failu
             let current = file.with_added_extension("new");
             files::write(&current, program.configuration(site))?;
             output::write_stderr_line(&format!(
-                "warning: {} lacks corrections of this release: replace it with {}, keeping your own \
+                "warning: {} lacks fixes from this release: replace it with {}, keeping your own \
                  changes, and run muster bundle again",
                 file.display(),
                 current.display()

@@ -43,10 +43,10 @@ pub(super) fn verify(tls: &Path, host: &str) -> Result<(), Failure> {
     })?;
     if let Some(doubt) = doubt {
         output::write_stderr_line(&format!(
-            "warning: a client on this machine would refuse public.crt ({doubt}): add the intermediate \
-             certificates to it, or put the CA that your clients trust into tls/{CA_FILE}. \
-             If it is from a new CA, run `muster cluster ca announce` before you install it, or the \
-             clusters are cut off"
+            "warning: a client on this machine would refuse public.crt ({doubt}): add the \
+             intermediate certificates to it, or put the CA that your clients trust into \
+             tls/{CA_FILE}. If it is from a new CA, run `muster cluster ca announce` before you \
+             install it, or the clusters cannot connect"
         ));
     }
     Ok(())

@@ -59,9 +59,11 @@ impl LocalReplica {
     pub(super) async fn unready_reason(&self) -> Option<String> {
         match health::probe(self.ops, "/readyz", PROBE_TIMEOUT).await {
             Ok(ProbeResult::Passed(_)) => None,
-            Ok(ProbeResult::Failed(reason)) => Some(format!("it is not ready: {}", reason.trim())),
+            Ok(ProbeResult::Failed(reason)) => {
+                Some(format!("the replica is not ready: {}", reason.trim()))
+            }
             Ok(ProbeResult::NoReplica) => Some(format!("another program answers at {}", self.ops)),
-            Err(error) => Some(format!("it does not answer at {}: {error}", self.ops)),
+            Err(error) => Some(format!("the replica does not answer at {}: {error}", self.ops)),
         }
     }
 
@@ -87,7 +89,7 @@ impl LocalReplica {
             }
 
             let reason = if others.missing.is_empty() {
-                "a group of two voters needs both".to_owned()
+                "a group of two voters needs both for a quorum".to_owned()
             } else {
                 format!("no working voter answers at {}", others.missing.join(", "))
             };

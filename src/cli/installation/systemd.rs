@@ -79,7 +79,10 @@ fn remedy_for_backup_folder(folder: &Path, owner: Owner) -> String {
     match fs::metadata(folder).map(|folder| folder.uid()) {
         Err(_) => "mount that directory".to_owned(),
         Ok(0) => {
-            format!("mount it, and run: sudo chown {USER} {}", quote(&folder.to_string_lossy()))
+            format!(
+                "mount the backup directory, and run: sudo chown {USER} {}",
+                quote(&folder.to_string_lossy())
+            )
         }
         Ok(user) if user == owner.user => "mount it for writing".to_owned(),
         // Giving the folder to this host's user would lock out the other hosts.

@@ -127,7 +127,7 @@ impl Plan {
         if !dropped.is_empty() {
             let names = dropped.into_keys().collect::<Vec<_>>().join(", ");
             self.warnings
-                .push(format!("the bundle's file environment lacks {names}, which this host had"));
+                .push(format!("the bundle's environment file lacks {names}, which this host had"));
         }
     }
 }

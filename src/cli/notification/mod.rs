@@ -307,7 +307,7 @@ impl Remove {
         if open > 0 {
             output::write_stderr_line(&format!(
                 "warning: the receiver will not be notified when its open incidents ({open}) are \
-                 resolved: close them there"
+                 resolved: close them manually in the receiving service"
             ));
         }
 
@@ -375,9 +375,12 @@ impl Named {
         match attempts.iter().filter(|attempt| !attempt.error.is_empty()).count() {
             0 => Ok(()),
             failed if failed < all => Err(Failure::new(format!(
-                "the receiver {name} got the sample, but {failed} of its {all} URLs failed"
+                "the receiver {name} got the test notification, but {failed} of its {all} URLs \
+                 failed"
             ))),
-            _ => Err(Failure::new(format!("the receiver {name} did not accept the sample"))),
+            _ => Err(Failure::new(format!(
+                "the receiver {name} did not accept the test notification"
+            ))),
         }
     }
 
@@ -388,11 +391,15 @@ impl Named {
         let deliveries = response
             .map_err(|status| request_failure(&server, "cannot retry the deliveries of", &status))?
             .deliveries;
-        self.remote.output.print(|| {
+        self.remote.output.print(
+            || {
                 format!(
-                    "{} is enabled, waiting events and {deliveries} failed deliveries are sent now\n",
+                    "{} is enabled; queued events and {deliveries} failed deliveries are sent \
+                     now\n",
                     self.name
                 )
-            }, || json!({ "deliveries": deliveries }))
+            },
+            || json!({ "deliveries": deliveries }),
+        )
     }
 }

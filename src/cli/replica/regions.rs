@@ -68,8 +68,10 @@ pub(super) fn configure_failure(server: &Server, status: &Status) -> Failure {
 /// A replica of the previous release would ignore the request.
 fn require_support(group: &GroupStatus) -> Result<(), Failure> {
     if group.leader_preference.is_none() {
-        return Err(Failure::new("this replica runs a release without regions")
-            .hint("upgrade all replicas first"));
+        return Err(Failure::new(
+            "this replica runs a release without support for regions: upgrade it",
+        )
+        .hint("upgrade all replicas first"));
     }
     Ok(())
 }

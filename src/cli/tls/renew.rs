@@ -58,7 +58,9 @@ impl Renew {
 
         match installation {
             Some(installation) => installation.pack_and_explain(),
-            None => output::data("copy them to the replicas, which load them without a restart\n"),
+            None => output::data(
+                "copy the certificates to the replicas, which load them without a restart\n",
+            ),
         }
     }
 

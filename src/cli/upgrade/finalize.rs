@@ -39,7 +39,8 @@ impl Finalize {
                     .cause("the responding replica runs an earlier release"));
             }
             return output::data(
-                "nothing to finalize: the group has the feature level of its release\n",
+                "nothing to finalize: the group already has the highest feature level that its \
+                 release supports\n",
             );
         };
         if !upgrade.obstacles.is_empty() {

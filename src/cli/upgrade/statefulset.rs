@@ -62,7 +62,9 @@ impl Prepare {
             wait_for_any_replica(&self.connection, invocation, self.timeout, accept).await?;
         let found = self.obstacles(&group);
         if !found.is_empty() {
-            return Err(not_healthy(found).hint("repair it first, or use helm upgrade --no-hooks"));
+            return Err(
+                not_healthy(found).hint("repair the group first, or use helm upgrade --no-hooks")
+            );
         }
         self.lead_with_last_pod(&server, &group).await?;
         output::data("the group is ready for the update\n")
@@ -97,7 +99,9 @@ impl Prepare {
 
             let (is_final, finding) = match presence::find(&self.statefulset, &addresses).await {
                 Presence::Absent(evidence) => {
-                    output::data(&format!("no replica serves, nothing to check: {evidence}\n"))?;
+                    output::data(&format!(
+                        "no replica is serving, nothing to check: {evidence}\n"
+                    ))?;
                     return Ok(None);
                 }
                 Presence::Present(evidence) => (are_secrets_loaded, evidence),

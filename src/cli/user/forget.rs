@@ -76,7 +76,7 @@ impl Forget {
         }
 
         let shown = format!(
-            "plan:\n  revoke all tokens of {} at Muster and at managed clusters\n  those who have \
+            "plan:\n  revoke all tokens of {} at Muster and at managed clusters\n  users who have \
              another connector can log in again\n",
             users_text(&addresses)
         );

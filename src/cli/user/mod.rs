@@ -156,13 +156,15 @@ impl Release {
 
         if lock.accounts.len() > 1 {
             output::write_stderr_line(&format!(
-                "the accounts {} stay locked; if one is the new owner's, also run: muster user release {} --account ACCOUNT",
+                "the accounts {} stay locked; if one belongs to the new owner of the address, \
+                 also run: muster user release {} --account ACCOUNT",
                 lock.accounts.join(", "),
                 quote(&lock.user)
             ));
         }
         output::write_stderr_line(
-            "roles that are bound to an address stay with it: check them with muster access describe",
+            "roles that are bound to an e-mail address also apply to its new owner: check them \
+             with muster access describe",
         );
         ReportedRoles::of(&server, vec![self.user]).await.warn("the address has now");
         self.remote.output.print(

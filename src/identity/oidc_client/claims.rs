@@ -99,8 +99,8 @@ pub(crate) fn warn_repeated_group(groups: &[String]) {
     if let Some(group) = groups.iter().find(|group| !seen.insert(*group)) {
         tracing::warn!(
             ?group,
-            "several groups of the provider have the same name, and so the same roles: let it send \
-             unique names, such as the full group path in Keycloak"
+            "several groups of the provider have the same name, and so the same roles: configure \
+             the provider to send unique names, such as the full group path in Keycloak"
         );
     }
 }

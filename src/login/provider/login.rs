@@ -91,7 +91,7 @@ pub enum LoginError {
     /// The data key is missing or wrong.
     #[error("the data key is missing or wrong: give every replica the same --data-key-file")]
     NoDataKey,
-    #[error("this needs feature level 3: upgrade all replicas")]
+    #[error("this sign-in needs feature level 3: upgrade all replicas")]
     UpgradeUnfinished,
     #[error("the identity provider has not verified the e-mail address")]
     EmailUnverified,

@@ -52,7 +52,7 @@ impl Provider {
         let command =
             RecordRefusal { account: Some(account.to_id()), email: email.to_owned(), reason };
         if let Err(error) = self.execute(command, origin, Instant::now() + ATTEMPT_TIMEOUT).await {
-            tracing::warn!(%error, email, "cannot end the browser sessions of a refused user");
+            tracing::warn!(%error, email, "cannot revoke the browser sessions of a rejected user");
         }
     }
 

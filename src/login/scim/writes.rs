@@ -62,7 +62,10 @@ impl Write {
 
         // A new ID is taken if the reply to the first attempt was lost, or else by a rare accident.
         if matches!(self, Write::Create(_)) && stored_content.is_some_and(|it| *it != content) {
-            return Err(ScimError::new(503, "another request has got the same ID"));
+            return Err(ScimError::new(
+                503,
+                "the generated resource ID is already in use: retry the request",
+            ));
         }
         command.content = Some(content);
         command.members = Some(draft.member_changes()?);
@@ -100,7 +103,7 @@ impl ScimSession {
                 Err(error) => return Err(failure(error)),
             }
         }
-        Err(ScimError::new(503, "other requests keep changing this resource"))
+        Err(ScimError::new(503, "other requests keep changing this resource: retry later"))
     }
 
     pub(super) async fn result_of(

@@ -147,8 +147,8 @@ impl StartupConfig {
         let state = self.current_state().await;
         if state.auth().tokens().is_revoked(&token_digest(token.expose())) {
             tracing::warn!(
-                "ignoring the root token in the file, which was replaced: store the current token \
-                 there, or a new one"
+                "ignoring the root token in the file, which was replaced: write the current root \
+                 token, or a new one, to that file"
             );
             changes.root_token = None;
         }
@@ -198,7 +198,10 @@ impl StartupConfig {
 
     fn report(&self, errors: &[SetupError]) {
         for SetupError { summary, detail } in errors {
-            tracing::error!(detail, "the configuration is not applied: {summary}");
+            tracing::error!(
+                detail,
+                "the group-wide settings from the environment are not applied: {summary}"
+            );
         }
 
         // A changed file reaches all running replicas, so there is no rollout to stop.
@@ -208,7 +211,13 @@ impl StartupConfig {
             ProblemKind::ConfigurationRefused
         };
         let problem = errors.first().map(|first| {
-            HealthProblem::new(kind, format!("the configuration is not applied: {}", first.summary))
+            HealthProblem::new(
+                kind,
+                format!(
+                    "the group-wide settings from the environment are not applied: {}",
+                    first.summary
+                ),
+            )
         });
         self.server.replica.report(Check::Configuration, problem);
     }

@@ -325,7 +325,7 @@ impl AgentArgs {
         if count > limits::LABELS_MAX || bytes > muster_agent::ATTRIBUTES_BYTES_MAX {
             let what = format!("cannot report {count} labels with {bytes} bytes");
             return Err(Failure::new(what).exit(Exit::Usage).hint(format!(
-                "set at most {} labels with together {} bytes",
+                "set at most {} labels with a total of {} bytes",
                 limits::LABELS_MAX,
                 muster_agent::ATTRIBUTES_BYTES_MAX
             )));

@@ -29,7 +29,10 @@ pub(super) async fn keep_enrolled(
             warn!(cause = failure.summary(), "cannot store the address of the cluster");
         }
     } else if enrollment.credentials_file().exists() {
-        info!("the settings have changed, and apply once Muster has seen that no other agent runs");
+        info!(
+            "the settings have changed, waiting to apply them until Muster can verify that no \
+             other agent is running"
+        );
         sleep(SECOND_AGENT_TIME).await;
     }
 

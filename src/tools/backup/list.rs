@@ -60,8 +60,10 @@ async fn ask_server(
         listed.map_err(|status| request_failure(&server, "cannot list the backups of", &status))?;
 
     if listed.schedule.is_empty() {
-        return Err(Failure::new("the server has no schedule for backups")
-            .hint("muster doctor names the settings; --from lists a directory or a bucket"));
+        return Err(Failure::new("the server has no schedule for backups").hint(
+            "run muster doctor to see which settings are needed, or list a directory or a \
+                 bucket with --from",
+        ));
     }
     if !listed.error.is_empty() {
         let what = format!("the server cannot list the backups in {}", listed.destination);

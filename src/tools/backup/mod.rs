@@ -220,9 +220,10 @@ impl Source {
         let [name] = names[..] else {
             let what = format!("{} has backups of several groups", self.from);
             let failure = Failure::new(what).hint(
-                "name the backup or its --group; muster backup verify shows the numbers of clusters",
+                "name the backup or its --group; muster backup verify shows how many clusters \
+                 each backup contains",
             );
-            let cause = |name| format!("the latest of one group is {name}");
+            let cause = |name| format!("the latest backup of one group is {name}");
             return Err(names.iter().map(cause).fold(failure, Failure::cause));
         };
         Ok(name)
@@ -435,11 +436,12 @@ impl Restore {
         output::write_stderr_line(&format!("restoring {name}"));
         if let Some(newer) = lineage::continuation(name, &backups) {
             output::write_stderr_line(&format!(
-                "warning: it was restored before, and that group has written {newer} since"
+                "warning: this backup was restored before, and the restored group has since \
+                 written the newer backup {newer}"
             ));
         }
         if verified.is_empty() {
-            output::write_stderr_line("warning: it has neither a license nor clusters");
+            output::write_stderr_line("warning: the backup has neither a license nor clusters");
         }
         self.target.restore(verified, Predecessor::backup(name, &backups))
     }

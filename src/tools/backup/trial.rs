@@ -61,7 +61,8 @@ impl Trial {
                     |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 let rows: Vec<_> = facts.iter().map(|(name, value)| (*name, text(value))).collect();
                 properties(&rows)
-                    + "the backup can be restored with these keys, and its copy is removed\n"
+                    + "the backup can be restored with these keys; the temporary copy was \
+                         removed\n"
             },
             || {
                 let fields = facts.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
@@ -80,7 +81,7 @@ impl Trial {
         match disaster_recovery::check_data_key(state, key.as_ref()) {
             Ok(0) => Ok(()),
             Ok(lost) => Err(failure
-                .cause(format!("{lost} have another data key"))
+                .cause(format!("{lost} secret(s) are encrypted with another data key"))
                 .hint("add --previous-data-key-file")),
             Err(error) => Err(failure.caused_by(&error)),
         }

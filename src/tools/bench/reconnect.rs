@@ -88,8 +88,11 @@ impl Reconnect {
         let Some(start) = self.start_at else { return Ok(Duration::ZERO) };
         let micros = start.unix_timestamp_nanos() / 1000 - i128::from(SystemClock.now().0);
         u64::try_from(micros).map(Duration::from_micros).map_err(|_| {
-            Failure::new("the time of --start-at has passed before the end of the registration")
-                .hint("choose a later time")
+            Failure::new(
+                "the time of --start-at has passed before all clusters were registered: set a \
+                 later time",
+            )
+            .hint("choose a later time")
         })
     }
 

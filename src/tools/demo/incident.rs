@@ -72,7 +72,7 @@ pub(super) async fn run(
     let shown = timeout(TIMEOUT, demo.show(fleet)).await;
     fleet.resume_first();
     receivers::remove(&clients.notifications).await?;
-    shown.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))?;
+    shown.unwrap_or_else(|_| Err(failure().cause("the incident demo timed out")))?;
 
     match &demo.delivery {
         None => {}
@@ -105,8 +105,8 @@ impl Drop for IncidentDemo<'_> {
     fn drop(&mut self) {
         if self.is_open && self.delivery.is_some() {
             output::write_stderr_line(
-                "warning: the demo's incident has not ended; if the receiver of --notify shows \
-                 its alert, close it there",
+                "warning: the demo's incident is not resolved; if the receiver of --notify shows \
+                 its alert, close the alert manually",
             );
         }
     }
@@ -123,7 +123,10 @@ impl IncidentDemo<'_> {
             Ok(api.list(request.clone()).await?.into_inner().incidents)
         })
         .await?;
-        let id = open.first().ok_or_else(|| Failure::new("the loss opened no incident"))?.id;
+        let id = open
+            .first()
+            .ok_or_else(|| Failure::new("no incident was opened for the stopped cluster"))?
+            .id;
         self.show_notification(id, "[critical]").await?;
 
         self.chapter.step(&format!("an operator runs: muster incident ack {id} --note '{NOTE}'"));

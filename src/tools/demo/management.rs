@@ -64,7 +64,9 @@ fn io_failure(error: &io::Error) -> Failure {
 }
 
 async fn in_time(steps: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    timeout(TIMEOUT, steps).await.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))
+    timeout(TIMEOUT, steps)
+        .await
+        .unwrap_or_else(|_| Err(failure().cause("the enrollment and lock demo timed out")))
 }
 
 impl ManagementDemo {
@@ -155,15 +157,18 @@ impl ManagementDemo {
         self.succeed("access list --refresh --managed").await?;
 
         self.company.provision(LEAVER, Employment::Ended).await?;
-        chapter.step("the identity provider deactivates her, and tells Muster through SCIM");
+        chapter
+            .step("the identity provider deactivates the user, and notifies Muster through SCIM");
         while self.accepting_clusters(&leaver_tokens) > 0 {
             sleep(RETRY_PAUSE).await;
         }
         self.check_leaver_cannot_sign_in().await?;
         if self.accepting_clusters(&colleague_tokens) < self.clusters.len() {
-            return Err(failure().cause("her colleague has lost access, too"));
+            return Err(failure().cause("a user who was not deactivated has also lost access"));
         }
-        chapter.step("both clusters have revoked her tokens, and she cannot sign in again");
+        chapter.step(
+            "both clusters have revoked the user's tokens, and the user cannot sign in again",
+        );
 
         let describe = format!("user describe {}", LEAVER.name());
         let described = self.succeed(&describe).await?;
@@ -276,7 +281,8 @@ impl ManagementDemo {
     async fn check_leaver_cannot_sign_in(&self) -> Result<(), Failure> {
         for cluster in &self.clusters {
             if cluster.pachd.sign_in(&mut LEAVER.browser()?).await?.is_some() {
-                return Err(failure().cause(format!("she can still sign in to {}", cluster.id)));
+                return Err(failure()
+                    .cause(format!("the deactivated user can still sign in to {}", cluster.id)));
             }
         }
         Ok(())

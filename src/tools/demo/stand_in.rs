@@ -107,7 +107,7 @@ impl StandIn {
             Landing::Destination(url) => parameter(url.query().unwrap_or("").as_bytes(), "code"),
             Landing::Page(StatusCode::FORBIDDEN) => return Ok(None),
             Landing::Page(status) => {
-                return Err(Failure::new(format!("a login has ended with the status {status}")));
+                return Err(Failure::new(format!("a login failed with the status {status}")));
             }
         };
         if code.is_empty() {
@@ -125,7 +125,8 @@ impl StandIn {
         let user =
             browser.call(reqwest::Method::GET, &format!("{issuer}/userinfo"), token, None).await?;
         let email = user.get("email").and_then(Value::as_str);
-        let email = email.ok_or_else(|| Failure::new("the provider names no e-mail address"))?;
+        let email = email
+            .ok_or_else(|| Failure::new("the identity provider returned no e-mail address"))?;
         let groups = user.get("groups").and_then(Value::as_array).into_iter().flatten();
         let groups = groups.filter_map(Value::as_str).map(|name| format!("group:{name}"));
 

@@ -172,7 +172,7 @@ impl Destination {
         verified.map(drop).map_err(|error| {
             Failure::new("cannot verify the license")
                 .caused_by(&error)
-                .hint("name the key of its authority with --license-public-key")
+                .hint("specify the public key of the license authority with --license-public-key")
         })
     }
 }

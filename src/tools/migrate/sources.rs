@@ -97,9 +97,8 @@ fn postgres_failure(error: &PostgresError) -> Failure {
         PostgresError::OtherSchema { .. } => {
             failure.hint(format!("check the names of the databases. If they are right, {UPGRADE}"))
         }
-        PostgresError::Denied { .. } => {
-            failure.hint("connect as its owner, or grant the user the role pg_read_all_data")
-        }
+        PostgresError::Denied { .. } => failure
+            .hint("connect as the database owner, or grant the user the role pg_read_all_data"),
         PostgresError::Query(_) => failure,
     }
 }
@@ -154,6 +153,6 @@ fn add_secrets(data: &mut ServerData, file: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     Err(invalid()
-        .cause(format!("{} of its IDs are not registered", secrets.len()))
-        .hint("compare them with pachctl license list-clusters"))
+        .cause(format!("{} of the file's cluster IDs are not registered", secrets.len()))
+        .hint("compare the IDs with pachctl license list-clusters"))
 }

@@ -62,7 +62,7 @@ impl Values {
         };
         let text = text.map_err(|error| failed().caused_by(&error))?;
         let text = only_document(&text).ok_or_else(|| {
-            failed().cause("it has several YAML documents").hint("merge them into one")
+            failed().cause("the file has several YAML documents").hint("merge them into one")
         })?;
 
         let table: Table = serde_saphyr::from_str(TABLE)

@@ -84,13 +84,14 @@ impl Page {
             Page::LoginUnknown => Message::new(
                 StatusCode::BAD_REQUEST,
                 "This sign-in is no longer valid",
-                "It took too long, was already completed, or was started on another server.",
+                "The sign-in took too long, was already completed, or was started on another \
+                 server.",
                 START_AGAIN,
             ),
             Page::Invalid => Message::new(
                 StatusCode::BAD_REQUEST,
                 "This link is incomplete",
-                "It does not contain a valid response from your identity provider.",
+                "The link does not contain a valid response from your identity provider.",
                 START_AGAIN,
             ),
             Page::IssuerUnavailable => Message::new(
@@ -108,13 +109,13 @@ impl Page {
             Page::Busy => Message::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "Too many sign-ins at the moment",
-                "The server cannot accept yours right now.",
+                "The server cannot accept your sign-in right now.",
                 RELOAD_LATER,
             ),
             Page::TooMany => Message::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "Too many sign-ins from your network",
-                "The server accepts no more of them for now.",
+                "The server is temporarily rejecting sign-ins from your network.",
                 RELOAD_LATER,
             ),
             Page::NotFound => Message::new(

@@ -152,7 +152,11 @@ impl<'a> Form<'a> {
         } else if self.name.as_ref().is_some_and(|name| name != context.get("confirmation").trim())
         {
             self.preview().await;
-            (StatusCode::BAD_REQUEST, "That is not the name. Nothing was changed.".to_owned())
+            (
+                StatusCode::BAD_REQUEST,
+                "What you typed is not the name required for confirmation. Nothing was changed."
+                    .to_owned(),
+            )
         } else {
             let done = async {
                 if self.is_confirmed().await? { action.await.map(Some) } else { Ok(None) }

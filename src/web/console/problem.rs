@@ -58,7 +58,8 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
     if is_unanswered && !context.has_quorum {
         let change = " Check whether the change was made before you repeat it.";
         return format!(
-            "This needs a quorum, which the replica does not have. The page Replicas shows why.{}",
+            "This request needs a quorum, which the replica does not have. The page Replicas \
+             shows why.{}",
             if context.is_post() { change } else { "" }
         );
     }

@@ -222,8 +222,8 @@ pub(super) async fn sign_out(context: &RequestContext) -> Outcome {
     let mut notice = "You are signed out of the console.";
     if let Some(session) = &context.session {
         if ConsoleSessions(context.server).end(own_call(context), session).await.is_err() {
-            notice = "This browser has forgotten your session. Muster could not end it without a \
-                      quorum.";
+            notice = "You are signed out in this browser, but Muster could not revoke the session \
+                 because it has no quorum.";
         } else if session.record.owns_token {
             let request = RevokeAuthTokenRequest { token: session.token.clone() };
             // Nothing else has the token, so it is useless even if this fails.

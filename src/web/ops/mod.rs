@@ -111,7 +111,9 @@ async fn livez(ops: web::Data<Ops>) -> HttpResponse {
             "the group's thread is blocked, or peers reject this process: restart it",
         ));
     }
-    probe_response((!ops.watchdog.is_live()).then_some("the API's runtime is blocked: restart it"))
+    probe_response(
+        (!ops.watchdog.is_live()).then_some("the API's runtime is blocked: restart the replica"),
+    )
 }
 
 /// With the query `strict`, also fails while this replica waits to replace a voter, so that an
@@ -126,7 +128,7 @@ async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
             "stored secrets cannot be decrypted: restart with the previous data key",
         )),
         None if is_strict && replaces_voter(replica) => {
-            probe_response(Some("has not replaced the voter of the same name yet"))
+            probe_response(Some("this replica has not replaced the voter of the same name yet"))
         }
         None if replica.group().with_local(|state| state.quarantine().is_active()) => {
             HttpResponse::Ok()

@@ -96,7 +96,7 @@ pub(super) const NO_CONNECTORS: Message<'_> = Message::new(
 pub(super) const LOGIN_INVALID: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,
     "This sign-in is no longer valid",
-    "It took too long, was already completed, or was started in another browser.",
+    "The sign-in took too long, was already completed, or was started in another browser.",
     START_AGAIN,
 );
 pub(super) const CROSS_SITE: Message<'_> = Message::new(
@@ -114,19 +114,20 @@ pub(super) const TOO_MANY: Message<'_> = Message::new(
 pub(super) const TOO_MANY_PASSWORDS: Message<'_> = Message::new(
     StatusCode::TOO_MANY_REQUESTS,
     "Too many wrong passwords",
-    "They were entered for this user name, or from your network.",
+    "The wrong passwords were entered for this user name, or from your network.",
     "Wait a few minutes, or ask your administrator to unlock your name.",
 );
 pub(super) const NO_DATA_KEY: Message<'_> = Message::new(
     StatusCode::SERVICE_UNAVAILABLE,
     "Sign-in is not possible on this server",
-    "Its data key is missing or wrong (--data-key-file).",
+    "The server's data key is missing or wrong (--data-key-file).",
     ADMIN,
 );
 pub(super) const NOT_STARTED_HERE: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,
     "This sign-in did not start here",
-    "Your identity provider sent you, but this server does not know to which application.",
+    "Your identity provider redirected you here, but this server does not know which application \
+     you want to use.",
     "Open the application itself, and sign in from there.",
 );
 pub(super) const SIGNED_OUT: Message<'_> = Message::new(
@@ -150,13 +151,14 @@ pub(super) const LOGOUT_HINT_INVALID: Message<'_> = Message::new(
 pub(super) const LOGOUT_URI_UNREGISTERED: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,
     "This application is not registered correctly",
-    "The server must not redirect you to its address (unregistered post_logout_redirect_uri).",
+    "The server must not redirect you to the application's address (unregistered \
+     post_logout_redirect_uri).",
     ADMIN,
 );
 pub(super) const DEVICE_SIGNED_IN: Message<'_> = Message::new(
     StatusCode::OK,
     "Your device is signed in",
-    "It continues in a few seconds.",
+    "Your device continues in a few seconds.",
     "You can close this page.",
 );
 pub(super) const DEVICE_DENIED: Message<'_> = Message::new(
@@ -174,7 +176,7 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
         )) => Message::new(
             bad,
             "This link is invalid",
-            "It contains the same parameter more than once.",
+            "The link contains the same parameter more than once.",
             START_AGAIN,
         ),
         LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
@@ -191,13 +193,14 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
         ) => Message::new(
             bad,
             "This application is not registered correctly",
-            "The server must not redirect you to its address (unregistered redirect_uri).",
+            "The server must not redirect you to the application's address (unregistered \
+             redirect_uri).",
             ADMIN,
         ),
         LoginError::ConnectorUnknown => Message::new(
             StatusCode::NOT_FOUND,
             "Unknown identity provider",
-            "It may have been removed from this server.",
+            "The identity provider may have been removed from this server.",
             START_AGAIN,
         ),
         LoginError::TooLong => Message::new(
@@ -210,7 +213,7 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             StatusCode::FORBIDDEN,
             "Your e-mail address is not verified",
             "Clusters admit only addresses that the identity provider has verified.",
-            "Verify your address there, and sign in again.",
+            "Verify your address with your identity provider, and sign in again.",
         ),
         LoginError::NoDataKey => NO_DATA_KEY,
         LoginError::UpgradeUnfinished => Message::new(
@@ -230,7 +233,7 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             Message::new(
                 StatusCode::FORBIDDEN,
                 "Your account is locked",
-                "An administrator has locked it on this server.",
+                "An administrator has locked your account on this server.",
                 ADMIN,
             )
         }
@@ -255,7 +258,8 @@ fn connector_message(error: &ConnectorError) -> Message<'static> {
             StatusCode::FORBIDDEN,
             "A second factor is required",
             "Your identity provider has not confirmed that you signed in with a second factor.",
-            "Sign out there, and sign in again with your second factor. If you have used it, tell your administrator.",
+            "Sign out of your identity provider, and sign in again with your second factor. If \
+             you already used one, tell your administrator.",
         );
     }
     match error {
@@ -281,8 +285,9 @@ fn connector_message(error: &ConnectorError) -> Message<'static> {
         ConnectorError::PasswordExpired => Message::new(
             StatusCode::FORBIDDEN,
             "Your password must be changed",
-            "It is correct, but it has expired or was set for one use only.",
-            "Change it where you usually do, such as on your computer. Then sign in again.",
+            "Your password is correct, but it has expired or was set for one use only.",
+            "Change your password where you usually do, such as on your computer. Then sign in \
+             again.",
         ),
         ConnectorError::AccountExpired => Message::new(
             StatusCode::FORBIDDEN,

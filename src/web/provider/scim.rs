@@ -104,7 +104,10 @@ async fn authenticate(
 }
 
 async fn read_body(request: &ProviderRequest, payload: web::Payload) -> Result<Bytes, ScimError> {
-    let too_large = ScimError::new(413, format!("a body can have {} MiB", BODY_BYTES_MAX >> 20));
+    let too_large = ScimError::new(
+        413,
+        format!("the request body must not exceed {} MiB", BODY_BYTES_MAX >> 20),
+    );
     if header(request, &CONTENT_LENGTH).parse().is_ok_and(|bytes: usize| bytes > BODY_BYTES_MAX) {
         return Err(too_large);
     }
@@ -112,7 +115,7 @@ async fn read_body(request: &ProviderRequest, payload: web::Payload) -> Result<B
         Ok(Ok(Ok(body))) => Ok(body),
         Ok(Ok(Err(_))) => Err(ScimError::new(400, "the body is incomplete")),
         Ok(Err(_)) => Err(too_large),
-        Err(_) => Err(ScimError::new(408, "the body has not arrived in time")),
+        Err(_) => Err(ScimError::new(408, "the request body was not received in time")),
     }
 }
 

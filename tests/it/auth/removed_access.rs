@@ -184,7 +184,7 @@ async fn revoking_a_user_ends_all_tokens_until_the_next_login() {
     assert_eq!((revoked.code, revoked.out.as_str()), (0, "1 auth token revoked\n"));
     assert_eq!(
         revoked.err,
-        "warning: 1 refresh token of applications revoked too, but tokens that Pachyderm clusters \
+        "warning: also revoked 1 refresh token that an application held for this user, but tokens that Pachyderm clusters \
          have issued stay valid: muster auth lock revokes them in all managed clusters\n"
     );
     assert_eq!(who_am_i(&replicas.client(0), &token).await.unwrap_err().message(), TOKEN_UNKNOWN);

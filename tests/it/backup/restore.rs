@@ -323,7 +323,7 @@ async fn an_empty_group_beside_backups_must_be_requested_and_hides_no_damage() {
     assert_eq!(exits, [EXIT_DAMAGED, EXIT_DAMAGED, 0]);
     fs::copy(site.backup(&other), site.backup(&name)).unwrap();
     let renamed = verify(&[&name]);
-    assert!(renamed.code == 1 && renamed.out.contains("it was renamed"), "{renamed:?}");
+    assert!(renamed.code == 1 && renamed.out.contains("was renamed"), "{renamed:?}");
 
     site.lose_all();
     site.start(&["--restore=none"]);

@@ -59,7 +59,7 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
         "muster cluster enrollment-token create --cluster lab-eu ",
         "lab-eu and lab-us have enrolled",
         "ada@example.com signs in to both clusters",
-        "both clusters have revoked her tokens, and she cannot sign in again\n",
+        "both clusters have revoked the user's tokens, and the user cannot sign in again\n",
         "muster user describe ada\n",
         "locked",
     ] {
@@ -97,7 +97,7 @@ fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
     wait_for("[critical] lost: demo-0");
     demo.signal("-INT");
     assert!(demo.0.wait().success());
-    wait_for("warning: the demo's incident has not ended");
+    wait_for("warning: the demo's incident is not resolved");
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     assert!(receiver.requests(Some(403))[0].text.contains("AdaptiveCard"));
     assert!(!receiver.requests(Some(403)).iter().any(|it| it.text.contains("payroll")));
     assert!(!run("muster notification list").contains("demo"));
-    assert!(shown.contains("she cannot sign in again"), "{shown}");
+    assert!(shown.contains("the user cannot sign in again"), "{shown}");
     assert!(run("muster user list").contains("grace@example.com"));
     assert!(run("muster backup list").contains("muster-"));
     assert!(run("muster fleet list --managed").contains("lab-eu"));
@@ -193,5 +193,5 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     assert_eq!(fs::read(user.config_file()).unwrap(), own_config);
     demo.signal("-INT");
     assert!(demo.0.wait().success());
-    assert!(!fs::read_to_string(&log).unwrap().contains("has not ended"));
+    assert!(!fs::read_to_string(&log).unwrap().contains("is not resolved"));
 }

@@ -21,7 +21,7 @@ async fn commands_leave_a_frozen_a_cut_off_and_a_dead_replica() {
     works("frozen");
     replicas.kill(0);
     works("dead");
-    assert!(cli.run(&["whoami"]).err.contains("of the context test does not serve, using grpc://"));
+    assert!(cli.run(&["whoami"]).err.contains("of the context test is unavailable, using grpc://"));
 
     // With TLS between the peers on one side only, neither understands the other.
     replicas.make_certificates("own");

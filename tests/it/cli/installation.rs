@@ -126,7 +126,7 @@ fn a_mistake_in_the_arguments_leaves_nothing() {
         ("--replica a.example,b.example,c.example", "--backup-to"),
         ("--replica a.example,b.example --backup-to /b", "an even number"),
         ("--replica m.a.example,m.b.example,m.c.example --backup-to /b", "its own name"),
-        ("--connector tls/api-ca.crt", "no valid connector"),
+        ("--connector tls/api-ca.crt", "not a valid connector"),
         ("--environment-file tls/api-ca.crt", "line 1 "),
         ("--admin-group user:ann", "name of a group"),
         ("--license tls/api-ca.crt", "would reject this license"),

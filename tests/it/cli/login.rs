@@ -62,7 +62,7 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         exit 1
         $ fleet delete localhost -y
         2| server: SERVER (context test)
-        2| error: localhost is Muster's own registration, without which it refuses most users
+        2| error: localhost is Muster's own registration, without which Muster rejects most users
         exit 1
         $ fleet delete payroll
         plan:

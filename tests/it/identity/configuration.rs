@@ -288,7 +288,7 @@ async fn environment_configures_the_provider_at_every_start() {
     cli.ok(&["idp", "check-connector", "test"]);
     let other = "{id: x, name: X, type: mockCallback, config: {a: b}}";
     let refused = cli.run_with(&["idp", "check-connector", "--config", "-"], other).err;
-    assert!(refused.contains("only stored ones can be checked"), "{refused}");
+    assert!(refused.contains("only stored connectors can be checked"), "{refused}");
 
     replicas.restart(0);
     wait_configured(&replicas, 0, 2);

@@ -233,7 +233,7 @@ clients:
         server: SERVER (context test)
         error: the files have 11 problems, nothing was changed
           cause: standard input:4: cluster b: invalid tier: it must have at most 63 letters, digits, '-', '_' and '.', and start and end with a letter or digit
-          cause: standard input:5: cluster c: it is not registered: enroll it first
+          cause: standard input:5: cluster c: the cluster is not registered: enroll it first
           cause: standard input:7: policy p: unknown role "king"
           cause: standard input:9: receiver hook: secret: the server has no such secret: give {file: PATH} or {env: NAME}
           cause: standard input:10: receiver chat: urls: cannot read the variable NOT_SET: it is not set
@@ -245,7 +245,9 @@ clients:
           cause: standard input:24: client new: secret: the server has no such secret: give {file: PATH} or {env: NAME}
     "#]].assert_eq(&run(cli, "apply -f -", file, 2).err);
     let nameless = "receivers: {m: {kind: email, password: {file: config/password}}}";
-    assert!(run(cli, "apply -f -", nameless, 2).err.contains("username: a password needs it"));
+    assert!(
+        run(cli, "apply -f -", nameless, 2).err.contains("username: a password needs a username")
+    );
     let many = (0..limits::CONNECTORS_MAX)
         .map(|it| format!("c{it}: {{name: C, type: mockCallback, config: {{a: b}}}}"));
     let many = format!("connectors: {{{}}}", many.collect::<Vec<_>>().join(", "));
@@ -266,7 +268,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
     expect![[r#"
         server: SERVER (context test)
         error: the files have 2 problems, nothing was changed
-          cause: standard input:1: role binding robot:ci: it would remove some of your own roles: ask another administrator to apply it
+          cause: standard input:1: role binding robot:ci: this change would remove some of your own roles: ask another administrator to apply it
           cause: standard input:2: client app: redirect_uris: logins to this server would fail: first change muster auth set-config
     "#]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
 

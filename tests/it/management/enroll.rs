@@ -116,9 +116,9 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
           pachd:  create a token for robot:muster-agent
 
         cluster a is enrolled
-        Its root token is in muster-a/root-token: store it safely.
+        The cluster's root token is in muster-a/root-token: store it safely.
         The secret of Console's OIDC client is in muster-a/console-secret.
-        No policy selects it: give roles with muster policy create.
+        No policy selects the cluster: grant roles with muster policy create.
 
         Install its agent in the namespace of pachd, adding --set image.repository=… for your image of Muster:
           kubectl create secret generic muster-agent --from-file=muster-a/credentials.json

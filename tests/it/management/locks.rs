@@ -72,9 +72,9 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         plain    unmanaged    -
         up       confirmed    -
         2| error: the lock is stored, but 3 cluster(s) have not confirmed it
-        2|   cause: pending clusters apply it soon, and unreachable ones once the listed problem is fixed
+        2|   cause: pending clusters will apply the change soon, and unreachable ones once the listed problem is fixed
         2|   cause: the user's tokens stay valid in unmanaged clusters
-        2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
+        2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each unmanaged cluster
         exit 7
         $ auth describe-lock kilgore@kilgore.trout
         user:                  user:kilgore@kilgore.trout
@@ -91,7 +91,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         up       confirmed  -
         2| error: the lock is stored, but 1 cluster(s) have not confirmed it
         2|   cause: the user's tokens stay valid in unmanaged clusters
-        2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
+        2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each unmanaged cluster
         exit 7
     "#]]
     .assert_eq(&without_times(&transcript.text));

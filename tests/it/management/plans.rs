@@ -103,7 +103,7 @@ async fn plans_name_the_incidents_that_end_and_begin() {
     let admin = with_clusters(&["--heartbeat-grace=1s"]).await;
     admin.ok("fleet set a --tier production --interval 1s");
     admin.wait_json("incident list", "/incidents/0/severity", "critical");
-    let ends = "Open critical incidents end without a recovery for 1 cluster: a\n";
+    let ends = "Open critical incidents end although the problem persists, for 1 cluster: a\n";
     assert!(admin.ok("fleet set a b --mute --dry-run").ends_with(ends));
     admin.fails("fleet maintenance start all -l env!=prod --for 1h --yes", 0, ends);
     admin.wait_json("incident list", "/incidents", json!([]));

@@ -37,7 +37,7 @@ async fn no_removed_role_returns_without_being_shown() {
         let shown = at_terminal(&admin.cli, command, || "n");
         for line in [
             "Policy old grants clusterAdmin to group:old in 1 cluster: a",
-            "A lost policy no longer grants clusterAdmin to group:new in 1 cluster: a",
+            "A policy lost in a restore no longer grants clusterAdmin to group:new in 1 cluster: a",
             REPLACED,
         ] {
             assert!(shown.contains(line), "{shown}");

@@ -97,7 +97,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         debugger       cluster  a        group:data  a direct grant, also policy readers
         repoReader     cluster  a        group:data  policy readers
         The oldest of the clusters' reports was read AGE
-        the report is incomplete for 1 of 3 cluster(s): muster access list names them
+        the report is incomplete for 1 of 3 cluster(s): muster access list shows the affected clusters
         $ fleet access group:data --cluster b
         principal: group:data
 
@@ -118,7 +118,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         projectCreator  cluster          b         allClusterUsers  a direct grant
         projectWriter   project default  b         allClusterUsers  a direct grant
         The oldest of the clusters' reports was read AGE
-        the report is incomplete for 1 of 3 cluster(s): muster access list names them
+        the report is incomplete for 1 of 3 cluster(s): muster access list shows the affected clusters
         $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
         plan: change the policy readers
         selector:    team=data -> team=web

@@ -100,7 +100,7 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         plan: rotate the secrets of 1 cluster: a
         2| server: SERVER (context test)
         2| error: the rotation is not finished in 1 cluster: a
-        2|   cause: their agents continue it, and the previous secrets stay valid meanwhile
+        2|   cause: their agents continue the rotation, and the previous secrets stay valid meanwhile
         2|   try:   muster cluster describe a
         exit 7
     "#]]

@@ -88,7 +88,7 @@ async fn ordinary_input_works_or_is_explained() {
     let policy =
         "policies:\n  p:\n    selector: a=b\n    principals: ['group:a']\n    roles: [repoOwner]\n";
     admin.write("p.yaml", &format!("{policy}    project:\n"));
-    assert!(admin.run("apply -f p.yaml").err.contains("project: it has no value"));
+    assert!(admin.run("apply -f p.yaml").err.contains("project: this key has no value"));
     admin.write("p.yaml", &format!("{policy}    project:\u{a0}default\n"));
     assert!(admin.run("apply -f p.yaml").err.contains("line 6 of an input has a no-break space"));
     assert!(admin.cli.run(&["fleet\u{a0}list"]).err.contains("no-break space"));

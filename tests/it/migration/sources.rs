@@ -527,7 +527,10 @@ async fn the_api_of_a_server_is_migrated_without_unknown_secrets() {
     let migrate = |flags: &[&str]| cli.run(&[&["migrate", "api", &from], flags].concat());
     assert_fails(&migrate(&["--from-token-file=robot"]), 1, "--from-token-file needs");
     let wrong = migrate(&["--from-token-file=root", "--cluster-secrets=wrong"]);
-    assert!(wrong.err.contains("1 of its IDs") && !wrong.err.contains("secret-of"), "{wrong:?}");
+    assert!(
+        wrong.err.contains("1 of the file's cluster IDs") && !wrong.err.contains("secret-of"),
+        "{wrong:?}"
+    );
 
     // An administrator other than root gets a new root token.
     set_roles(&client, ROOT_TOKEN, "robot:ci", &["clusterAdmin"]).await.unwrap();

@@ -99,7 +99,7 @@ async fn a_start_with_a_mistake_writes_nothing_and_stays_unready() {
     ] {
         site.restart_with(2, &[(variable, value), ("AUTH_ROOT_TOKEN", NEW_TOKEN)]);
         site.wait_unready(2, reason);
-        site.wait_output(&["status"], "the configuration is not applied");
+        site.wait_output(&["status"], "from the environment are not applied");
         site.wait_output(&["idp", "list-connector"], "staff");
         site.wait_output(&["idp", "get-config"], ISSUER);
     }
@@ -197,7 +197,7 @@ async fn a_restart_does_not_undo_a_rotation_of_the_root_token() {
         let request = RotateRootTokenRequest { root_token: NEW_TOKEN.to_owned() };
         let rotated = auth.rotate_root_token(with_token(request, ROOT_TOKEN)).await.unwrap();
         let warning = rotated.metadata().get_bin(WARNINGS).unwrap().to_bytes().unwrap();
-        assert!(String::from_utf8_lossy(&warning).contains("store the new one there"));
+        assert!(String::from_utf8_lossy(&warning).contains("write the new token to that file"));
 
         replicas.restart(0);
         wait::until("the warning", || {

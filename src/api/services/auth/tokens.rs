@@ -28,8 +28,9 @@ use crate::warnings::with_warnings;
 
 /// Shorter root tokens may be guessed.
 const ROOT_TOKEN_BYTES_SAFE: usize = 22;
-const STORE_ROTATED_TOKEN: &str = "the replicas also have a root token in a file: store the new one there. With the Helm chart, \
-     that is root-token in its Secret, which helm upgrade, helm test and kubectl exec use";
+const STORE_ROTATED_TOKEN: &str = "the replicas also have a root token in a file: write the new token to that file. With the \
+     Helm chart, update the key root-token in the chart's Secret, which helm upgrade, helm test \
+     and kubectl exec use";
 
 impl AuthService {
     pub(super) async fn activate_auth(
@@ -172,13 +173,18 @@ fn revocation_warning(subject: &str, refresh_tokens: Option<u64>) -> Option<Stri
         return Some("this name has no prefix: use user:ADDRESS or robot:NAME".to_owned());
     }
     subject.starts_with(USER_PREFIX).then(|| match refresh_tokens {
-        Some(1) => format!("1 refresh token of applications revoked too, but {CLUSTERS}"),
+        Some(1) => format!(
+            "also revoked 1 refresh token that an application held for this user, but {CLUSTERS}"
+        ),
         Some(count) => {
-            format!("{count} refresh tokens of applications revoked too, but {CLUSTERS}")
+            format!(
+                "also revoked {count} refresh tokens that applications held for this user, but \
+                 {CLUSTERS}"
+            )
         }
         None => format!(
-            "refresh tokens of applications stay valid: repeat this command when all replicas are \
-             upgraded; {CLUSTERS}"
+            "the refresh tokens that applications hold for this user stay valid: repeat this \
+             command when all replicas are upgraded; {CLUSTERS}"
         ),
     })
 }

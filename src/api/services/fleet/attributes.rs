@@ -75,9 +75,9 @@ fn check_muting(
     if request.muted != Some(true) {
         return Err(Status::invalid_argument("muted_until and mute_reason require muted"));
     }
-    require_incidents(state, "muting with an end or a reason")?;
+    require_incidents(state, "muting with an end time or a reason")?;
     if end.is_some_and(|end| end <= now) {
-        return Err(Status::invalid_argument("the end of the muting is in the past"));
+        return Err(Status::invalid_argument("the end time of the mute is in the past"));
     }
     Ok(end.unwrap_or(LogTime::NEVER))
 }

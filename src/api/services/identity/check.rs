@@ -35,7 +35,8 @@ impl IdentityService {
         let has_config = validation::config_text(&given).is_some();
         // A caller that cannot create connectors must not make the server contact other hosts.
         if has_config && self.server.config.environment.identity.connectors.is_some() {
-            let reason = "connectors are set via environment: only stored ones can be checked";
+            let reason =
+                "connectors are set via environment: only stored connectors can be checked";
             return Err(Status::failed_precondition(reason));
         }
 

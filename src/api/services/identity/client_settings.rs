@@ -131,7 +131,9 @@ impl IdentityService {
         self.warn_if_own_client(&id, "changed");
         let is_own_client = state.auth().configuration().is_some_and(|it| it.client_id == id);
         let warning = (is_own_client && !secret.is_empty()).then(|| {
-            "logins to this server use this client: give them the new secret with muster auth set-config".to_owned()
+            "logins to this server use this client: put the new secret into the login \
+             configuration with muster auth set-config"
+                .to_owned()
         });
         Ok(with_warnings(RotateClientSecretResponse {}, warning))
     }

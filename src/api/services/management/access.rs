@@ -83,7 +83,10 @@ fn leftovers(
         }
 
         let bound = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn).map(|bound| {
-            ((&bound.project, &bound.principal, &bound.role), "the agent has not removed it yet")
+            (
+                (&bound.project, &bound.principal, &bound.role),
+                "the agent has not removed this role yet",
+            )
         });
         let kinds = [DriftKind::Kept, DriftKind::LeftBehind].map(i32::from);
         let kept = report.drift.iter().filter(|drift| kinds.contains(&drift.kind));

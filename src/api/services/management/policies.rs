@@ -81,7 +81,9 @@ fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
         Ok(seconds) if seconds > 0 && muster_text::format_time(end.seconds, 0).is_some() => {
             Ok(LogTime::NEVER.plus_seconds(seconds).0)
         }
-        Ok(_) | Err(_) => Err(Status::invalid_argument("the end must be between 1970 and 9999")),
+        Ok(_) | Err(_) => {
+            Err(Status::invalid_argument("the policy's end time must be between 1970 and 9999"))
+        }
     }
 }
 
@@ -102,7 +104,8 @@ pub(super) fn hidden_ends(_: &State, listed: &ListPoliciesResponse) -> Vec<Strin
     let policies = listed.policies.iter().filter_map(|status| status.policy.as_ref());
     let warning = |policy: &AccessPolicy| {
         format!(
-            "policy {} ends at {}, which this older command line cannot show or export: upgrade it",
+            "policy {} ends at {}, which this older command line cannot show or export: upgrade \
+             the muster CLI",
             policy.name,
             rfc3339(policy.end)
         )

@@ -191,7 +191,10 @@ impl Client {
     fn given_secret(&self, target: &Target<'_, Stored>) -> Result<Option<String>, EntryProblem> {
         match &self.secret {
             None => Ok(None),
-            Some(_) if self.public => Err(EntryProblem::new("secret", "a public client has none")),
+            Some(_) if self.public => Err(EntryProblem::new(
+                "secret",
+                "a public client has no secret: remove secret or public",
+            )),
             Some(Secret::Stored) if target.stored.is_none() => {
                 Err(EntryProblem::new("secret", NOT_STORED))
             }

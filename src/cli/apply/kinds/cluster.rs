@@ -89,7 +89,7 @@ impl Kind for Cluster {
         context: &Context<'_>,
         target: Target<'_, FleetCluster>,
     ) -> Result<Outcome, EntryProblem> {
-        let unknown = || EntryProblem::new("", "it is not registered: enroll it first");
+        let unknown = || EntryProblem::new("", "the cluster is not registered: enroll it first");
         let stored = target.stored.ok_or_else(unknown)?;
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {

@@ -243,9 +243,12 @@ impl Receiver {
     fn check_username(&self) -> Result<(), EntryProblem> {
         let has_username = !self.username.is_empty();
         let text = match &self.password {
-            Some(Secret::Stored) if has_username => "remove it: it is stored with the password",
+            Some(Secret::Stored) if has_username => {
+                "remove it: the username is stored with the password"
+            }
             Some(Secret::File(_) | Secret::Env(_)) if !has_username => {
-                "a password needs it; an export omits it, as it is stored with the password"
+                "a password needs a username; exports omit the username, because it is stored \
+                 with the password"
             }
             Some(_) | None => return Ok(()),
         };
@@ -264,7 +267,8 @@ impl Receiver {
             match (secret_in(self), stored.and_then(secret_in)) {
                 (Some(Secret::Stored), None) => return Err(EntryProblem::new(field, NOT_STORED)),
                 (None, Some(_)) => {
-                    let text = "to remove it, give the other credentials by file or variable";
+                    let text = "to remove this credential, give the other credentials by file or \
+                         variable instead of as stored";
                     return Err(EntryProblem::new(field, text));
                 }
                 _ => {}

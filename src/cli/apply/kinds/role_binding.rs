@@ -61,7 +61,8 @@ impl Kind for RoleBinding {
         let old = target.stored.cloned().unwrap_or_default();
         let change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
             let text =
-                "it would remove some of your own roles: ask another administrator to apply it";
+                "this change would remove some of your own roles: ask another administrator to \
+                 apply it";
             EntryProblem::new("", text)
         })?;
         let [old, new] = [&old, self]

@@ -90,14 +90,16 @@ impl Enrollment<'_> {
     pub(super) fn result_text(&self, plan: &EnrollPlan) -> String {
         let mut lines = vec![format!("\ncluster {} is enrolled", self.args.id)];
         if let Some(path) = self.root_token_file() {
-            lines.push(format!("Its root token is in {path}: store it safely."));
+            lines.push(format!("The cluster's root token is in {path}: store it safely."));
         }
         if plan.console_secret.is_some() {
             let path = self.folder.path(CONSOLE_SECRET);
             lines.push(format!("The secret of Console's OIDC client is in {path}."));
         }
         if plan.preview.policies.is_empty() {
-            lines.push("No policy selects it: give roles with muster policy create.".to_owned());
+            lines.push(
+                "No policy selects the cluster: grant roles with muster policy create.".to_owned(),
+            );
         }
         if plan.keeps_agent {
             return output::lines(lines);

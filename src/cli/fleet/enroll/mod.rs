@@ -194,7 +194,9 @@ impl Enroll {
             enrollment.folder.save(&plan.progress)?;
             Box::pin(enrollment.apply(&mut plan)).await.map_err(|failure| {
                 let folder = enrollment.folder.0.display();
-                failure.hint(format!("repeat the command: it continues with the files in {folder}"))
+                failure.hint(format!(
+                    "repeat the command: enrollment resumes with the files in {folder}"
+                ))
             })?;
         }
 

@@ -150,7 +150,7 @@ impl UserArgs {
 
         let UserLock { user, mut other_names, .. } = done.lock.unwrap_or_default();
         output::write_stderr_line(&format!(
-            "{user} is locked; ended at Muster: {} token(s), {} refresh token(s), {} session(s)",
+            "{user} is locked; revoked at Muster: {} token(s), {} refresh token(s), {} session(s)",
             done.tokens, done.refresh_tokens, done.sessions
         ));
         if let Some(ended) = ended_tokens_text(&done.ended_enrollment_tokens) {
@@ -158,7 +158,8 @@ impl UserArgs {
         }
         if done.keys_withdrawn {
             output::write_stderr_line(
-                "the clusters' signing key was replaced, so they refuse all earlier ID tokens; other users stay signed in",
+                "the clusters' signing key was replaced, so the clusters reject all earlier ID \
+                 tokens; other users stay signed in",
             );
             output::write_stderr_line(
                 "ID tokens for other applications stay valid until they expire; muster idp \
@@ -255,15 +256,15 @@ impl UserArgs {
         if late > 0 {
             failure = failure
                 .cause(
-                    "pending clusters apply it soon, and unreachable ones once the listed problem \
-                     is fixed",
+                    "pending clusters will apply the change soon, and unreachable ones once the \
+                     listed problem is fixed",
                 )
                 .hint(format!("muster user describe-lock {user}"));
         }
         if unmanaged > 0 {
             failure = failure
                 .cause("the user's tokens stay valid in unmanaged clusters")
-                .hint(format!("run pachctl auth revoke --user {user} in each of them"));
+                .hint(format!("run pachctl auth revoke --user {user} in each unmanaged cluster"));
         }
         Err(failure.exit(Exit::Degraded))
     }
@@ -299,7 +300,7 @@ async fn list(
 
     if !orphaned.is_empty() {
         output::write_stderr_line(&format!(
-            "warning: a restore has lost the locks of {}: lock or unlock each of them",
+            "warning: a restore has lost the locks of {}: lock or unlock each of these users again",
             orphaned.join(", ")
         ));
     }

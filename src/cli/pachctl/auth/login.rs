@@ -68,7 +68,7 @@ impl Login {
         if !server.has_context() {
             let address = &server.address;
             return Err(Failure::new(format!(
-                "no chosen context is for {address}, so a token could not be stored"
+                "no selected context points to {address}, so a token could not be stored"
             ))
             .hint(format!("muster login {address}")));
         }

@@ -74,7 +74,9 @@ impl LoginSetup<'_> {
     /// `current` are the settings of a completed activation.
     pub(super) async fn run(&self, current: Option<&OidcConfig>) -> Result<(), Failure> {
         if self.flags.issuer.is_some() && !self.is_own_provider() {
-            write_notice("--issuer is ignored: a member uses the issuer of its enterprise server");
+            write_notice(
+                "--issuer is ignored: a member cluster uses the issuer of its enterprise server",
+            );
         }
         if let Some(current) = current
             && *self.flags == LoginFlags::default()

@@ -155,7 +155,7 @@ impl Revoke {
         }
         if response.tokens > 0 {
             output::write_stderr_line(&format!(
-                "also revoked {} token(s) of Muster",
+                "also revoked {} token(s) issued by Muster",
                 response.tokens
             ));
         } else if response.number + response.refresh_tokens == 0 {

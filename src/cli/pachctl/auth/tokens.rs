@@ -160,7 +160,8 @@ impl RotateRootToken {
         output::secret(&format!("{WARNING}\nPachyderm auth token:\n{token}\n"))?;
         if server.is_muster() {
             output::write_stderr_line(
-                "Also store it where you keep the old one, such as installation/root-token: a restore needs it.",
+                "Also store the new root token where you keep the old one, such as \
+                 installation/root-token: a restore needs it.",
             );
         }
         Ok(())

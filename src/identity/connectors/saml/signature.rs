@@ -74,7 +74,9 @@ impl Verifier<'_> {
         }
 
         if uses_sha1 {
-            tracing::warn!("SAML signature with SHA-1 accepted: let the provider use SHA-256");
+            tracing::warn!(
+                "SAML signature with SHA-1 accepted: configure the provider to use SHA-256"
+            );
         }
         Ok(elements.map(|element| expected.iter().any(|it| it.element == element.id)))
     }

@@ -51,7 +51,7 @@ fn parse_url(url: &str, values: &mut Values) -> Result<(), SettingError> {
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (addresses, database) = place.split_once('/').unwrap_or((place, ""));
     if addresses.contains('@') || (database.contains('@') && !password.is_empty()) {
-        return Err(invalid("it has more than one @: write %40 for that of a password or name"));
+        return Err(invalid("it has more than one @: write %40 for an @ in a password or name"));
     }
 
     let (hosts, ports): (Vec<&str>, Vec<&str>) = addresses.split(',').map(split_port).unzip();
@@ -73,8 +73,9 @@ fn parse_url(url: &str, values: &mut Values) -> Result<(), SettingError> {
 
 fn parse_query(query: &str, values: &mut Values) -> Result<(), SettingError> {
     for option in query.split('&').filter(|option| !option.is_empty()) {
-        let (name, value) =
-            option.split_once('=').ok_or_else(|| invalid("an option has no = and value"))?;
+        let (name, value) = option
+            .split_once('=')
+            .ok_or_else(|| invalid("an option is not of the form key=value"))?;
         match (String::from_utf8_lossy(&percent_decode(name)).as_ref(), value) {
             // As in URLs for JDBC.
             ("ssl", "true") => set(values, "sslmode", b"require".to_vec())?,

@@ -53,7 +53,8 @@ pub(super) fn find(text: &str, config: &Config) -> Result<Option<String>, Settin
 
     let mut found: BTreeSet<_> = config.get_hosts().iter().enumerate().map(host_password).collect();
     if found.len() > 1 {
-        let problem = "the password file does not have the same password for all hosts: name one";
+        let problem = "the password file does not have the same password for all hosts: specify a single \
+             host";
         return Err(SettingError(problem.to_owned()));
     }
     Ok(found.pop_first().flatten())

@@ -198,13 +198,13 @@ fn plan_roles(principal: &str, old: &[String], new: &[String], effects: &Plan) -
 pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {
     let principal = context.get("principal").trim();
     if principal.is_empty() {
-        return Err(Status::invalid_argument("the address names no user or robot"));
+        return Err(Status::invalid_argument("the URL does not specify a user or robot"));
     }
     let command = muster("auth revoke --enterprise").flag("--user", principal);
     Form::new(context, &format!("Revoke the tokens of {principal}"), command, PATH)
         .effect(
-            "All its tokens at this server stop working immediately, and cannot be restored. \
-             Programs that use them fail until they get a new one. Its roles remain.",
+            "All tokens of this user or robot at this server stop working immediately, and cannot \
+             be restored. Programs that use them fail until they get a new one. Its roles remain.",
         )
         .confirm_name(principal)
         .run("Revoke the tokens", async {

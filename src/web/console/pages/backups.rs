@@ -86,12 +86,12 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
 
 fn status_card(context: &RequestContext, list: &ListBackupsResponse) -> StatusCard {
     let due = context.relative(list.due);
-    let next = format!("The next one is due {}.", due.text());
+    let next = format!("The next backup is due {}.", due.text());
     let (tone, headline, detail) = match list.backups.first() {
         _ if list.schedule.is_empty() => (
             Tone::Warn,
             "No scheduled backups".to_owned(),
-            "This replica has no schedule.".to_owned(),
+            "This replica has no backup schedule.".to_owned(),
         ),
         _ if !list.error.is_empty() => {
             (Tone::Bad, "The destination cannot be read".to_owned(), sentence(&list.error))
@@ -99,7 +99,7 @@ fn status_card(context: &RequestContext, list: &ListBackupsResponse) -> StatusCa
         _ if list.due.is_some_and(|due| context.seconds_until(due) < -WRITING_SECONDS) => (
             Tone::Warn,
             "A backup is overdue".to_owned(),
-            format!("It was due {}. Check the log of the leader.", due.text()),
+            format!("The backup was due {}. Check the log of the leader.", due.text()),
         ),
         None => (Tone::Idle, "No backup yet".to_owned(), next),
         Some(last) => {

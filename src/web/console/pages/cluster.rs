@@ -175,7 +175,7 @@ fn probes(probes: &[ProbeResult]) -> Section {
         columns: vec![column("Probe"), column("Result")],
         rows: probes.iter().map(row).collect(),
         empty: sentence(NO_PROBES),
-        summary: "The agent runs these before each heartbeat.".to_owned(),
+        summary: "The agent runs these checks before each heartbeat.".to_owned(),
         ..Section::default()
     }
 }
@@ -232,7 +232,9 @@ fn next(
         let step = incident.and_then(next_step);
         let (tone, headline, detail) = match step.as_deref() {
             Some(step) => (Tone::Info, "Check the cluster", step),
-            None => (Tone::Idle, "Wait for a heartbeat", "The state changes when one arrives."),
+            None => {
+                (Tone::Idle, "Wait for a heartbeat", "The state changes when a heartbeat arrives.")
+            }
         };
         return StatusCard {
             subject: "What to do",
@@ -251,7 +253,7 @@ fn next(
             url,
             tone: Tone::Good,
             headline: "On time".to_owned(),
-            detail: format!("The next one is expected before {}.", exact.text()),
+            detail: format!("The next heartbeat is expected before {}.", exact.text()),
         };
     }
 
@@ -269,7 +271,7 @@ fn available(availability: Option<&Availability>) -> StatusCard {
     let url = String::new();
     let Some((availability, ppm)) = availability.and_then(|known| Some((known, known.up_ppm?)))
     else {
-        let detail = "It is measured from the first heartbeat on.".to_owned();
+        let detail = "Availability is measured from the first heartbeat.".to_owned();
         return StatusCard {
             subject,
             url,

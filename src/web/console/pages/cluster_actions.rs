@@ -31,10 +31,10 @@ const MUTE_DURATIONS: [(&str, &str); 5] = [
     ("never", "Until it is unmuted"),
 ];
 
-const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clusters by these \
-                           attributes. If roles or alerts would change, you see that first.";
-const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems open no new ones, \
-                           so no receiver is notified of its loss. Its events are still recorded.";
+const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clusters by these attributes. If roles or \
+     alerts would change, you see a preview first.";
+const MUTE_EFFECT: &str = "Open incidents of the cluster are closed, and its problems open no new ones, so no receiver \
+     is notified of its loss. Its events are still recorded.";
 
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let cluster = present(describe(context).await?.cluster)?;
@@ -79,7 +79,10 @@ fn edit_form<'a>(
             .field(Field::hidden("shown-labels", &assigned.join(",")));
     if !reported.is_empty() {
         let reported = reported.join(", ");
-        form = form.effect(format!("Also {reported} ({REPORTED}). Enter one here to adopt it."));
+        form = form.effect(format!(
+            "The cluster also has {reported} ({REPORTED}). Enter a label here so that policies \
+             can use it."
+        ));
     }
     form
 }
@@ -132,7 +135,7 @@ pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
     let id = present(describe(context).await?.cluster)?.id;
     let command = muster("cluster update --unmute").argument(&id);
     let form = Form::new(context, &format!("Unmute {id}"), command, &cluster_url(&id))
-        .effect("Problems of the cluster open incidents again, including one that it has now.");
+        .effect("Problems of the cluster open incidents again, including any current problem.");
     let request = Ok(SetAttributesRequest { muted: Some(false), ..Default::default() });
     change(context, form, "Unmute", of_cluster(&id, request), &format!("{id} is no longer muted."))
         .await
@@ -148,7 +151,7 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
 
     let id = &cluster.id;
     let last = match cluster.last_heartbeat {
-        None => "It has never sent a heartbeat.".to_owned(),
+        None => "The cluster has never sent a heartbeat.".to_owned(),
         time => format!("Its last heartbeat arrived {}.", context.relative(time).text()),
     };
     let linked = cluster.management.as_ref().map(|it| it.clients.as_slice()).unwrap_or_default();
@@ -160,7 +163,10 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
     let logins = if deleted_clients.is_empty() {
         "Its OIDC client remains, so users can still log in there.".to_owned()
     } else {
-        format!("Its logins end, because these OIDC clients are deleted: {}.", linked.join(", "))
+        format!(
+            "Logins to the cluster stop working, because these OIDC clients are deleted: {}.",
+            linked.join(", ")
+        )
     };
 
     Form::new(context, &format!("Delete {id}"), command.argument(id), &cluster_url(id))
@@ -170,11 +176,11 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
              again. {last}"
         ))
         .effect(
-            "Its incidents end, and its availability is deleted. Policies and locks no longer \
-             reach it.",
+            "The cluster's incidents are closed, and its availability history is deleted. \
+             Policies and locks no longer apply to it.",
         )
         .effect(logins)
-        .effect("Its data and the roles that are bound in it remain.")
+        .effect("The cluster's data and role bindings remain.")
         .confirm_name(id)
         .run_then("Delete the cluster", "/console/clusters", async {
             let request = DeleteClusterRequest { id: id.clone() };

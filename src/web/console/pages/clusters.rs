@@ -165,7 +165,7 @@ pub(super) fn filter(context: &RequestContext) -> Result<ClusterFilter, Status> 
         let state = STATES.into_iter().find(|state| state_name(*state).eq_ignore_ascii_case(name));
         state
             .map(i32::from)
-            .ok_or_else(|| Status::invalid_argument("the address names an unknown state"))
+            .ok_or_else(|| Status::invalid_argument("the URL specifies an unknown cluster state"))
     });
     Ok(ClusterFilter {
         states: states.collect::<Result<_, _>>()?,

@@ -20,25 +20,25 @@ struct Step {
 const LICENSE: Step = Step {
     title: "Activate the license",
     url: "/console/license",
-    purpose: "Clusters get it from Muster.",
+    purpose: "Clusters get their license from Muster.",
     command: "muster license activate < license.txt",
 };
 const CONNECTOR: Step = Step {
     title: "Add a connector",
     url: "/console/identity",
-    purpose: "It lets people sign in with their company accounts.",
+    purpose: "A connector lets users sign in with their company accounts.",
     command: "muster connector create --config connector.yaml",
 };
 const RECEIVER: Step = Step {
     title: "Add a receiver",
     url: "/console/notifications",
-    purpose: "It tells somebody when a cluster is lost.",
+    purpose: "A receiver notifies you when a cluster is lost.",
     command: "muster receiver create slack NAME URL",
 };
 const CLUSTER: Step = Step {
     title: "Enroll the first cluster",
     url: "/console/enrollment",
-    purpose: "Its agent does that with an enrollment token.",
+    purpose: "The cluster's agent enrolls it with an enrollment token.",
     command: "muster cluster enrollment-token create --cluster ID --reusable",
 };
 

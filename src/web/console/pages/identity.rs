@@ -193,14 +193,15 @@ pub(in crate::console) async fn end_sessions(context: &RequestContext) -> Outcom
     let user = user(context);
     let email = user
         .strip_prefix("user:")
-        .ok_or_else(|| Status::invalid_argument("the address names no user"))?;
+        .ok_or_else(|| Status::invalid_argument("the URL does not specify a user"))?;
     let command = muster("user session revoke").flag("--user", email);
     Form::new(context, &format!("End the sessions of {email}"), command, PATH)
         .effect(
             "The user is signed out of all browsers, this console and the command line. Their \
-             refresh tokens end, and their applications are told. The user can sign in again.",
+             refresh tokens are revoked, and their applications are notified. The user can sign \
+             in again.",
         )
-        .effect("Tokens that clusters have issued stay valid. To end them too, lock the user.")
+        .effect("Tokens that clusters have issued stay valid. To revoke them too, lock the user.")
         .destructive()
         .run("End the sessions", async {
             let request = RevokeSessionsRequest { ids: Vec::new(), user: user.clone() };

@@ -257,7 +257,10 @@ pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome
             form = form.effect(wording::message(&incident.message, &incident.subject));
         }
         if let Some(text) = acknowledgement(&incident) {
-            earlier.push(format!("{} · {text}. A new note replaces that", incident.title));
+            earlier.push(format!(
+                "{} · {text}. A new note replaces that acknowledgement",
+                incident.title
+            ));
         }
     }
     form = form.with_plan(Plan::of_lines(earlier));
@@ -266,8 +269,8 @@ pub(in crate::console) async fn acknowledge(context: &RequestContext) -> Outcome
     }
 
     form.effect(
-        "The receivers are told that you work on it, and get no reminders unless the severity \
-         increases.",
+        "The receivers are notified that you are working on the incident, and get no reminders \
+         unless the severity increases.",
     )
     .field(Field::new("note", "Note", "").hint("For other operators; optional."))
     .run("Acknowledge", async {

@@ -272,7 +272,7 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
 
     let form =
         Form::new(context, &format!("Extend the maintenance {name}"), muster("silence list"), PATH)
-            .effect(format!("It now ends at {}.", Time::exact(end).text()))
+            .effect(format!("The maintenance currently ends at {}.", Time::exact(end).text()))
             .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
     let end = end.map(|end| later(end, context.get("seconds").parse().unwrap_or(0)));
     let notice = format!("The maintenance {name} lasts until {}.", Time::exact(end).text());
@@ -315,9 +315,9 @@ pub(in crate::console) async fn end(context: &RequestContext) -> Outcome {
     let delete_schedule = !context.get("delete").is_empty();
     let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
     let (words, schedule) = if delete_schedule {
-        ("silence delete", "Its schedule is deleted, so it does not start again.")
+        ("silence delete", "The schedule is deleted, so the maintenance does not start again.")
     } else {
-        ("silence end", "If it has a schedule, it starts again at the next time.")
+        ("silence end", "A recurring maintenance starts again at its next scheduled time.")
     };
     Form::new(context, &format!("End the maintenance {name}"), muster(words).argument(name), PATH)
         .effect(END_EFFECT)

@@ -97,9 +97,12 @@ async fn form<'a>(context: &'a RequestContext, word: &str, kind: Kind) -> Form<'
             "Muster calls a watchdog every minute, so that it can alert you when Muster is down.",
         );
     }
-    form.effect("Without a choice of labels, the receiver gets the incidents of all clusters and of Muster itself.")
-        .field(Field::new("severity", "Severity", "info").options(&SEVERITIES))
-        .fields(KnownLabels::fetch(context).await.selector_fields(""))
+    form.effect(
+        "If you select no labels, the receiver gets the incidents of all clusters and of Muster \
+         itself.",
+    )
+    .field(Field::new("severity", "Severity", "info").options(&SEVERITIES))
+    .fields(KnownLabels::fetch(context).await.selector_fields(""))
 }
 
 fn destination_fields(kind: Kind) -> Vec<Field> {

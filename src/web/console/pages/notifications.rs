@@ -89,10 +89,13 @@ impl Row {
 
 fn state_and_error(status: &ReceiverStatus) -> (Badge, &str) {
     if status.disabled {
-        return (Badge::new(Tone::Bad, "Disabled"), "It responded with status 410.");
+        return (Badge::new(Tone::Bad, "Disabled"), "The receiver responded with status 410.");
     }
     if status.credentials.iter().any(|name| name == "unreadable") {
-        return (Badge::new(Tone::Bad, "Failing"), "This replica cannot decrypt its credentials.");
+        return (
+            Badge::new(Tone::Bad, "Failing"),
+            "This replica cannot decrypt the receiver's credentials.",
+        );
     }
 
     let attempt_errors = status.attempts.iter().map(|attempt| &attempt.error);
@@ -140,8 +143,8 @@ pub(in crate::console) async fn test(context: &RequestContext) -> Outcome {
     let name = context.get("name");
     Form::new(context, &format!("Test {name}"), muster("receiver test").argument(name), PATH)
         .effect(
-            "This replica sends a sample to the receiver now. The people behind it may be \
-             notified.",
+            "This replica sends a sample to the receiver now. The sample may alert the receiver's \
+             recipients.",
         )
         .run("Send a sample", async {
             let request = TestReceiverRequest { name: name.to_owned() };
@@ -182,8 +185,8 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
     let request = RemoveReceiverRequest { name: name.to_owned() };
     Form::new(context, &format!("Remove {name}"), muster("receiver delete").argument(name), PATH)
         .effect(
-            "The receiver gets no further notifications, not even the end of open incidents. Its \
-             settings and credentials are deleted.",
+            "The receiver gets no further notifications, not even when open incidents are \
+             resolved. Its settings and credentials are deleted.",
         )
         .confirm_name(name)
         .planned(Ok(Step::RemoveReceiver(request.clone())))
@@ -193,7 +196,7 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
             Ok(match response.open_incidents {
                 0 => format!("{name} is removed."),
                 open => format!(
-                    "{name} is removed. It will not get the end of {}.",
+                    "{name} is removed. The receiver will not be notified of the resolution of {}.",
                     count(open, "open incident")
                 ),
             })

@@ -215,8 +215,8 @@ pub(in crate::console) async fn transfer(context: &RequestContext) -> Outcome {
     let command = muster("replica transfer-leader").flag("--to", &id);
     Form::new(context, &format!("Make {name} the leader"), command, PATH)
         .effect(
-            "Changes wait for a moment during the transfer. If the group prefers other regions, \
-             leadership moves back later.",
+            "Writes pause briefly during the leadership transfer. If the group prefers other \
+             regions, leadership moves back later.",
         )
         .run("Transfer leadership", async {
             let request = TransferLeaderRequest { to: id.clone() };
@@ -249,7 +249,7 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
     let quorum = if voter {
         quorum_text(health.voters.saturating_sub(1))
     } else {
-        "It does not vote, so the quorum stays the same.".to_owned()
+        "The replica does not vote, so the quorum stays the same.".to_owned()
     };
     Form::new(context, &format!("Remove {name}"), muster("replica remove").argument(&id), PATH)
         .effect(format!(
@@ -257,7 +257,7 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
              directory."
         ))
         .effect(quorum)
-        .effect("If it serves this page, open the console of another replica afterwards.")
+        .effect("If that replica serves this page, open the console of another replica afterwards.")
         .confirm_name(&name)
         .run("Remove the replica", async {
             let request = RemoveRequest { ids: vec![id.clone()], force: false };
@@ -270,8 +270,8 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
 /// What a change to this number of voters means.
 fn quorum_text(voters: u32) -> String {
     let quorum = voters / 2 + 1;
-    let even =
-        " An even number of voting replicas can require --force, which only the command has.";
+    let even = " An even number of voting replicas can require --force, which is available only on the \
+         command line.";
     format!(
         "Afterwards the group has {}: the quorum is {quorum}, and {} may fail.{}",
         count(voters.into(), "voting replica"),

@@ -63,7 +63,7 @@ impl StatusCard {
         };
         let detail = match health {
             Some(health) => group_detail(health),
-            None => "The role fleetViewer shows its replicas.".to_owned(),
+            None => "You need the role fleetViewer to see the replicas.".to_owned(),
         };
         StatusCard {
             subject: "Server",
@@ -138,7 +138,7 @@ impl StatusCard {
                                           users except administrators. Activate the license again."
                 .to_owned(),
             Some((day, _)) => format!("{} {day}; {used}.", if left > 0 { "Ends" } else { "Ended" }),
-            None => "Activate one before you register clusters.".to_owned(),
+            None => "Activate a license before you register clusters.".to_owned(),
         };
         StatusCard {
             subject: "License",

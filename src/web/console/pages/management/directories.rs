@@ -67,7 +67,7 @@ pub(super) async fn overview(context: &RequestContext) -> Option<Section> {
 async fn find(context: &RequestContext) -> Result<Directory, Status> {
     let connector = context.get("connector").to_owned();
     if connector.is_empty() {
-        return Err(Status::invalid_argument("the address names no connector"));
+        return Err(Status::invalid_argument("the URL does not specify a connector"));
     }
     let found = api(context).list_directories(ListDirectoriesRequest { connector }).await?;
     present(found.into_inner().directories.pop())
@@ -173,8 +173,8 @@ pub(in crate::console) async fn approve(context: &RequestContext) -> Outcome {
         muster("directory approve").argument(id).flag("--reason", reason).flag("--held", version);
     Form::new(context, "Approve the removals", command, &directory_url(id))
         .effect(format!(
-            "{users} will be locked or lose groups, at Muster and at all managed clusters. The \
-             brake stays on for further removals."
+            "{users} will be locked or lose groups, at Muster and at all managed clusters. \
+             Further mass removals still need approval."
         ))
         .field(Field::hidden("held", version))
         .field(Field::hidden("reason", reason))

@@ -84,7 +84,7 @@ async fn unmanaged(context: &RequestContext) -> Result<Section, Status> {
         let searched = number((SEARCHED_PAGES_MAX * SEARCHED_PAGE_SIZE).into());
         section.empty = format!("The first {searched} clusters are managed. Check all of them:");
         section.first_step = command;
-        section.summary = format!("These are the first ones. To list all, run: {command}");
+        section.summary = format!("Only the first clusters are shown. To list all, run: {command}");
         rows.truncate(page_size());
     }
     Ok(Section { rows, ..section })

@@ -57,9 +57,10 @@ pub(super) async fn section(context: &RequestContext) -> Result<Section, Status>
             optional("For"),
             optional("Attributes"),
         ],
-        empty: "With an enrollment token, the owner of a cluster can enroll it without any role \
-                at Muster. There is none. An administrator can create one:"
-            .to_owned(),
+        empty:
+            "With an enrollment token, the owner of a cluster can enroll it without any role at \
+             Muster. No token exists yet. An administrator can create one:"
+                .to_owned(),
         first_step: "muster cluster enrollment-token create",
         ..Section::default()
     };
@@ -91,7 +92,8 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
 
     let known = KnownLabels::fetch(context).await;
     let cluster = Field::new("cluster", "Cluster ID", "").hint(
-        "It may be registered already. Leave it empty to allow any ID that is not registered.",
+        "The ID may be that of a registered cluster. Leave the field empty to allow any ID that \
+         is not registered.",
     );
     Form::new(
         context,
@@ -100,8 +102,8 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
         PATH,
     )
     .effect(
-        "The holder of the token can enroll clusters, and nothing else. They get the \
-             attributes below, and the policies that select them.",
+        "The holder of the token can enroll clusters, and nothing else. These clusters get the \
+         attributes below, and the policies that select them.",
     )
     .field(Field::new("description", "Description", "").hint("For other administrators; optional."))
     .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
@@ -184,7 +186,7 @@ fn created_page(context: &RequestContext, created: CreateEnrollmentTokenResponse
 pub(in crate::console) async fn revoke(context: &RequestContext) -> Outcome {
     let id = context.get("id");
     if id.is_empty() {
-        return Err(Status::invalid_argument("the address names no token"));
+        return Err(Status::invalid_argument("the URL does not specify a token"));
     }
     let command = muster("cluster enrollment-token revoke").argument(id);
     Form::new(context, &format!("Revoke the enrollment token {id}"), command, PATH)

@@ -21,7 +21,7 @@ pub(super) const LOCK_PATH: &str = "/console/locks/lock";
 async fn find_user(context: &RequestContext) -> Result<GetAccessResponse, Status> {
     let principal = context.get("user").trim().to_owned();
     if principal.is_empty() {
-        return Err(Status::invalid_argument("the address names no user"));
+        return Err(Status::invalid_argument("the URL does not specify a user"));
     }
     if principal == ALL_CLUSTER_USERS
         || (principal.contains(':') && !principal.starts_with(USER_PREFIX))
@@ -37,7 +37,7 @@ pub(in crate::console) async fn choose(context: &RequestContext) -> Outcome {
         .effect("The next page states what the lock does, and asks you to confirm it.")
         .field(
             Field::new("user", "E-mail address", "")
-                .hint("Or a login name, in any case.")
+                .hint("Or a login name (not case-sensitive).")
                 .suggest(known_addresses(context).await)
                 .required(),
         )
@@ -62,8 +62,8 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
              users stay signed in, but need a new ID token for their next login to a cluster.",
         )
         .effect(
-            "A lock does not end the user's pipelines, the robot tokens that they have created, \
-             or streams that are open.",
+            "A lock does not stop the user's pipelines, revoke the robot tokens that they have \
+             created, or close open streams.",
         )
         .effect(
             "In clusters without an agent, the tokens stay valid. The user's roles and data \
@@ -71,9 +71,13 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
         );
 
     if found.lock.is_some() {
-        form = form.effect("The user is locked already. The clusters revoke and confirm again.");
+        form = form.effect(
+            "The user is locked already. The clusters revoke the user's tokens again and confirm \
+             the lock.",
+        );
     } else if found.groups_seen_at.is_none() {
-        form = form.effect("Check the spelling: Muster also locks an address that no one has.");
+        form = form
+            .effect("Check the spelling: Muster locks the address even if it belongs to no user.");
     }
     if context.principal.as_ref().is_some_and(|visitor| muster_text::case::is_same(visitor, user)) {
         form = form.effect("This is your own account. Only another administrator can unlock it.");
@@ -92,7 +96,7 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
             let ended = ended_tokens_text(&done.ended_enrollment_tokens);
             let ended = ended.map(|text| format!(" Also, {text}.")).unwrap_or_default();
             Ok(format!(
-                "{address} is locked. At Muster, {}, {} and {} have ended.{ended}",
+                "{address} is locked. At Muster, {}, {} and {} were revoked.{ended}",
                 count(done.tokens, "token"),
                 count(done.refresh_tokens, "refresh token"),
                 count(done.sessions, "session")

@@ -50,20 +50,21 @@ fn groups(status: &LockStatus) -> Vec<Group> {
             state: LockState::Unreachable,
             badge: UNREACHABLE,
             clusters: status.unreachable,
-            meaning: "The change is not in force there until the reason is gone.",
+            meaning: "These clusters have not applied the lock or unlock. Fix the problem shown for \
+                 each cluster.",
         },
         Group {
             state: LockState::Pending,
             badge: PENDING,
             clusters: status.pending,
-            meaning: "Their agents are expected to confirm soon.",
+            meaning: "The agents of these clusters are expected to confirm soon.",
         },
         Group {
             state: LockState::Unmanaged,
             badge: if is_locked { Badge { tone: Tone::Warn, ..NOT_MANAGED } } else { NOT_MANAGED },
             clusters: status.unmanaged,
             meaning: if is_locked {
-                "The user's tokens stay valid there."
+                "The user's tokens stay valid in these clusters."
             } else {
                 "They have no agent."
             },
@@ -73,11 +74,11 @@ fn groups(status: &LockStatus) -> Vec<Group> {
             badge: CONFIRMED,
             clusters: status.confirmed,
             meaning: if status.lock.as_ref().is_some_and(is_unmatched) {
-                "They enforce the lock for exactly this address."
+                "These clusters enforce the lock for exactly this address."
             } else if is_locked {
-                "They have revoked the user's tokens."
+                "These clusters have revoked the user's tokens."
             } else {
-                "The user can work there again."
+                "The user can use these clusters again."
             },
         },
     ]

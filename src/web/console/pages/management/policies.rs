@@ -128,7 +128,7 @@ pub(super) fn policy_facts(policy: &AccessPolicy) -> [(&'static str, String); 6]
 
 pub(super) async fn find(context: &RequestContext, name: &str) -> Result<PolicyStatus, Status> {
     if name.is_empty() {
-        return Err(Status::invalid_argument("the address names no policy"));
+        return Err(Status::invalid_argument("the URL does not specify a policy"));
     }
     let request = ListPoliciesRequest { name: name.to_owned(), definitions_only: false };
     present(api(context).list_policies(request).await?.into_inner().policies.pop())

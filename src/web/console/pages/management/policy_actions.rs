@@ -181,8 +181,8 @@ pub(in crate::console) async fn confirm(context: &RequestContext) -> Outcome {
         form = form.planned(Ok(Step::ConfirmPolicies(ConfirmPoliciesRequest {})));
     }
     form.effect(format!(
-        "In {clusters}, agents give up the policies from after the backup and apply the \
-             restored ones. That can end roles, and bring back roles that were removed."
+        "In {clusters}, agents discard the policies set after the backup and apply the restored \
+         ones. That can revoke roles, and bring back roles that were removed."
     ))
     .destructive()
     .run("Confirm the policies", async {

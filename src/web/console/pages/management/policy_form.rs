@@ -80,7 +80,7 @@ async fn principal_fields(context: &RequestContext, policy: &AccessPolicy) -> [F
     let known = known_principals(context).await.into_iter().chain([ALL_CLUSTER_USERS.to_owned()]);
     [
         Field::new("principal", "Add a user or group", single)
-            .hint("Choose a known one, or enter an e-mail address.")
+            .hint("Choose a known user or group, or enter an e-mail address.")
             .suggest(known),
         Field::new("principals", "Other users, groups and robots", &list)
             .hint("One in each line: user:EMAIL, group:NAME, robot:NAME or allClusterUsers.")

@@ -97,7 +97,10 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let download = context.url_with("/console/review.csv", &[("from", "")]);
     page.buttons.push(Button { text: "Download CSV", url: download, class: "primary" });
     if let Some(text) = incomplete_text(&first) {
-        page.banner(Tone::Idle, format!("{} They are listed below the roles.", sentence(&text)));
+        page.banner(
+            Tone::Idle,
+            format!("{} These clusters are listed below the roles.", sentence(&text)),
+        );
     }
 
     let page_from = |token: &str| context.url_with(PATH, &[("from", token)]);
