@@ -106,13 +106,14 @@ async fn wait(
                 }
                 // Without TLS, the only member of a group does not listen for peers.
                 Err(Some(BootstrapBlocker::Unconfirmed(_))) => {
-                    let is_serving = joiner.is_serving().await?;
-                    if !is_serving && !has_explained {
+                    let may_be_any_member = start.tls.is_none() && start.config.restore.is_some();
+                    let serving = joiner.find_serving(may_be_any_member).await?;
+                    if serving.is_none() && !has_explained {
                         has_explained = true;
                         tracing::info!(address = %configured, "no group answers at --auto-join: set it to the address of a running \
                              member");
                     }
-                    is_serving.then(|| configured.clone())
+                    serving
                 }
                 Err(Some(BootstrapBlocker::Claimed(_)) | None) => None,
             };
@@ -197,6 +198,13 @@ async fn api_of_member(
     Some(Address::Tcp { host, port, secured: config.api_tls.is_some() })
 }
 
+/// The port of `api` on the host of a peer address; none if that is the same host.
+fn on_other_host(api: &Address, peer: &str) -> Option<Address> {
+    let Address::Tcp { host: api_host, port, secured } = api else { return None };
+    let Ok(Address::Tcp { host, .. }) = peer.parse() else { return None };
+    (host != *api_host).then_some(Address::Tcp { host, port: *port, secured: *secured })
+}
+
 /// Whether a join request must find a group at its address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Group {
@@ -219,9 +227,25 @@ impl Joiner<'_> {
         !self.last_failure.is_empty()
     }
 
-    /// Whether a replica answers at the address of the group.
-    async fn is_serving(&self) -> Result<bool, ServeError> {
-        let Ok(channel) = connect(self.config, self.options, &self.options.address).await? else {
+    /// The address of the group, if a replica answers there. Any initial member may have restored the
+    /// group, while the others have each other as that address. So `try_members` also tries their hosts.
+    async fn find_serving(&self, try_members: bool) -> Result<Option<Address>, ServeError> {
+        let mut addresses = vec![self.options.address.clone()];
+        if try_members {
+            let peers = self.config.initial_cluster.iter().filter(|it| it.name != self.config.name);
+            addresses
+                .extend(peers.filter_map(|it| on_other_host(&self.options.address, &it.address)));
+        }
+        for address in addresses {
+            if self.is_serving(&address).await? {
+                return Ok(Some(address));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn is_serving(&self, address: &Address) -> Result<bool, ServeError> {
+        let Ok(channel) = connect(self.config, self.options, address).await? else {
             return Ok(false);
         };
         let version = timeout(PROBE_TIMEOUT, VersionClient::new(channel).get_version(())).await;
@@ -235,7 +259,7 @@ impl Joiner<'_> {
         empty_replica: &EmptyReplica,
         name: &str,
     ) -> Result<Address, ServeError> {
-        if !self.is_serving().await?
+        if !self.is_serving(&self.options.address).await?
             && let Some(member) = api_of_member(self.config, empty_replica, name).await
         {
             return Ok(member);
@@ -317,5 +341,20 @@ fn describe(error: &Status) -> String {
             .to_owned()
     } else {
         format!("{:?}: {}", error.code(), error.message())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_group_is_also_searched_on_the_hosts_of_other_members() {
+        let api: Address = "grpc://b.example:31650".parse().unwrap();
+        assert_eq!(
+            on_other_host(&api, "c.example:31659").unwrap().to_string(),
+            "grpc://c.example:31650"
+        );
+        assert!(on_other_host(&api, "b.example:31659").is_none());
     }
 }

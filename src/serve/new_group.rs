@@ -55,7 +55,7 @@ pub(super) struct FirstStart<'a> {
     pub(super) config: &'a Config,
     pub(super) listener: &'a TcpListener,
     pub(super) ops: &'a Ops,
-    tls: Option<PeerTls>,
+    pub(super) tls: Option<PeerTls>,
     delays: Backoff,
     /// The last failure to read the backups, and the time of the next attempt.
     failure: Option<(RestoreError, Instant)>,
