@@ -61,7 +61,7 @@ fn sign_in(user: &DescribeUserResponse) -> String {
     let newest = usable.max_by_key(|account| account.last_login_at.map(|time| time.seconds));
     let Some(account) = newest else {
         if user.accounts.is_empty() {
-            return "not refused by Muster, which knows no login of this user".to_owned();
+            return "allowed by Muster, which knows no login of this user yet".to_owned();
         }
         return "possible only through another connector, because the one used so far is deleted"
             .to_owned();
@@ -74,7 +74,7 @@ fn sign_in(user: &DescribeUserResponse) -> String {
         command.extend([" --user ", &quote(name)]);
         subject = "the directory about this person";
     }
-    format!("not refused by Muster; with the role idpAdmin, {command} asks {subject}")
+    format!("allowed by Muster; if it fails, an idpAdmin can query {subject} with: {command}")
 }
 
 /// Names and values of what concerns all accounts of the person. A value may be empty.

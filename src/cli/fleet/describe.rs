@@ -64,13 +64,12 @@ impl Describe {
             ListRequest { id_prefix: self.id.clone(), page_size: 1, ..ListRequest::default() };
         let response = fetch_page(server, request).await?;
         let failure = Failure::new(format!("no cluster is registered as {:?}", self.id));
-        Ok(match response.clusters.first() {
-            Some(similar) => failure.hint(format!("muster cluster describe {}", similar.id)),
-            None => {
-                let all = fetch_page(server, ListRequest::default()).await?.clusters;
-                no_match::unknown_name(failure, "cluster", &self.id, all.iter().map(|it| &it.id))
-            }
-        })
+        if let Some(similar) = response.clusters.first() {
+            return Ok(failure.hint(format!("muster cluster describe {}", similar.id)));
+        }
+
+        let all = fetch_page(server, ListRequest::default()).await?.clusters;
+        Ok(no_match::unknown_name(failure, "cluster", &self.id, all.iter().map(|it| &it.id)))
     }
 }
 

@@ -33,7 +33,7 @@ async function addCluster(site, page) {
   await site.sync('shop');
   assert.deepEqual((await describe(site, 'shop')).labels, { team: 'sales' });
   await open(page, 'Clusters');
-  assert.match(await row(page, 'shop').innerText(), /ap\s+staging\s+team=sales\s+Yes/);
+  assert.match(await row(page, 'shop team=sales').innerText(), /ap\s+staging\s+Yes/);
 }
 
 async function findAndSilenceUnhealthyCluster(site, page) {
