@@ -42,6 +42,8 @@ impl Site {
     fn start() -> Site {
         let flags = [
             "--heartbeat-grace=8s",
+            // Without a delay, a replica may exit before it has sent the notice of its shutdown.
+            "--drain-delay=2s",
             "--data-key-file=key",
             "--backup-to=backups",
             "--backup-schedule=0 3 * * *",
@@ -57,6 +59,7 @@ impl Site {
         site.run(&format!(
             "notification add pagerduty pager {url} --routing-key-file {key} --min-severity warning"
         ));
+        site.run("status --wait");
         site
     }
 
