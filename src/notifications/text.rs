@@ -469,7 +469,7 @@ mod tests {
             Next step: Check that pachd runs in the cluster and that it reaches Muster. Details: muster incident describe 1
             [critical] lost (2): a b, X… (incident 3)
             And 4 more: muster incident list
-            To end the reminders: muster incident ack ID"#]]
+            To stop the reminders: muster incident ack ID"#]]
         .assert_eq(&regex_lite::Regex::new("x{50,}").unwrap().replace_all(&lines, "X"));
     }
 }

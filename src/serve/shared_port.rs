@@ -38,7 +38,9 @@ pub(super) async fn serve(
             tracing::warn!(reason, "closing the shared port, so that clients use other replicas");
 
             tcp = reopen(replica, address).await;
-            tracing::info!("the shared port is open again");
+            tracing::info!(
+                "reopened the shared port, which was closed so that clients would use other replicas"
+            );
         }
     };
     stop.run_until_cancelled(alternate).await.unwrap_or(());

@@ -126,7 +126,7 @@ kinds! {
     AuthPending = "auth_pending" {
         scope: Group, alarm: Status, readiness: Unready, impairment: NONE,
         title: "The new group cannot activate auth",
-        remedy: "Provide the root token and a valid license.",
+        remedy: "Check that the root token file contains a token, and search the replica's log for an invalid license.",
         concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
     }
     LogStuck = "log_stuck" {

@@ -275,7 +275,7 @@ fn finish_start(server: &ServerContext) {
     tracing::info!("replica is ready");
     if server.reader.local().quarantine().is_active() {
         tracing::warn!(
-            "the group is in quarantine, unknown clusters must retry their \
+            "the group is in quarantine until the restore is confirmed, so unknown clusters are told to retry their \
              heartbeats: check muster restore status, then run muster restore confirm"
         );
     }

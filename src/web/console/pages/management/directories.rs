@@ -162,7 +162,9 @@ pub(in crate::console) async fn approve(context: &RequestContext) -> Outcome {
     let mut directory = find(context).await?;
     let reason = context.get("reason");
     if !reason.is_empty() && !keep_only_reason(&mut directory, reason) {
-        return Err(Status::not_found("no removal with this reason is waiting for approval"));
+        return Err(Status::not_found(
+            "no removal of users with this cause awaits approval: reload the directory's page",
+        ));
     }
     let id = directory.connector.as_str();
     // The version comes from the page that showed the list, so that no user is removed unseen.
