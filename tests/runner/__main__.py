@@ -10,6 +10,7 @@ from pathlib import Path
 
 import report
 import rust
+import scratch
 from execution import Executor, Test
 
 SCRIPT_LIMIT_SECONDS = 1800
@@ -82,7 +83,8 @@ def main() -> int:
         messages = arguments.built.read_text() if arguments.built else rust.build()
         tests = rust.find(rust.test_binaries(messages), arguments.suites)
         tests = [test for test in tests if re.search(arguments.only, test.name)]
-        has_passed = run_rust_tests(executor, tests)
+        with scratch.temporary_files_in_memory():
+            has_passed = run_rust_tests(executor, tests)
     else:
         test = Test(arguments.name, arguments.command, arguments.limit, arguments.may_repeat)
         has_passed = run_script(executor, test)

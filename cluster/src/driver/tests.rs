@@ -13,8 +13,9 @@ use tokio::time::{Instant, sleep};
 use crate::bootstrap;
 use crate::folder::{DataFolder, Identity, Lineage};
 use crate::group::{
-    EXIT_REMOVED, Group, GroupExit, GroupOptions, MembershipError, MembershipTimers, NotDone,
-    ProposeError, RaftRole, SaveError, SnapshotPolicy, StartError, Timers,
+    Applied, EXIT_REMOVED, Group, GroupExit, GroupOptions, MembershipError, MembershipTimers,
+    NotDone, ProposeError, PublishedState, RaftRole, ReadError, SaveError, SnapshotPolicy,
+    StartError, Timers,
 };
 use crate::members::{JoinDigest, JoinInfo, MembershipRejection};
 use crate::state_machine::{CommittedCommand, LoadError, StateMachine};
@@ -64,6 +65,7 @@ struct GroupFixture {
 }
 
 const TEST_TIMEOUT: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 fn deadline() -> Instant {
     Instant::now() + TEST_TIMEOUT
@@ -142,7 +144,8 @@ impl GroupFixture {
             members,
             listener,
             tls: None,
-            timers: Timers { tick: self.tick, election_ticks: 10, heartbeat_ticks: 2 },
+            // An election must outlast two syncs, also on a disk that other tests keep busy.
+            timers: Timers { tick: self.tick, election_ticks: 50, heartbeat_ticks: 2 },
             placement: crate::members::Placement::default(),
             snapshot: self.snapshot,
             defers_upgrade: false,
@@ -194,12 +197,35 @@ async fn until<T>(mut probe: impl AsyncFnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(Instant::now() < deadline, "timed out");
-        sleep(Duration::from_millis(10)).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 fn command(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
+}
+
+/// Proposes a command, and retries as a client does while there is no leader: a stalled disk can
+/// cause an election in any test. The error guarantees that the command was not applied.
+async fn write(group: &Group<CommandCounter>, text: &str) -> Applied {
+    let deadline = deadline();
+    loop {
+        match group.propose(command(text), deadline).await {
+            Err(ProposeError::NotDone(NotDone::NoLeader)) if Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await;
+            }
+            result => return result.unwrap(),
+        }
+    }
+}
+
+/// A linearizable read that is retried while there is no leader.
+async fn read(group: &Group<CommandCounter>) -> PublishedState<BTreeMap<Bytes, u64>> {
+    until(async || match group.read(deadline()).await {
+        Err(ReadError::NoLeader) => None,
+        result => Some(result.unwrap()),
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -209,25 +235,23 @@ async fn no_acknowledged_write_is_lost_with_the_leader() {
     let survivor = party.follower().await;
     let group = party.group(survivor);
     for number in 0..20 {
-        let applied = group.propose(command(&number.to_string()), deadline()).await.unwrap();
+        let applied = write(&group, &number.to_string()).await;
         assert_eq!(applied.reply, "1");
     }
     // Some proposals are pending when the leader fails; a retried one is applied only once.
     let under_way: Vec<_> = (20..60)
         .map(|number| {
             let group = group.clone();
-            tokio::spawn(
-                async move { group.propose(command(&number.to_string()), deadline()).await },
-            )
+            tokio::spawn(async move { write(&group, &number.to_string()).await })
         })
         .collect();
     party.groups.remove(&leader);
     for proposal in under_way {
-        assert_eq!(proposal.await.unwrap().unwrap().reply, "1");
+        assert_eq!(proposal.await.unwrap().reply, "1");
     }
     party.start(leader).await;
     let back = party.group(leader);
-    let view = until(async || back.read(deadline()).await.ok()).await.view;
+    let view = read(&back).await.view;
     assert_eq!(view.len(), 60);
     assert!(view.values().all(|count| *count == 1));
 }
@@ -239,10 +263,10 @@ async fn reads_are_linearizable_across_replicas() {
     let groups: Vec<_> = party.groups.values().map(|(group, _)| group.clone()).collect();
     for number in 0_usize..30 {
         let text = number.to_string();
-        let written = groups[number % 3].propose(command(&text), deadline()).await.unwrap();
-        let read = groups[(number + 1) % 3].read(deadline()).await.unwrap();
-        assert!(read.view.contains_key(text.as_bytes()));
-        assert!(read.index >= written.index);
+        let written = write(&groups[number % 3], &text).await;
+        let state = read(&groups[(number + 1) % 3]).await;
+        assert!(state.view.contains_key(text.as_bytes()));
+        assert!(state.index >= written.index);
     }
 }
 
@@ -250,7 +274,7 @@ async fn reads_are_linearizable_across_replicas() {
 async fn a_shutdown_transfers_leadership() {
     let mut party = GroupFixture::new(3, SnapshotPolicy::default()).await;
     let leader = party.leader().await;
-    party.group(leader).propose(command("one"), deadline()).await.unwrap();
+    write(&party.group(leader), "one").await;
     let (group, end) = party.groups.remove(&leader).unwrap();
     group.shutdown().await;
     assert_eq!(end.await.exit_code, 0);
@@ -258,7 +282,7 @@ async fn a_shutdown_transfers_leadership() {
     assert_eq!(refused, ProposeError::NotDone(NotDone::Stopping));
     let next = party.leader().await;
     assert_ne!(next, leader);
-    party.group(next).propose(command("three"), deadline()).await.unwrap();
+    write(&party.group(next), "three").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,7 +294,7 @@ async fn a_lagging_replica_receives_a_snapshot() {
     let leader = party.leader().await;
     let group = party.group(leader);
     for number in 0..200 {
-        group.propose(command(&number.to_string()), deadline()).await.unwrap();
+        write(&group, &number.to_string()).await;
     }
     let (meta, path) = group.save_snapshot().await.unwrap();
     assert!(meta.index >= 200);
@@ -278,7 +302,7 @@ async fn a_lagging_replica_receives_a_snapshot() {
     party.start(away).await;
     let back = party.group(away);
     until(async || (back.local().view.len() == 200).then_some(())).await;
-    party.group(away).propose(command("again"), deadline()).await.unwrap();
+    write(&party.group(away), "again").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -318,7 +342,7 @@ async fn leadership_is_transferred_to_the_requested_replica() {
     let party = GroupFixture::new(3, SnapshotPolicy::default()).await;
     let follower = party.follower().await;
     let group = party.group(party.leader().await);
-    group.propose(command("settle"), deadline()).await.unwrap();
+    write(&group, "settle").await;
     group.transfer_leader(Some(follower), deadline()).await.unwrap();
     until(async || (party.group(follower).status().role == RaftRole::Leader).then_some(())).await;
 }
@@ -328,14 +352,14 @@ async fn a_single_replica_restarts_with_its_state() {
     let mut party = GroupFixture::new(1, SnapshotPolicy::default()).await;
     let me = party.leader().await;
     for _ in 0..3 {
-        party.group(me).propose(command("tick"), deadline()).await.unwrap();
+        write(&party.group(me), "tick").await;
     }
     let (group, _) = party.groups.remove(&me).unwrap();
     group.shutdown().await;
     drop(group);
     party.start(me).await;
     party.leader().await;
-    let reply = party.group(me).propose(command("tick"), deadline()).await.unwrap().reply;
+    let reply = write(&party.group(me), "tick").await.reply;
     assert_eq!(reply, "4");
 }
 
@@ -344,12 +368,12 @@ async fn a_failed_snapshot_does_not_stop_the_replica() {
     let party =
         GroupFixture::with_tick(Duration::from_millis(5), 1, SnapshotPolicy::default()).await;
     let me = party.leader().await;
-    party.group(me).propose(command("tick"), deadline()).await.unwrap();
+    write(&party.group(me), "tick").await;
     let snapshots = party.folder.path().join(me.to_string()).join("snapshots");
     std::fs::remove_dir(&snapshots).unwrap();
     let refused = party.group(me).save_snapshot().await.unwrap_err();
     assert_eq!(refused, SaveError::NotWritten);
-    party.group(me).propose(command("tick"), deadline()).await.unwrap();
+    write(&party.group(me), "tick").await;
     std::fs::create_dir(&snapshots).unwrap();
     let (meta, path) = party.group(me).save_snapshot().await.unwrap();
     assert!(meta.index > 1 && path.starts_with(&snapshots), "{path:?}");
@@ -384,7 +408,10 @@ async fn a_group_grows_to_three_and_shrinks_to_one_under_load() {
             match busy.propose(command(&format!("load {written}")), deadline()).await {
                 Ok(applied) => assert_eq!(applied.reply, "1"),
                 Err(ProposeError::MayBeDone(_) | ProposeError::NotDone(NotDone::Stopping)) => break,
-                Err(ProposeError::NotDone(_)) => continue,
+                Err(ProposeError::NotDone(_)) => {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
             }
             written += 1;
         }
@@ -413,8 +440,8 @@ async fn a_group_grows_to_three_and_shrinks_to_one_under_load() {
     }
     let written = load.await.unwrap();
     assert!(written > 0);
-    group.propose(command("alone"), deadline()).await.unwrap();
-    let view = group.read(deadline()).await.unwrap().view;
+    write(&group, "alone").await;
+    let view = read(&group).await.view;
     for number in 0..written {
         let acknowledged = command(&format!("load {number}"));
         assert!(view.contains_key(&acknowledged), "{acknowledged:?} was acknowledged");
@@ -446,7 +473,7 @@ async fn a_joined_replica_restarts_and_its_token_is_used_up() {
     let mut party = GroupFixture::new(1, policy).await;
     let first = party.leader().await;
     for number in 0..100 {
-        party.group(first).propose(command(&number.to_string()), deadline()).await.unwrap();
+        write(&party.group(first), &number.to_string()).await;
     }
     let second = add_replica(&mut party, first, "second").await;
     until(async || (party.group(second).local().view.len() == 100).then_some(())).await;
@@ -464,7 +491,7 @@ async fn a_joined_replica_restarts_and_its_token_is_used_up() {
     let started = bootstrap::joined(&data).unwrap();
     let options = party.options(data, started.initial_voters, started.members, listener);
     party.groups.insert(second, Group::start(options).await.unwrap());
-    let reply = party.group(second).propose(command("99"), deadline()).await.unwrap().reply;
+    let reply = write(&party.group(second), "99").await.reply;
     assert_eq!(reply, "2");
     assert_eq!(voters(&party.group(second)), 1, "no promotion to an even number of voters");
 }
