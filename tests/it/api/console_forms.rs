@@ -134,3 +134,29 @@ async fn a_form_confirms_the_plan_on_its_page() {
     assert!(page.contains("not the name") && page.contains("no longer the one shown"), "{page}");
     confirm(path, "confirmation=hook", &page).text(303);
 }
+
+#[tokio::test]
+async fn entering_the_name_of_a_maintenance_does_not_count_as_a_changed_plan() {
+    let server = Server::start(&[]);
+    let client = server.replicas.client(0);
+    client.wait_newest_level().await;
+    activate_auth(&client).await;
+    let call = |rpc: &str, request: Value| server.ok(rpc, ROOT_TOKEN, &request.to_string());
+    call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
+    let root = Visitor::sign_in(&server, ROOT_TOKEN);
+    let path = "/maintenance/start?cluster=a";
+    root.post(path, "name=first&seconds=3600").text(303);
+
+    // A second maintenance replaces the first one, so it has an effect to confirm.
+    let empty_form = root.get(path).text(200);
+    assert!(!empty_form.contains(r#"name="confirmed""#), "{empty_form}");
+    let plan = root.post(path, "name=second&seconds=3600").text(200);
+    assert!(plan.contains("Maintenance first no longer covers"), "{plan}");
+    assert!(!plan.contains("no longer the one shown"), "{plan}");
+
+    // Another duration has the same effects.
+    let version = between(&plan, r#"name="confirmed" value=""#, '"');
+    root.post(path, &format!("name=second&seconds=7200&confirmed={version}")).text(303);
+    let described = call("muster.v1.Fleet/Describe", json!({"id": "a"}));
+    assert_eq!(described["cluster"]["maintenanceName"], "second");
+}

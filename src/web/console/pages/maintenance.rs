@@ -194,6 +194,12 @@ pub(in crate::console) async fn start(context: &RequestContext) -> Outcome {
     let seconds = if context.is_post() { context.get("seconds") } else { "3600" };
     let form = start_form(context, seconds).await;
 
+    // The plan depends on the name. A preview without one would be outdated as soon as it is entered.
+    if name.is_empty() {
+        let missing = async { Err(Status::invalid_argument("enter a name")) };
+        return form.run("Start maintenance", missing).await;
+    }
+
     let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
     let start_at = match entered_time(context, "start", TimeInput::start) {
         Ok(start_at) => start_at,
