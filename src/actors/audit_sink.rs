@@ -263,7 +263,7 @@ impl Sink {
         // An empty file needs no rotation.
         if self.length > 0 {
             tracing::warn!(
-                "audit file does not match the audit log (restored?), starting a new file"
+                "the audit file does not match the audit log, possibly because of a restore; starting a new file"
             );
             self.rotate()?;
         }

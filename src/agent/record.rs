@@ -161,7 +161,9 @@ pub enum RecordError {
     },
     #[error("the agent's state {path} is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
-    #[error("the agent's state {path} has format {format} of a later release")]
+    #[error(
+        "the agent's state file {path} has format {format}, which only a later release can read"
+    )]
     LaterFormat { path: PathBuf, format: u32 },
     #[error("the agent's state {path} is in use by another agent")]
     InUse { path: PathBuf },

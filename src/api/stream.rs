@@ -137,7 +137,7 @@ impl AdmittedStream {
                 && reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await.is_err()
             {
                 return Status::unavailable(
-                    "this replica has no contact with a majority: continue at another replica",
+                    "this replica cannot reach a majority of the voters: resume the stream at another replica",
                 );
             }
             if let Err(status) = reader.with_local(|state| admission.authorize(state, &self.call)) {
@@ -176,7 +176,7 @@ impl<T> StreamSender<T> {
         sleep(POLL_INTERVAL).await;
         if self.admission().server.replica.is_draining() {
             return Err(Status::unavailable(
-                "this replica is shutting down: continue at another replica",
+                "this replica is shutting down: resume the stream at another replica",
             ));
         }
         let state = self.admission().server.reader.local();

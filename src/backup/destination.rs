@@ -36,7 +36,7 @@ impl FromStr for Destination {
         }
         if cloud == Cloud::Azure && (bucket.contains('.') || prefix.contains('?')) {
             return Err("must be az://CONTAINER/PREFIX; AZURE_STORAGE_ACCOUNT names the account, \
-                        and AZURE_STORAGE_SAS_TOKEN takes a signature");
+                        and AZURE_STORAGE_SAS_TOKEN holds a shared access signature");
         }
         let prefix = ObjectPath::parse(prefix).map_err(|_| "has an invalid prefix")?;
         Ok(Destination::Bucket { cloud, bucket: bucket.to_owned(), prefix })

@@ -67,7 +67,7 @@ impl BackupKey {
         }
         // An editor could change the line ends, and with them the key.
         if text.contains(['\n', '\r']) {
-            return Err(format!("has several lines, but must have only one key: {REMEDY}"));
+            return Err(format!("has several lines, but must contain only one key: {REMEDY}"));
         }
         Ok(BackupKey::from_text(text))
     }

@@ -41,7 +41,7 @@ pub enum BackupError {
     Cipher(#[from] CipherError),
     #[error(transparent)]
     Verification(#[from] RecoveryError),
-    #[error("{damage}; it cannot be renamed: {refusal}")]
+    #[error("{damage}; the damaged backup cannot be renamed: {refusal}")]
     NotRenamed { damage: String, refusal: String },
     /// The replica has no quorum, or cannot save its state.
     #[error("cannot take a snapshot: {0}")]

@@ -131,8 +131,7 @@ pub fn check_connector(
     let connector = create_connector(&given.r#type, &config, options)?;
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
     if connector.for_jobs().is_some() && !given.id.chars().all(is_plain) {
-        let reason =
-            "the id of a job becomes its address, so it must have only a-z, 0-9, '-', '_' and '.'";
+        let reason = "the id of a job connector becomes part of the job's e-mail address, so it must have only a-z, 0-9, '-', '_' and '.'";
         return Err(ConnectorConfigError::InvalidSetting(reason.to_owned()).into());
     }
 

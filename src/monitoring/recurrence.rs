@@ -70,7 +70,9 @@ pub fn check_unambiguous(schedule: &str) -> Result<(), &'static str> {
         steps.any(|step| step > size)
     };
     if fields.iter().zip(FIELD_SIZES).any(exceeds) {
-        return Err("a step must fit into its field, such as at most 60 minutes or 24 hours");
+        return Err(
+            "a step such as */5 must not exceed the range of its field, such as 60 minutes or 24 hours",
+        );
     }
     Ok(())
 }
@@ -210,7 +212,7 @@ mod tests {
             ("0 2 */2 * SAT", 30, "match both"),
             ("0 18 1-7,15-21 * TUE", 30, "match both"),
             ("0 2 * * * *", 30, "five fields"),
-            ("0 */624 * * *", 30, "a step must fit"),
+            ("0 */624 * * *", 30, "must not exceed the range"),
             ("0 0 * * SAT,SUN", 36 * 60, "shorter than"),
         ] {
             let rejected = format!("{:?}", first_start(&window(schedule, "", minutes), now));

@@ -102,10 +102,13 @@ impl Credentials {
                 is_pagerduty && self.routing_key.is_empty(),
                 "PagerDuty needs the routing key of an integration: give --routing-key-file",
             ),
-            (!is_pagerduty && !self.routing_key.is_empty(), "only PagerDuty has a routing key"),
+            (
+                !is_pagerduty && !self.routing_key.is_empty(),
+                "only a PagerDuty receiver accepts a routing key",
+            ),
             (
                 is_email && (has_token || !self.headers.is_empty()),
-                "e-mail has no token or headers: give a user name and a password",
+                "an e-mail receiver does not support a token or headers: give a user name and a password",
             ),
         ];
 
@@ -224,7 +227,10 @@ mod tests {
         assert_eq!(merged.names(), ["token", "routing-key", "headers"]);
         assert_eq!(merged.headers, [("x-key".to_owned(), "a:b".to_owned())]);
         assert_eq!(merged.check(ReceiverKind::Pagerduty), Ok(()));
-        assert_eq!(merged.check(ReceiverKind::Slack), Err("only PagerDuty has a routing key"));
+        assert_eq!(
+            merged.check(ReceiverKind::Slack),
+            Err("only a PagerDuty receiver accepts a routing key")
+        );
     }
 
     #[test]

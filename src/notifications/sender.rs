@@ -313,7 +313,7 @@ pub(crate) fn wall_clock() -> LogTime {
 }
 
 fn no_format() -> SendError {
-    SendError::Rejected("the receiver has no format for the message".to_owned())
+    SendError::Rejected("this kind of receiver does not support this message".to_owned())
 }
 
 fn sign_of_life(message: &Message, group: &str) -> Option<Value> {
@@ -460,7 +460,7 @@ fn clip_error(error: SendError) -> SendError {
 /// Checks a URL of a receiver; returns what is wrong with it.
 pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static str> {
     if url.contains(&format!("/{}", receiver_url::MASK)) {
-        return Err("it is masked: give the complete URL");
+        return Err("it is a masked URL from Muster's output: give the complete URL");
     }
 
     let url = if kind == ReceiverKind::Email {
@@ -478,7 +478,7 @@ pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static 
         return Err("it must not have a user name or password");
     }
     if kind == ReceiverKind::Alertmanager && (url.query().is_some() || url.fragment().is_some()) {
-        return Err("the URL of an Alertmanager has no query");
+        return Err("the URL of an Alertmanager must not have a query string");
     }
     if kind == ReceiverKind::Alertmanager && url.path().ends_with(ALERTS_PATH) {
         return Err("it must not include /api/v2/alerts");

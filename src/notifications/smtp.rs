@@ -258,7 +258,7 @@ async fn send_recipients(
 
     for (address, error) in refusals {
         let status = error.status().map(u16::from);
-        tracing::warn!(recipient = %address, status, "e-mail refused: check the mailbox or the receiver");
+        tracing::warn!(recipient = %address, status, "the mail server rejected the e-mail: check the recipient's mailbox and the receiver's settings");
     }
     Ok(())
 }

@@ -192,7 +192,7 @@ fn rejection_status(rejection: &Rejection) -> Status {
         ),
         RejectionKind::RemovalsChanged => (
             Code::FailedPrecondition,
-            "the held removals have changed since you saw them: review them again with `muster \
+            "the removals that are waiting for approval have changed since you saw them: review them again with `muster \
              directory describe`".to_owned(),
         ),
         RejectionKind::ScimResourceChanged => {

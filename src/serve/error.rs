@@ -57,7 +57,7 @@ pub(crate) enum ServeError {
     Bootstrap(#[from] BootstrapError),
     #[error(transparent)]
     Restore(#[from] Box<RestoreError>),
-    #[error("no backup is restored, as {0}: join that group, or stop all its replicas")]
+    #[error("no backup is restored, because {0}: join that group, or stop all its replicas")]
     GroupExists(BootstrapBlocker),
     /// Writing the data of a new group failed.
     #[error(transparent)]

@@ -170,7 +170,7 @@ pub(super) fn listen_for_logins(
             tracing::warn!(
                 %address,
                 error = %source,
-                "cannot listen, this replica serves no login pages: choose another address with \
+                "cannot listen on this address, so this replica serves no login pages: choose another address with \
                  --{setting}"
             );
             Ok(None)

@@ -120,7 +120,7 @@ pub enum MayBeDone {
     Stopped,
     /// The response was deleted because the command was applied long ago, or the command was too
     /// late to be applied.
-    #[error("the response is no longer available")]
+    #[error("the response has expired from the cache of recent results")]
     ResponseExpired,
 }
 
@@ -146,7 +146,7 @@ pub enum TransferError {
     Observer,
     #[error("there is no other voter")]
     SingleVoter,
-    #[error("no other replica took over in time")]
+    #[error("no other replica became the leader in time")]
     Timeout,
 }
 
@@ -158,7 +158,7 @@ pub enum SaveError {
     Stopping,
     #[error("the disk is full")]
     DiskFull,
-    #[error("it cannot be written: see the log of the replica")]
+    #[error("the snapshot cannot be written: see the log of the replica")]
     NotWritten,
     #[error("too many pending snapshot requests")]
     Overloaded,

@@ -114,7 +114,7 @@ impl EntryTable {
             let follows = position == 0 || Some(entry.index) == last.checked_add(1);
             if !follows || !self.append(entry) {
                 return invalid_operation(format!(
-                    "entry {} does not continue the entries after {mark} up to {last}",
+                    "entry {} is not contiguous with the stored entries, which start after {mark} and end at {last}",
                     entry.index
                 ));
             }

@@ -170,9 +170,9 @@ impl LogReader<'_> {
             previous = Some((header.sequence, block.crc));
             unread = unread.get(block_bytes(block.records.len())..).unwrap_or_default();
         }
-        needed
-            .filter(|needed| *needed <= newest.number)
-            .ok_or_else(|| corrupt("the newest extent refers to no extent"))
+        needed.filter(|needed| *needed <= newest.number).ok_or_else(|| {
+            corrupt("the newest extent has an invalid reference to the oldest extent that it needs")
+        })
     }
 
     /// Replays the blocks of one extent that continue the chain, and advances `last_block`.

@@ -358,7 +358,11 @@ impl PeerConnections {
 
         let name = hello.name.clone();
         let address = hello.address.clone();
-        tracing::info!(name, address, "accepted a member that is not in the local member list yet");
+        tracing::info!(
+            name,
+            address,
+            "accepted a connection from a group member that is not in this replica's member list yet"
+        );
         let peer = self.connect(GroupMember { id, name, address }, Some(hello.revision));
         match self.write().peers.entry(id) {
             Entry::Occupied(_) => peer.stop.cancel(),

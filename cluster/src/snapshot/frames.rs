@@ -138,7 +138,7 @@ impl<R: Read> FrameReader<R> {
             crc: u32::from_le_bytes(array(&mut tail)?),
         };
         if found != self.digest || !tail.is_empty() {
-            return Err(corrupt("its chunks do not match its trailer"));
+            return Err(corrupt("its chunks do not match the totals at the end of the file"));
         }
         if self.input.read(&mut [0])? != 0 {
             return Err(corrupt("there is data after its trailer"));

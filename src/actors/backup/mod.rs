@@ -461,7 +461,7 @@ impl Backups {
 
             if !store_status.has_logged_protection {
                 store_status.has_logged_protection = true;
-                tracing::info!(%name, %error, "expired backups are protected, will delete them later");
+                tracing::info!(%name, %error, "expired backups cannot be deleted yet because the storage protects them, will retry later");
             }
             refused += 1;
             if refused == REFUSED_DELETIONS_MAX {

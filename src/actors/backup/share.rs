@@ -16,7 +16,7 @@ use crate::context::ServerContext;
 use crate::context::notes::Note;
 
 const NOTE: &str = "backup-mount.json";
-pub(super) const NOT_MOUNTED: &str = "the share of the backup directory is not mounted";
+pub(super) const NOT_MOUNTED: &str = "the network share of the backup directory is not mounted";
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Mount {

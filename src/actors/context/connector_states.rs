@@ -112,7 +112,9 @@ fn disproved_problem(connector: &str, error: &str) -> HealthProblem {
         &format!("{digest} {connector}"),
         |object| {
             let id = object.split_once(' ').map_or(object, |(_, id)| id);
-            format!("the check of the connector {id} fails, but logins through it work")
+            format!(
+                "the periodic health check of the connector {id} fails, but logins through it work"
+            )
         },
     )
 }

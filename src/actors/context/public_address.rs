@@ -44,6 +44,11 @@ impl PublicAddressProbe {
     pub fn failure(&self) -> Option<&str> {
         let failures: Option<Vec<&str>> =
             self.probes.iter().map(|it| self.failure_of(it)).collect();
-        Some(failures?.first().copied().unwrap_or("its name has no usable address"))
+        Some(
+            failures?
+                .first()
+                .copied()
+                .unwrap_or("its host name does not resolve to a usable IP address"),
+        )
     }
 }

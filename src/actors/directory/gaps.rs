@@ -43,7 +43,7 @@ pub fn wording(gap: &Gap) -> GapWording {
         ),
         GapKind::AccountsDisplaced => (
             "accounts_displaced",
-            "The limit of accounts has displaced users who may still have tokens.".to_owned(),
+            "The account limit was reached, and Muster has evicted the accounts of users who may still have tokens.".to_owned(),
             of_problem,
         ),
         GapKind::UnmatchedAccounts => (
@@ -59,28 +59,28 @@ pub fn wording(gap: &Gap) -> GapWording {
         GapKind::UnknownMemberships => (
             "unknown_memberships",
             format!(
-                "Clusters have {total} membership(s) with roles that no known login has given."
+                "Clusters have {total} group membership(s) that grant roles, but that do not come from any login known to Muster."
             ),
             "These memberships are removed at the user's next login to that cluster. To revoke \
              access sooner, lock the user.",
         ),
         GapKind::UnmatchedGroups => (
             "unmatched_groups",
-            format!("{total} group(s) with roles match no SCIM group, so SCIM cannot end them."),
+            format!("{total} group(s) with roles match no SCIM group, so SCIM cannot remove their members."),
             "Provision these groups. If SCIM names them differently, list both names in the \
              connector's scimGroups.",
         ),
         GapKind::UnlistedMembers => (
             "unlisted_members",
             format!(
-                "{total} membership(s) with roles are not in their SCIM groups, so SCIM cannot end them."
+                "{total} group membership(s) that grant roles are missing from the SCIM groups, so SCIM cannot revoke them."
             ),
             "Providers leave out the members of nested groups. Give the roles to groups with direct \
              members.",
         ),
         GapKind::ProviderSilent => (
             "provider_silent",
-            format!("No SCIM request has come for more than {SILENT_DAYS} days."),
+            format!("No SCIM request has arrived for more than {SILENT_DAYS} days."),
             "Check that the provisioning still runs, and test its connection at the provider.",
         ),
     };

@@ -93,7 +93,7 @@ impl Round {
         let result = Some(self.result.clone());
         let summary = RecordFindings { result, asked_us: asked_at.0, ..self.command() };
         if let Err(error) = self.propose(summary).await {
-            tracing::debug!(id, %error, "cannot record the check of the directory");
+            tracing::debug!(id, %error, "cannot store the result of the LDAP directory check");
         }
         self.progress
     }

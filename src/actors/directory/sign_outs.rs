@@ -1,4 +1,4 @@
-//! The leader's part in signing out users without an account.
+//! The leader's part in signing out cluster users who have no account in Muster, so that their next login creates one.
 
 use muster_log::{Internal, SignOutUsers};
 use muster_replica::CallError;
@@ -22,7 +22,11 @@ pub(super) async fn propose_due(server: &ServerContext) -> Result<(), CallError>
         }
         let batch = users.iter().take(limits::SIGN_OUTS_PER_COMMAND_MAX);
         let users: Vec<String> = batch.map(|user| user.principal().to_owned()).collect();
-        tracing::info!(cluster, count = users.len(), "signing out users without an account");
+        tracing::info!(
+            cluster,
+            count = users.len(),
+            "signing out cluster users who have no account in Muster, so that their next login creates one"
+        );
         let command = SignOutUsers { cluster, users };
         server.proposer().execute(own_call(Internal::AuthServer), command).await?;
     }

@@ -45,7 +45,7 @@ impl Handler<CheckConnectors> for IdentityActor {
                 if let Err(error) =
                     server.proposer().execute(own_call(Internal::AuthServer), report).await
                 {
-                    tracing::debug!(%error, "cannot record the expiry of a certificate");
+                    tracing::debug!(%error, "cannot store the expiry time of a connector's certificate");
                 }
             }
         };

@@ -219,7 +219,8 @@ impl DeliveryTask {
         mut running: usize,
     ) -> Result<(), SendError> {
         // This error remains if every URL was skipped.
-        let mut result = Err(SendError::unavailable("earlier requests are still in progress"));
+        let mut result =
+            Err(SendError::unavailable("earlier requests to this receiver are still in progress"));
         while running > 0 && result.is_err() {
             let Some(attempt) = self.requests.join_next().await else { break };
             let attempt = attempt.map_err(SendError::unavailable)?;
@@ -304,7 +305,7 @@ async fn propose(server: &ServerContext, record: RecordDeliveries) -> u64 {
         match server.proposer().propose(own_call(Internal::LicenseServer), kind).await {
             Ok(reply) => return reply.index,
             Err(error) => {
-                tracing::debug!(%error, "cannot record the deliveries of notifications");
+                tracing::debug!(%error, "cannot store which notifications were delivered");
                 tokio::time::sleep(RECORD_RETRY_DELAY).await;
                 // A rejection means that the receiver was removed, so a retry cannot succeed.
                 if matches!(error, CallError::Rejected(_)) {

@@ -150,7 +150,10 @@ impl QuorumWatch {
 
         for (receiver, result) in join_all(deliveries).await {
             if result.is_ok() && self.alerted.insert(receiver.id) {
-                tracing::error!(receiver = name_of(receiver), "reported the loss of the quorum");
+                tracing::error!(
+                    receiver = name_of(receiver),
+                    "sent a notification about the lost quorum"
+                );
             }
         }
     }
@@ -189,7 +192,11 @@ async fn send<'a>(
 
     if let Err(error) = &result {
         let receiver = name_of(receiver);
-        tracing::warn!(receiver, error = error.text(), "cannot send a message about the quorum");
+        tracing::warn!(
+            receiver,
+            error = error.text(),
+            "cannot send a notification about the lost or restored quorum"
+        );
     }
     (receiver, result)
 }

@@ -262,7 +262,10 @@ impl Field {
         }
         let row = self.list.and_then(|row| Some((LISTS.get(row)?, counts.lists.get_mut(row)?)));
         let Some(((_, items_max, items), count)) = row else {
-            return Err(Status::internal(format!("the list {} has no limit", self.name)));
+            return Err(Status::internal(format!(
+                "internal error: no size limit is defined for the list {}",
+                self.name
+            )));
         };
 
         *count += match (&self.content, bytes) {

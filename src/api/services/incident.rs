@@ -104,7 +104,7 @@ impl incident_server::Incident for IncidentService {
 fn find(state: &State, id: u64) -> Result<&Arc<Incident>, Status> {
     if !state.has(Feature::Incidents) {
         return Err(Status::failed_precondition(
-            "incidents are recorded when all voters run this release: retry later",
+            "incidents are not recorded until all voters run this release: retry later",
         ));
     }
     let incident = state.incidents().get(id);

@@ -27,7 +27,9 @@ pub(super) fn builder(
         builder = builder.with_service_account_key(key);
     } else if let Some(path) = variables.get(FILE) {
         if path.starts_with('{') {
-            return Err(format!("{FILE} must be the name of a file; {KEY} takes the content"));
+            return Err(format!(
+                "{FILE} must be the name of a file; to pass the content of the file, use {KEY}"
+            ));
         }
         let text = muster_text::read(path.as_ref())
             .map_err(|error| format!("cannot read the file of {FILE}: {error}"))?;

@@ -161,7 +161,7 @@ impl Transport {
         let prefix = self.cloud.variable_prefix();
         let ca = self.cloud.ca_variable();
         let text = if let Some(reason) = certificate_error(&error) {
-            format!("the certificate is not trusted: {reason}; {ca} adds a CA")
+            format!("the certificate is not trusted: {reason}; add its CA with {ca}")
         } else if self.is_metadata {
             format!(
                 "the {prefix}* variables have no credentials, and those of the instance or pod \

@@ -201,7 +201,7 @@ impl<'a> Documents<'a> {
         let key = match self.node(event, depth)? {
             Node::Plain(key) | Node::Text(key) => key,
             Node::Null | Node::List(_) | Node::Map(_) => {
-                return Err(self.yaml_error("a key must be a text: put it in quotes"));
+                return Err(self.yaml_error("a key must be a string: put it in quotes"));
             }
         };
 
@@ -209,7 +209,7 @@ impl<'a> Documents<'a> {
         let rest = self.span.end.byte_offset().and_then(|end| self.text.get(end..));
         if rest.is_some_and(|rest| !rest.trim_start().starts_with(':')) {
             return Err(self.yaml_error(
-                "a key has no value: write key: value, and put a text with a comma in quotes",
+                "a key has no value: write key: value, and put a string that contains a comma in quotes",
             ));
         }
         Ok(key)

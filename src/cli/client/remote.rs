@@ -96,9 +96,8 @@ pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure 
             .hint("the server may run an older release of Muster: upgrade all replicas")
             .hint("if it is a Pachyderm server, name a Muster replica with --address"),
         // The text of tonic for a connection that broke before the response.
-        Code::Unknown if status.message() == "transport error" => {
-            failure.hint("the connection broke: check whether the change was made, then retry")
-        }
+        Code::Unknown if status.message() == "transport error" => failure
+            .hint("the connection was interrupted: check whether the change was made, then retry"),
         Code::Unavailable if ProxyAnswer::behind(status).is_some() => {
             failure.hint(super::dial::PROXY_HINT).no_response()
         }

@@ -54,7 +54,10 @@ pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> Str
         }));
     }
     if total(directory.held.as_ref()) > 0 {
-        parts.push(format!("Held by the brake:\n{}", removals_table(directory.held.as_ref(), now)));
+        parts.push(format!(
+            "Waiting for approval:\n{}",
+            removals_table(directory.held.as_ref(), now)
+        ));
         parts.push(decision_text(directory));
     }
     parts.join("\n")

@@ -129,7 +129,7 @@ pub(super) async fn fetch_page(
     // An older release ignores the filter, and scripts would change the wrong clusters.
     if is_filtered && response.clusters.iter().any(|it| it.state() == ClusterState::Unspecified) {
         return Err(Failure::new(format!(
-            "the replica {} is of an older release, which cannot filter clusters",
+            "the replica {} runs an older release, which cannot filter clusters",
             server.address
         ))
         .hint("upgrade all replicas"));

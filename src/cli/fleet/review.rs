@@ -320,7 +320,7 @@ fn why(status: &Status) -> &str {
         return "that needs the role accessViewer";
     }
     if status.code() == tonic::Code::Unimplemented {
-        return "the server is of an earlier release";
+        return "the server runs an earlier release";
     }
     status.message()
 }

@@ -100,7 +100,7 @@ pub(super) async fn server_time(
 
 pub(super) fn older_release(server: &Server, action: &str) -> Failure {
     let address = &server.address;
-    Failure::new(format!("the replica {address} is of an older release, which cannot {action}"))
+    Failure::new(format!("the replica {address} runs an older release, which cannot {action}"))
         .hint("upgrade all replicas")
 }
 

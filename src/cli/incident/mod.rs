@@ -142,7 +142,7 @@ impl Acknowledge {
             let failure = failure(&server, "cannot acknowledge incidents of", &status);
             return Err(match self.ids.as_slice() {
                 [id] if status.message().contains("resolved") => failure
-                    .cause("a recovery, a silence or muting resolves an incident")
+                    .cause("an incident is resolved when the cluster recovers, or when you silence or mute the cluster")
                     .hint(format!("muster incident describe {id}")),
                 _ => failure,
             });

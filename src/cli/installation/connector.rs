@@ -38,7 +38,7 @@ pub(super) fn read(file: &Path, site: &Site, needs_groups: bool) -> Result<Value
     let has_groups = config.to_lowercase().contains(r#""insecureenablegroups":true"#);
     if needs_groups && connector.r#type == "oidc" && !has_groups {
         output::write_stderr_line(&format!(
-            "warning: {name} lacks insecureEnableGroups: true, so nobody will be in an --admin-group"
+            "warning: {name} does not set insecureEnableGroups: true, so logins have no groups and --admin-group has no effect"
         ));
     }
 

@@ -53,7 +53,11 @@ fn misreading(name: &str, value: &str) -> Option<&'static str> {
 
     let quote = value.chars().next().filter(|first| ['"', '\''].contains(first));
     let (quoted, unquoted) = match quote.map(|quote| value.split_at(1).1.rsplit_once(quote)) {
-        Some(None) => return Some("its quote is not closed, so the next lines join the value"),
+        Some(None) => {
+            return Some(
+                "its quote is not closed, so the following lines become part of the value",
+            );
+        }
         Some(Some(parts)) => parts,
         None => ("", value),
     };

@@ -207,7 +207,7 @@ impl Add {
     /// The value of `--remind` or `--every`, whichever this kind has.
     fn repeat(&self) -> Result<Option<prost_types::Duration>, Failure> {
         let (repeat, other, problem) = if self.kind == ReceiverKind::Watchdog {
-            (self.every, self.remind, "a watchdog gets no reminders: use --every")
+            (self.every, self.remind, "--remind does not apply to a watchdog: use --every")
         } else {
             (self.remind, self.every, "--every is only for a watchdog: use --remind")
         };

@@ -85,12 +85,12 @@ impl Records {
                 unknown(&format!("the DNS of the cluster does not work: {error}"))
             }
             (Ok(None), ..) => {
-                unknown("the DNS knows no Services in this domain: check clusterDomain")
+                unknown("the DNS has no Services in this domain: check clusterDomain")
             }
             (_, Ok(None), _) if !accepts_connections => {
                 Presence::Absent("Kubernetes lists no pod of the group".to_owned())
             }
-            _ => unknown("Kubernetes does not list which pods of the group are ready"),
+            _ => unknown("the DNS has no records of the Service that lists the ready pods"),
         }
     }
 }

@@ -4,9 +4,12 @@ const CHECK_CLIENT: &str = "check the client's settings at the provider";
 
 /// The errors that mean a wrong configuration, with their remedy.
 const CONFIG_ERRORS: [(&str, &str); 6] = [
-    ("invalid_scope", "remove the scopes that it does not know or allow from scopes"),
-    ("unauthorized_client", "allow the client the authorization code grant"),
-    ("unsupported_response_type", "allow the client the authorization code grant"),
+    (
+        "invalid_scope",
+        "remove the scopes that the provider does not support or allow from the setting scopes",
+    ),
+    ("unauthorized_client", "enable the authorization code grant for the client"),
+    ("unsupported_response_type", "enable the authorization code grant for the client"),
     ("invalid_client", CHECK_CLIENT),
     ("invalid_request", CHECK_CLIENT),
     ("invalid_resource", CHECK_CLIENT),

@@ -41,7 +41,9 @@ impl RelyingParty {
             }
             Err(error) => token_error(error),
             Ok(_) => {
-                return Err(OidcError::Discovery("the token endpoint accepts an unknown code"));
+                return Err(OidcError::Discovery(
+                    "the token endpoint accepted an invalid authorization code that was sent as a test",
+                ));
             }
         };
         if matches!(error, OidcError::CodeRejected) {

@@ -72,7 +72,10 @@ impl MemberDraft {
 
     pub(super) fn finish(self) -> Result<MemberChanges, ScimError> {
         if self.added.len() + self.removed.len() > CHANGES_MAX {
-            return Err(ScimError::new(413, format!("a request can name {CHANGES_MAX} members")));
+            return Err(ScimError::new(
+                413,
+                format!("a request can name at most {CHANGES_MAX} members"),
+            ));
         }
         Ok(MemberChanges {
             replaces_all: self.replaces_all,

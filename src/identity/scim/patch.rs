@@ -34,7 +34,7 @@ impl Draft {
         if operations.len() > OPERATIONS_MAX {
             return Err(ScimError::new(
                 413,
-                format!("a request can have {OPERATIONS_MAX} operations"),
+                format!("a request can have at most {OPERATIONS_MAX} operations"),
             ));
         }
 

@@ -93,7 +93,10 @@ impl ScimSession {
         }
 
         if !session.state.has(Feature::Directories) {
-            return Err(ScimError::new(503, "SCIM starts when all replicas run this release"));
+            return Err(ScimError::new(
+                503,
+                "SCIM is not available until all replicas run this release",
+            ));
         }
         if server.config.drill {
             return Err(ScimError::new(503, "this server is a restored copy for a recovery drill"));

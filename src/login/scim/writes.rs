@@ -146,7 +146,7 @@ impl ScimSession {
         }
         let command = ChangeScimResource { is_refused: true, ..ChangeScimResource::default() };
         if let Err(error) = self.execute(command).await {
-            tracing::debug!(%error, "cannot record the refusal of a SCIM request");
+            tracing::debug!(%error, "cannot record that a SCIM request was rejected");
         }
     }
 

@@ -31,7 +31,7 @@ pub enum VerifyError {
     #[error("line {line}")]
     Broken { line: u64, source: ChainError },
     /// The record states another predecessor than the previous record.
-    #[error("line {line}: record {sequence} does not continue the previous record")]
+    #[error("line {line}: record {sequence} does not follow the previous record in the hash chain")]
     Previous { line: u64, sequence: u64 },
 }
 
@@ -114,13 +114,13 @@ mod tests {
         left_out.remove(2);
         assert_eq!(
             error_message(&left_out),
-            "line 3: record 4 does not continue the previous record"
+            "line 3: record 4 does not follow the previous record in the hash chain"
         );
         let mut doubled = lines.clone();
         doubled.insert(2, lines[1].clone());
         assert_eq!(
             error_message(&doubled),
-            "line 3: record 2 does not continue the previous record"
+            "line 3: record 2 does not follow the previous record in the hash chain"
         );
         let mut torn = lines.clone();
         torn[4].truncate(40);
@@ -129,7 +129,7 @@ mod tests {
         let foreign = lines[0].replace(&"0".repeat(64), &"1".repeat(64));
         assert_eq!(
             error_message(&[foreign]),
-            "line 1: record 1 does not continue the previous record"
+            "line 1: record 1 does not follow the previous record in the hash chain"
         );
     }
 }

@@ -60,7 +60,7 @@ async fn ask_server(
         listed.map_err(|status| request_failure(&server, "cannot list the backups of", &status))?;
 
     if listed.schedule.is_empty() {
-        return Err(Failure::new("the server has no schedule for backups").hint(
+        return Err(Failure::new("the server has no backup schedule").hint(
             "run muster doctor to see which settings are needed, or list a directory or a \
                  bucket with --from",
         ));

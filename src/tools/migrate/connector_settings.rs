@@ -52,7 +52,10 @@ pub(super) fn convert(source: &mut ServerData, files: &[ConnectorFile]) -> Resul
         let mut config = given.clone();
         let missing = insert_files(&mut config, files)?;
         if !missing.is_empty() {
-            let reason = format!("it names files: copy them, and add {}", missing.join(" "));
+            let reason = format!(
+                "its configuration refers to files: copy them, and add {}",
+                missing.join(" ")
+            );
             source.omit(format!("connector {}", connector.id), reason);
             continue;
         }

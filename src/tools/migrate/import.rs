@@ -125,7 +125,7 @@ fn why_token_has_ended(step: &Step, status: &Status) -> Option<&'static str> {
     if status.message().starts_with(TOKEN_REVOKED) {
         Some("the group has revoked it")
     } else if status.message().starts_with(USER_LOCKED) {
-        Some("the group has locked its user")
+        Some("its user is locked in Muster")
     } else if !is_temporary(status) && end.is_some_and(|end| end.0 <= SystemClock.now().0) {
         Some("it has expired")
     } else {

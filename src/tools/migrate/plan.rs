@@ -213,7 +213,7 @@ impl Planner {
         if differs && !deployment.is_empty() {
             self.omit(
                 format!("deployment ID {deployment}"),
-                "pachctl before 2.5 may reject another one: start the replicas with --deployment-id",
+                "pachctl before 2.5 may reject a different deployment ID: start the replicas with --deployment-id",
             );
         }
 
@@ -346,7 +346,7 @@ impl Planner {
                 "users of applications such as Console have to log in again",
             );
             self.plan.notes.push(format!(
-                "the issuer {} must lead to --identity-listen or --shared-listen of the replicas",
+                "the issuer {} must be routed to --identity-listen or --shared-listen of the replicas",
                 provider.issuer
             ));
         }

@@ -73,8 +73,7 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
             )
         }
         Some(denial) if denial.kind() == RejectionKind::GateClosed => {
-            "Muster has no active license. Until it has one, only root and users who have the role \
-             clusterAdmin themselves can use it."
+            "Muster has no active license. Until it has one, only root and users with a direct clusterAdmin role binding can use it."
                 .to_owned()
         }
         _ => sentence(status.message()),

@@ -56,7 +56,9 @@ async fn run<T: Send + 'static>(
         let _permit = permit;
         translate()
     });
-    translated.await.map_err(|_| Status::internal("the translation of JSON was aborted"))
+    translated
+        .await
+        .map_err(|_| Status::internal("the conversion between JSON and protobuf was aborted"))
 }
 
 fn parse(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, String> {

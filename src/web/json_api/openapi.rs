@@ -94,7 +94,11 @@ fn parameters() -> Map<String, Value> {
     let duration = json!({"type": "string", "examples": ["10s"]});
     let id = json!({"type": "string", "minLength": 1, "maxLength": REQUEST_ID_BYTES_MAX});
     let headers = [
-        ("muster-request-id", &id, "A change that is repeated with the same ID is made only once."),
+        (
+            "muster-request-id",
+            &id,
+            "An idempotency key: a change that is repeated with the same ID is applied only once.",
+        ),
         (TIMEOUT, &duration, "A time limit below the server's request-timeout."),
         (
             "staleness",
@@ -113,7 +117,7 @@ fn response_headers() -> Value {
     let header = |kind: &str, text: &str| json!({"schema": {"type": kind}, "description": text});
     json!({
         WARNING: header("string", "One header for each warning, with percent-encoding."),
-        "staleness": header("string", "The maximum age of the state of a stale read, such as 120ms."),
+        "staleness": header("string", "For a stale read, the maximum age of the returned data, such as 120ms."),
         "retry-after": header("integer", "Seconds until a rate limit allows the request."),
     })
 }

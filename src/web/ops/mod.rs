@@ -108,7 +108,7 @@ pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::
 async fn livez(ops: web::Data<Ops>) -> HttpResponse {
     if ops.replica().is_some_and(|replica| !replica.is_live()) {
         return probe_response(Some(
-            "the group's thread is blocked, or peers reject this process: restart it",
+            "the Raft thread is blocked, or peers reject this process: restart it",
         ));
     }
     probe_response(

@@ -108,13 +108,13 @@ pub(super) const CROSS_SITE: Message<'_> = Message::new(
 pub(super) const TOO_MANY: Message<'_> = Message::new(
     StatusCode::TOO_MANY_REQUESTS,
     "Too many sign-ins from your network",
-    "The server accepts no more of them for now.",
+    "The server is temporarily rejecting sign-ins from your network.",
     "Wait a few minutes, then reload this page.",
 );
 pub(super) const TOO_MANY_PASSWORDS: Message<'_> = Message::new(
     StatusCode::TOO_MANY_REQUESTS,
     "Too many wrong passwords",
-    "The wrong passwords were entered for this user name, or from your network.",
+    "Too many wrong passwords were entered for this user name, or from your network.",
     "Wait a few minutes, or ask your administrator to unlock your name.",
 );
 pub(super) const NO_DATA_KEY: Message<'_> = Message::new(
@@ -133,7 +133,7 @@ pub(super) const NOT_STARTED_HERE: Message<'_> = Message::new(
 pub(super) const SIGNED_OUT: Message<'_> = Message::new(
     StatusCode::OK,
     "You are signed out",
-    "Applications that are still open may need a sign-out of their own.",
+    "You may also have to sign out of applications that are still open.",
     "You can close this page.",
 );
 pub(super) const LOGOUT_FAILED: Message<'_> = Message::new(
@@ -145,7 +145,7 @@ pub(super) const LOGOUT_FAILED: Message<'_> = Message::new(
 pub(super) const LOGOUT_HINT_INVALID: Message<'_> = Message::new(
     StatusCode::BAD_REQUEST,
     "This sign-out link is invalid",
-    "The application sent a token that is not its own (invalid id_token_hint).",
+    "The application sent a token that was issued to another application (invalid id_token_hint).",
     ADMIN,
 );
 pub(super) const LOGOUT_URI_UNREGISTERED: Message<'_> = Message::new(
@@ -158,7 +158,7 @@ pub(super) const LOGOUT_URI_UNREGISTERED: Message<'_> = Message::new(
 pub(super) const DEVICE_SIGNED_IN: Message<'_> = Message::new(
     StatusCode::OK,
     "Your device is signed in",
-    "Your device continues in a few seconds.",
+    "Your device completes the sign-in in a few seconds.",
     "You can close this page.",
 );
 pub(super) const DEVICE_DENIED: Message<'_> = Message::new(
@@ -206,13 +206,13 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
         LoginError::TooLong => Message::new(
             bad,
             "This link is too long",
-            "The request of the application does not fit into a browser cookie.",
+            "The application's sign-in request is too large to be stored in a browser cookie.",
             ADMIN,
         ),
         LoginError::EmailUnverified => Message::new(
             StatusCode::FORBIDDEN,
             "Your e-mail address is not verified",
-            "Clusters admit only addresses that the identity provider has verified.",
+            "Clusters accept only e-mail addresses that the identity provider has verified.",
             "Verify your address with your identity provider, and sign in again.",
         ),
         LoginError::NoDataKey => NO_DATA_KEY,

@@ -190,7 +190,9 @@ impl FromRequest for ProviderRequest {
             id: entropy::uuid(),
             server,
         });
-        ready(request.ok_or_else(|| ErrorInternalServerError("the route is not below the issuer")))
+        ready(request.ok_or_else(|| {
+            ErrorInternalServerError("the requested path is not below the issuer URL")
+        }))
     }
 }
 

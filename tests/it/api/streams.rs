@@ -123,7 +123,7 @@ async fn streams_end_without_a_quorum_and_the_command_line_continues_later() {
     replicas.kill(1);
     replicas.kill(2);
     assert_eq!(error_of(stream).await.code(), Code::Unavailable);
-    wait_printed("no contact with a majority");
+    wait_printed("cannot reach a majority of the voters");
 
     replicas.launch(1);
     let client = replicas.client(0);

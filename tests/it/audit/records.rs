@@ -122,6 +122,28 @@ async fn requests_to_all_replicas_form_one_hash_chain() {
 }
 
 #[tokio::test]
+async fn an_export_since_a_time_starts_with_the_record_of_that_time() {
+    let replicas = start_with_auth(1).await;
+    let client = replicas.client(0);
+    let cli = root_cli(&replicas, 0);
+    for id in ["early", "middle", "late"] {
+        add(&client, id, ROOT_TOKEN).await.unwrap();
+    }
+    let all = cli.ok(&["audit", "export"]);
+    let middle = all.lines().find(|line| line.contains("middle")).unwrap();
+    let record: Value = serde_json::from_str(middle).unwrap();
+
+    let exported = cli.ok(&["audit", "export", "--since", record["time"].as_str().unwrap()]);
+    assert_eq!(exported.lines().next(), Some(middle));
+    assert!(exported.contains("late") && !exported.contains("early"), "{exported}");
+    assert!(cli.ok(&["audit", "export", "--since", "30d"]).starts_with(&all));
+
+    let file = replicas.folder().join("export.jsonl");
+    fs::write(&file, exported).unwrap();
+    cli.ok(&["audit", "verify", "--file", file.to_str().unwrap()]);
+}
+
+#[tokio::test]
 async fn membership_changes_are_audited_before_the_response() {
     let mut replicas = start_with_auth(1).await;
     let client = replicas.client(0);

@@ -299,7 +299,7 @@ fn protected_backups_are_deleted_later_and_are_no_failure() {
     refuse("RetentionPolicyNotMet");
     let replicas = every_second("gs://immutable", google(&mock, &[("GOOGLE_BEARER_TOKEN", "t")]));
     wait_for_more_backups(&replicas, 4);
-    assert_eq!(logged(&replicas, "expired backups are protected").len(), 1);
+    assert_eq!(logged(&replicas, "expired backups cannot be deleted yet").len(), 1);
     assert_eq!([FAILURES, RETENTION_FAILURES].map(|it| replicas.metric(0, it)), [Some(0); 2]);
 
     // A hold on the oldest backup does not keep the others.

@@ -288,3 +288,19 @@ async fn check_order(client: &Client, cli: &Cli) {
     }
     assert_eq!(request.page_token, "");
 }
+
+#[tokio::test]
+async fn a_silence_without_a_name_gets_one_by_which_it_is_ended() {
+    let (_replicas, client, cli, _key) = start(1).await;
+    add_with_heartbeat(&client, "payroll").await;
+    ok(&cli, "cluster update payroll --region eu");
+
+    let created = with_words("silence create --region eu --for 1h --yes", |words| cli.run(words));
+    assert_eq!(created.code, 0, "{created:?}");
+    let name = json(&cli, "silence list")["maintenance"][0]["name"].as_str().unwrap().to_owned();
+    assert!(created.err.contains(&format!("gets the name {name}")), "{created:?}");
+    assert!(json(&cli, "cluster describe payroll")["maintenance_until"].is_string());
+
+    ok(&cli, &format!("silence end {name} --yes"));
+    assert_eq!(json(&cli, "silence list")["maintenance"], serde_json::json!([]));
+}

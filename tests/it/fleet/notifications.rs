@@ -354,7 +354,7 @@ async fn urls_are_masked_and_survive_a_replacement_with_the_masked_ones() {
     let longest = format!("{:x<2048}", url("/hush"));
     operator.ok(&["add", "webhook", "longest", &longest]);
     for (urls, problem) in [
-        (&[masked.as_str()][..], "it is masked"),
+        (&[masked.as_str()][..], "it is a masked URL"),
         (&[&format!("{longest}x")], "2048"),
         (&[&url("/hush\n")], "control characters"),
         (&[&url("/hush"), &url("/hush")], "twice"),

@@ -65,7 +65,10 @@ async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_re
 
     wait::until("the replica to note what it has sent", || {
         let notes = (0..2).map(|at| replicas.log_text(at));
-        notes.collect::<String>().contains("reported the loss of the quorum").then_some(())
+        notes
+            .collect::<String>()
+            .contains("sent a notification about the lost quorum")
+            .then_some(())
     });
     for at in 0..2 {
         replicas.terminate(at);

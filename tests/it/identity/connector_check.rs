@@ -263,7 +263,7 @@ async fn a_provider_without_usable_endpoints_fails_the_check() {
     for (endpoint, response, step, cause) in [
         ("jwks_uri", json!({"keys": []}), "read", "no supported signing key"),
         ("token_endpoint", json!("<html>"), "send", "unexpected response of the token endpoint"),
-        ("token_endpoint", json!({"access_token": "a"}), "send", "accepts an unknown code"),
+        ("token_endpoint", json!({"access_token": "a"}), "send", "accepted an invalid"),
     ] {
         provider.update(|state| {
             state.discovery_fields = json!({endpoint: format!("{}/info", provider.issuer)});

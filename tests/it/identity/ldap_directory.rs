@@ -144,7 +144,8 @@ async fn an_empty_search_is_an_incident_and_removes_nobody() {
     let Some(company) = Company::start(1, "1s", 0, &json!({})).await else { return };
     let admin = root_cli(&company.replicas, 0);
 
-    for (version, search, error) in [(1, "userSearch", "no user"), (2, "groupSearch", "no member")]
+    for (version, search, error) in
+        [(1, "userSearch", "any user"), (2, "groupSearch", "members of any group")]
     {
         let settings = json!({"followDirectory": true, search: {"filter": "(cn=mistyped)"}});
         let update = json!({"id": "co", "version": version, "config": company.ldap.connector_config(&settings)});

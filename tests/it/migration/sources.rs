@@ -220,7 +220,7 @@ async fn a_snapshot_of_the_databases_replaces_the_server() {
         last heartbeats               a cluster is PENDING, with an unknown version, until its next heartbeat
         signing keys, refresh tokens  users of applications such as Console have to log in again
 
-        note: the issuer http://127.0.0.1:1658/ must lead to --identity-listen or --shared-listen of the replicas
+        note: the issuer http://127.0.0.1:1658/ must be routed to --identity-listen or --shared-listen of the replicas
         note: connector hub: every account of this service can sign in: set orgs
     "#]].assert_eq(&plan.out);
 
@@ -305,12 +305,12 @@ fn connectors_of_all_types_are_migrated_with_their_files() {
     // `google.json` exists here, but only the operator chooses what is read.
     expect![[r"
         connector 9 atlassian-crowd, authproxy, bitbucket-cloud, gitea, gitlab, keystone, linkedin, microsoft, …
-        connector github it names files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
-        connector google it names files: copy them, and add --connector-file google.json=FILE
-        connector ldap it names files: copy them, and add --connector-file /dexcreds/ca.pem=FILE --connector-file /dexcreds/key.pem=FILE
-        connector oidc it names files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
-        connector openshift it names files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
-        connector saml it names files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
+        connector github its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
+        connector google its configuration refers to files: copy them, and add --connector-file google.json=FILE
+        connector ldap its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE --connector-file /dexcreds/key.pem=FILE
+        connector oidc its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
+        connector openshift its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
+        connector saml its configuration refers to files: copy them, and add --connector-file /dexcreds/ca.pem=FILE
     "]].assert_eq(&lines(&[], "connector"));
     let missing = migrate(&cli, &postgres, &["--connector-file=google.json=none"]);
     assert_fails(&missing, 1, "cannot read none");

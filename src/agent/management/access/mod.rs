@@ -100,7 +100,9 @@ impl Manager {
         let record = self.record();
         let reading = reading::read(&reporter.pachd, &record.policies, read_at, bytes_max);
         let facts = timeout(READ_TIMEOUT, reading).await;
-        let facts = facts.map_err(|_| Status::unavailable("pachd takes more than 5 minutes"))??;
+        let facts = facts.map_err(|_| {
+            Status::unavailable("reading the roles from pachd takes more than 5 minutes")
+        })??;
 
         let report = Report::new(facts, bytes_max);
         let digest = report.digest();

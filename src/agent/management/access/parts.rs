@@ -37,7 +37,8 @@ impl Report {
         for piece in pieces {
             let bytes = piece.encode_to_vec();
             if bytes.len() > room.min(ACCESS_PART_BYTES_MAX) {
-                "it is too large, so the last repos or more are missing".clone_into(&mut omission);
+                "the report is too large and was truncated, so at least the last repos are missing"
+                    .clone_into(&mut omission);
                 break;
             }
             room -= bytes.len();

@@ -200,7 +200,7 @@ pub(crate) fn require_monitoring(state: &State) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::failed_precondition(
-        "fleet monitoring starts when all voters run this release: retry later",
+        "fleet monitoring is not available until all voters run this release: retry later",
     ))
 }
 
@@ -210,7 +210,7 @@ fn require_incidents(state: &State, what: &str) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "{what} is possible when all voters run this release: retry later"
+        "{what} is not supported until all voters run this release: retry later"
     )))
 }
 

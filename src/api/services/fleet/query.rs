@@ -53,7 +53,9 @@ impl Query {
         };
         let states = filter.states.iter().map(|state| {
             let found = Health::ALL.into_iter().find(|it| i32::from(state_message(*it)) == *state);
-            found.ok_or_else(|| Status::invalid_argument("unknown state of clusters in the filter"))
+            found.ok_or_else(|| {
+                Status::invalid_argument("the filter contains an unknown cluster state")
+            })
         });
         let silent_for = filter.silent_for.as_ref();
         Ok(Query {

@@ -80,7 +80,7 @@ impl IdentityService {
                 }
                 _ => {
                     return Err(Status::invalid_argument(
-                        "fields contains an unknown setting name",
+                        "the request's list \"fields\" contains an unknown setting name",
                     ));
                 }
             }

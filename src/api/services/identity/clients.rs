@@ -71,8 +71,7 @@ impl IdentityService {
         if stored.secret_sealed != created.secret_sealed {
             tracing::warn!(
                 id = stored.id,
-                "creation of an OIDC client was repeated, returning its secret: if another cluster \
-                 did it, give that cluster its own client ID"
+                "an existing OIDC client was created again, returning its secret: if the request came from another cluster, give that cluster its own client ID"
             );
         }
         stored.secret_sealed = created.secret_sealed;

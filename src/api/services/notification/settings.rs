@@ -44,7 +44,7 @@ pub(super) fn from_message(mut receiver: NotificationReceiver) -> Result<Receive
         severity != Severity::Info || !receiver.regions.is_empty() || !receiver.selector.is_empty();
     if kind == ReceiverKind::Watchdog && is_filtered {
         return Err(Status::invalid_argument(
-            "a watchdog gets no incidents, so it has no severity, regions or selector",
+            "a watchdog receives no incidents, so it does not accept a severity, regions or a selector",
         ));
     }
 

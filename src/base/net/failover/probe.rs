@@ -102,7 +102,7 @@ async fn one(address: &Address, host: &str, socket: SocketAddr) -> AddressProbe 
             Ok(Answer { server_id, discovery: Some(discovery) }) => {
                 Outcome::Replica { server_id, discovery }
             }
-            Ok(_) => Outcome::NoReplica("the answer is not that of a replica".to_owned()),
+            Ok(_) => Outcome::NoReplica("the response is not from a Muster replica".to_owned()),
             Err(status) => Outcome::NoReplica(status.message().to_owned()),
         }
     };

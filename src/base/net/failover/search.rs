@@ -63,8 +63,8 @@ enum ServerReadiness {
 impl ServerReadiness {
     fn defect(self) -> Option<&'static str> {
         match self {
-            ServerReadiness::NoQuorum => Some("the replica there has no quorum"),
-            ServerReadiness::Unready => Some("the replica there is not ready"),
+            ServerReadiness::NoQuorum => Some("the replica at that address has no quorum"),
+            ServerReadiness::Unready => Some("the replica at that address is not ready"),
             ServerReadiness::Serves => None,
         }
     }

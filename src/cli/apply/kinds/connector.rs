@@ -124,7 +124,7 @@ impl Kind for Connector {
             let response = server.call(server.provider().list_sessions(request)).await;
             let sessions = response.unwrap_or_default().sessions;
             if sessions.is_empty() || sessions.iter().any(|session| session.connector == name) {
-                return Ok(Some(Outcome::Skip("you may need it to log in".to_owned())));
+                return Ok(Some(Outcome::Skip("you may need this connector to log in".to_owned())));
             }
         }
         let request = DeleteIdpConnectorRequest { id: name.to_owned() };

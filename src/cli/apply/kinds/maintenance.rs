@@ -113,7 +113,7 @@ impl Kind for Maintenance {
     ) -> Result<Option<Outcome>, Status> {
         // Typically an operator has started it for the work that is going on.
         Ok(Some(if stored.schedule.is_empty() && !stored.waiting {
-            Outcome::Skip("it is running, and ends by itself".to_owned())
+            Outcome::Skip("the maintenance is running, and ends at its scheduled time".to_owned())
         } else {
             Outcome::Change(deletion(name))
         }))

@@ -161,7 +161,9 @@ impl Kind for Receiver {
 }
 
 fn unknown_kind() -> Status {
-    Status::unimplemented("a receiver is of an unknown kind: use a newer release of muster")
+    Status::unimplemented(
+        "a receiver has a kind that this release does not know: use a newer release of muster",
+    )
 }
 
 impl Receiver {

@@ -381,7 +381,9 @@ impl Enrollment<'_> {
         }
         // The agent is replacing the secret, and pachd's would overwrite the new one at Muster.
         if kept.is_some() && registered.is_some_and(is_rotating) {
-            plan.warnings.push("the login is not checked during a rotation of secrets".to_owned());
+            plan.warnings.push(
+                "the login configuration is not checked while secrets are being rotated".to_owned(),
+            );
             return Ok(());
         }
 

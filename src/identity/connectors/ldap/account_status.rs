@@ -29,9 +29,9 @@ const BINARY_ID_BYTES_MIN: usize = 16;
 const STABLE_IDS: [&str; 5] = ["entryUUID", "objectGUID", SID, "nsUniqueId", "ipaUniqueID"];
 
 const NO_USERS: &str =
-    "the search account sees no user at all: check its permissions and userSearch";
+    "the search account cannot see any user: check its permissions and userSearch";
 const NO_MEMBERS: &str =
-    "the search account sees no member of any group: check its permissions and groupSearch";
+    "the search account cannot see the members of any group: check its permissions and groupSearch";
 
 #[async_trait]
 impl SearchableDirectory for LdapConnector {

@@ -132,7 +132,7 @@ fn describe(
     let mut warnings: Vec<String> = ambiguous.by_ref().take(LISTED_MAX).collect();
     let unlisted = ambiguous.count();
     if unlisted > 0 {
-        warnings.push(format!("more names of {kind} are not unique: {unlisted}"));
+        warnings.push(format!("further names of {kind} that are not unique: {unlisted}"));
     }
     if !is_complete {
         let count = entries.len();
@@ -163,7 +163,7 @@ mod tests {
         };
         assert!(escaped.starts_with(r#"2 groups are the same principal "a\nx", "#), "{escaped}");
         assert!(shortened.len() < 300, "{shortened}");
-        assert_eq!(more, "more names of groups are not unique: 2");
+        assert_eq!(more, "further names of groups that are not unique: 2");
         assert_eq!(incomplete, "only the first 11 groups were checked for unique names");
     }
 }

@@ -161,7 +161,7 @@ async fn read_any_user(
             return Ok(());
         }
     }
-    Err(ConnectorError::InvalidConfig("the search account can read no user".to_owned()))
+    Err(ConnectorError::InvalidConfig("the search account cannot read any user".to_owned()))
 }
 
 /// Tries all servers. The report gets the steps of the first server that works, or else of the
@@ -305,6 +305,6 @@ fn require_attribute(
     if attribute.is_empty() || found.iter().any(|entry| entry.value(attribute).is_some()) {
         return Ok(());
     }
-    let reason = format!("none of the first entries has the attribute {attribute} ({key})");
+    let reason = format!("none of the sampled entries has the attribute {attribute} ({key})");
     Err(ConnectorError::InvalidConfig(reason))
 }

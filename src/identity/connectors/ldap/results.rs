@@ -69,7 +69,9 @@ impl Rejection {
             Rejection::AccountExpired => "the account has expired",
             Rejection::Disabled => "the account is disabled",
             Rejection::Locked => "the account is locked",
-            Rejection::Restricted => "the account may not log on at this time or computer",
+            Rejection::Restricted => {
+                "the account may not log on at this time or from this computer"
+            }
             Rejection::Unspecified => "the password is wrong or the account is not usable",
         }
     }

@@ -101,7 +101,7 @@ impl Servers {
             tracing::warn!(
                 %previous,
                 %server,
-                "changed to another LDAP server: run muster connector check for the cause"
+                "failed over to another LDAP server: run muster connector check for the cause"
             );
         }
     }

@@ -15,7 +15,7 @@ pub(super) const PAGES_MAX: usize = 100;
 const PARALLEL_REQUESTS_MAX: usize = 8;
 
 pub(super) const TOO_MANY_PAGES: ConnectorError =
-    ConnectorError::InvalidResponse("a list has too many pages");
+    ConnectorError::InvalidResponse("a list from the identity provider has too many pages");
 /// The access token has expired or was revoked.
 pub(super) const TOKEN_REJECTED: ConnectorError =
     ConnectorError::Denied("the identity provider rejects the user's access token");
@@ -73,7 +73,10 @@ impl Api<'_> {
         if response.status == 403
             && let Some(reason) = message(&response)
         {
-            tracing::info!(reason, "identity provider refused to show an account to its user");
+            tracing::info!(
+                reason,
+                "the identity provider denied the request for the user's own account"
+            );
             return Err(ACCOUNT_BLOCKED);
         }
         response.json()

@@ -133,7 +133,7 @@ fn group_setting(config: &mut ConfigObject<'_>) -> Result<Groups, ConnectorConfi
         ("", []) => Ok(Groups::None),
         ("", _) => Ok(Groups::Organizations(orgs)),
         (_, []) => Ok(Groups::Organization(org)),
-        _ => Err(invalid_setting("org and orgs exclude each other")),
+        _ => Err(invalid_setting("org and orgs cannot be combined")),
     }
 }
 

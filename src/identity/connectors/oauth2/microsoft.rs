@@ -112,7 +112,7 @@ fn check_settings(
     }
     if !service.groups.required.is_empty() && !service.has_groups() {
         return Err(invalid_setting(
-            "groups needs the ID or a domain of your organization as tenant",
+            "the setting groups requires tenant to be the ID or a domain of your organization",
         ));
     }
 

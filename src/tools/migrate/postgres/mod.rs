@@ -63,7 +63,7 @@ pub(crate) async fn read(
     if data.deployment_id.is_empty() {
         data.omit(
             "deployment ID",
-            "the databases lack it: start the replicas with the server's CLUSTER_DEPLOYMENT_ID",
+            "it is not stored in the databases: start the replicas with the server's CLUSTER_DEPLOYMENT_ID",
         );
     }
     read_auth(&pachyderm, &mut data).await?;

@@ -112,13 +112,13 @@ async fn tokens(context: &RequestContext) -> Result<Section, Status> {
 
 /// Pachyderm's other roles allow nothing at Muster.
 const ROLES: [(&str, &str); 10] = [
-    ("fleetViewer", "Looks at the fleet and the replicas, and changes nothing."),
+    ("fleetViewer", "Has read-only access to the fleet and the replicas."),
     ("accessViewer", "Reads who has access, users, locks, directories and the audit log."),
     ("licenseAdmin", "Activates licenses, and registers, changes and deletes clusters."),
     ("pachdLogReader", "Reads the audit log."),
     ("debugger", "Reads the state of the replicas, and the audit log."),
     ("oidcAppAdmin", "Manages OIDC clients."),
-    ("idpAdmin", "Manages connectors, and so decides who can sign in as whom."),
+    ("idpAdmin", "Manages connectors, and can therefore allow anyone to sign in as any user."),
     ("identityAdmin", "Configures the built-in identity provider."),
     ("robotUser", "Creates tokens for any robot, with that robot's roles."),
     ("clusterAdmin", "Can do everything."),

@@ -216,7 +216,7 @@ async fn unusable_settings_are_explained() {
     let (empty, word) = (group.file("empty", "\r\n"), group.file("word", "hush\n"));
     for (kind, rest, problem) in [
         ("pagerduty", url.clone(), "--routing-key-file"),
-        ("slack", format!("{url} --routing-key-file {word}"), "only PagerDuty"),
+        ("slack", format!("{url} --routing-key-file {word}"), "only a PagerDuty receiver"),
         ("slack", format!("{url} --bearer-token-file {empty}"), "the file is empty"),
         ("slack", format!("{url} --header-file {word}"), "header 1: it must be like Name: value"),
         ("slack", format!("{url} --remind 10ms"), "1s to 30d"),
@@ -225,7 +225,7 @@ async fn unusable_settings_are_explained() {
         ("slack", smtp.clone(), "https://"),
         ("alertmanager", format!("{url} --remind 1h"), "no reminders"),
         ("watchdog", format!("{url} --every 0"), "1s to 30d"),
-        ("watchdog", format!("{url} --region eu"), "gets no incidents"),
+        ("watchdog", format!("{url} --region eu"), "receives no incidents"),
         ("email", format!("{url} --from m@x.example --to a@x.example"), "smtp"),
         ("email", format!("{smtp} --from m@x.example --to a"), "ops@example.com"),
     ] {
@@ -238,4 +238,17 @@ async fn unusable_settings_are_explained() {
     let listed = group.listed("mail");
     assert_eq!([&listed["urls"], &listed["email_to"]], [&json!([smtp]), &json!(["a@x", "b@x"])]);
     assert_eq!(listed["repeat_seconds"], 3600);
+}
+
+#[tokio::test]
+async fn a_receiver_is_described_alone_and_a_typing_error_shows_its_name() {
+    let group = Group::start().await;
+    let _servers = [group.add("slack", "on-call", ""), group.add("teams", "managers", "")];
+
+    let described = group.ok("receiver describe on-call");
+    assert!(described.contains("on-call") && described.contains("slack"), "{described}");
+    assert!(!described.contains("managers"), "{described}");
+
+    let error = group.fails("receiver describe on-cal");
+    assert!(error.contains("there is no receiver") && error.contains("on-call"), "{error}");
 }

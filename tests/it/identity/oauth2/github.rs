@@ -94,7 +94,7 @@ async fn only_members_log_in() {
     it.server.reply("/api/orgs/other/public_members/ann", Reply::text(204, ""));
     it.sign_in(&other).await.unwrap();
 
-    it.assert_invalid(&json!({"org": "a", "orgs": [{"name": "b"}]}), "exclude each other");
+    it.assert_invalid(&json!({"org": "a", "orgs": [{"name": "b"}]}), "cannot be combined");
     it.assert_invalid(&json!({"orgs": [{"teams": ["a"]}]}), "no orgs.name");
     it.assert_invalid(&json!({"teamNameField": "id"}), "name, slug or both");
 }

@@ -119,7 +119,10 @@ async fn shared_tenants_have_no_groups() {
     let it = fixture();
     it.server.state().endpoint.path = "/common/oauth2/v2.0/token";
     assert_eq!(it.groups(&json!({"tenant": ""})).await.len(), 0);
-    it.assert_invalid(&json!({"tenant": "Organizations", "groups": ["a"]}), "groups needs the ID");
+    it.assert_invalid(
+        &json!({"tenant": "Organizations", "groups": ["a"]}),
+        "groups requires tenant",
+    );
     it.assert_invalid(&json!({"tenant": "", "allowedGroups": ["a"]}), "allowedGroups");
     it.assert_invalid(&json!({"tenant": "a/../common"}), "tenant must be");
 }

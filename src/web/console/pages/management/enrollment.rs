@@ -33,7 +33,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
                 muster("cluster enrollment-token create --cluster ID --reusable").to_string(),
             ),
             (
-                "Both show the commands that install the agent beside pachd. The agent enrolls its \
+                "The button and the command both show how to install the agent next to pachd. The agent enrolls its \
                  cluster, and then applies policies and locks.",
                 String::new(),
             ),

@@ -42,7 +42,7 @@ const DURATIONS: [(&str, &str); 6] = [
     ("30d", "30 days"),
 ];
 const EXISTING_ROLES: [(&str, &str); 2] = [
-    ("stay", "Keep it when the policy is gone"),
+    ("stay", "Keep it when the policy is deleted"),
     ("take-over", "Remove it together with the policy"),
 ];
 
@@ -99,7 +99,7 @@ fn end_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 3] {
     [
         Field::new("duration", "Duration", "").options(&DURATIONS),
         Field::new("end", "End", &picker_value(policy.end, zone))
-            .hint("Ignored if you have chosen a period above.")
+            .hint("Ignored if you have chosen a duration above.")
             .date_and_time(),
         zone_field(policy.end.map(|_| zone)),
     ]
