@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+import secrets
 import shutil
 import subprocess
 
@@ -27,7 +28,8 @@ class Release:
         self.certificate = "muster-secrets/tls/muster-0/api.crt"
         self.has_failed = False
 
-        self.folder = cluster.folder / namespace
+        # Several tests use the namespace of the guide, one after the other.
+        self.folder = cluster.folder / f"{namespace}-{secrets.token_hex(3)}"
         self.folder.mkdir()
         self.environment = {
             "PATH": f"{os.path.dirname(MUSTER)}:{os.environ['PATH']}",
