@@ -46,10 +46,16 @@ const FIFTH: Release = Release {
     refusal: "but this release supports only up to 5",
 };
 /// Version 0.6.0.
-pub(crate) const PREVIOUS: Release = Release {
+const SIXTH: Release = Release {
     commit: "c90c932",
     feature_level: 6,
     refusal: "but this release supports only up to 6",
+};
+/// Version 0.7.0.
+pub(crate) const PREVIOUS: Release = Release {
+    commit: "0daeccd",
+    feature_level: 7,
+    refusal: "but this release supports only up to 7",
 };
 
 impl Release {
@@ -249,7 +255,7 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 }
 
 mod older_releases {
-    use super::{FIFTH, FIRST, FOURTH, SECOND, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
+    use super::{FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
@@ -274,6 +280,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_fifth_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&FIFTH).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_sixth_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&SIXTH).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
