@@ -24,7 +24,7 @@ pub const TYPES: &[&str] =
 pub fn builder(secret: &[&str]) -> Builder {
     tonic_prost_build::configure()
         .btree_map(".")
-        .codec_path("muster_proto_support::SmallBuffers")
+        .codec_path("muster_proto_support::Encoded")
         .skip_debug(secret)
 }
 
@@ -63,18 +63,33 @@ pub fn compile(mut builder: Builder, own: &[&str], lower: &[&str]) -> Result {
         }
     }
     builder.compile_fds(set)?;
-    Ok(use_native_async_methods(&out)?)
+    Ok(adapt_services(&out)?)
 }
 
-/// Replaces tonic's `async_trait` in the traits of services. That macro gives each method lifetime
-/// bounds, with which the compiler proves again for every RPC that the whole state is `Send`.
-fn use_native_async_methods(folder: &Path) -> io::Result<()> {
+/// Texts in the code of tonic's generator, and their replacements, which compile much faster.
+const REPLACEMENTS: [(&str, &str); 5] = [
+    // This macro gives each method lifetime bounds, with which the compiler proves again for every
+    // RPC that the whole state is `Send`.
+    ("#[async_trait]", "#[muster_proto_support::trait_variant::make(Send)]"),
+    // `muster_proto_support` explains these.
+    ("self.inner.unary(", "muster_proto_support::client::unary(&mut self.inner, "),
+    (
+        "self.inner.server_streaming(",
+        "muster_proto_support::client::server_streaming(&mut self.inner, ",
+    ),
+    ("grpc.unary(", "muster_proto_support::server::unary(&mut grpc, "),
+    ("grpc.server_streaming(", "muster_proto_support::server::server_streaming(&mut grpc, "),
+];
+
+fn adapt_services(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.extension().is_some_and(|end| end == "rs") {
-            let code = fs::read_to_string(&path)?;
-            let attribute = "#[muster_proto_support::trait_variant::make(Send)]";
-            fs::write(&path, code.replace("#[async_trait]", attribute))?;
+            let mut code = fs::read_to_string(&path)?;
+            for (generated, replacement) in REPLACEMENTS {
+                code = code.replace(generated, replacement);
+            }
+            fs::write(&path, code)?;
         }
     }
     Ok(())

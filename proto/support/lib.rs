@@ -1,9 +1,15 @@
 //! What the generated messages and services use.
+//!
+//! tonic's calls are generic over the types of their messages, so the compiler would generate the
+//! whole call again for each RPC. The generated code therefore uses [`client`] and [`server`], which
+//! encode and decode the messages themselves, and give tonic only bytes.
 
+pub mod client;
 mod codec;
 mod masked;
+pub mod server;
 
 pub use trait_variant;
 
-pub use self::codec::SmallBuffers;
+pub use self::codec::Encoded;
 pub use self::masked::Hidden;

@@ -17,6 +17,7 @@ use muster_pachyderm::auth_v2 as auth;
 use muster_pachyderm::auth_v2::{OidcConfig, RoleBinding, Roles};
 use muster_pachyderm::pfs_v2::Project;
 use muster_pachyderm::versionpb_v2::Version;
+use muster_proto_support::{Encoded, server};
 use parking_lot::Mutex;
 use prost::Message;
 use reqwest::StatusCode;
@@ -29,7 +30,6 @@ use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
-use tonic_prost::ProstCodec;
 use url::form_urlencoded;
 
 use super::browser::{Browser, Landing, parameter};
@@ -306,9 +306,7 @@ impl Call {
     {
         let method = Method(self.state, handler);
         let request = self.request;
-        Box::pin(async {
-            Ok(Grpc::new(ProstCodec::<R, Q>::default()).unary(method, request).await)
-        })
+        Box::pin(async { Ok(server::unary(&mut Grpc::new(Encoded), method, request).await) })
     }
 }
 

@@ -3,7 +3,6 @@
 
 mod ambiguity;
 mod body;
-mod codec;
 mod error;
 mod events;
 mod headers;
@@ -22,11 +21,11 @@ use actix_web::web::{self, Payload, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use muster_actors::context::ServerContext;
 use muster_actors::context::local_api::LocalApi;
+use muster_proto_support::Encoded;
 use serde_json::json;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 
-use self::codec::Encoded;
 use self::error::ApiError;
 use super::cross_site;
 

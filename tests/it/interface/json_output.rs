@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use muster_views::spellings::VERBS;
 use serde_json::{Deserializer, Value};
 
 use super::command_line::commands;
@@ -35,8 +36,10 @@ const NOT_RUN: [(&str, &str); 4] = [
     ("replica abandon", "replica promote"),
 ];
 
-/// Commands that need a held removal, a reused address, or a project or repo of a cluster.
-const NOT_RECORDED: [&str; 5] = [
+/// Commands that need a held removal, a reused address, a server with backups, or a project or repo
+/// of a cluster.
+const NOT_RECORDED: [&str; 6] = [
+    "backup create",
     "directory approve",
     "directory discard",
     "user release",
@@ -163,6 +166,7 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record("fleet maintenance start", "upgrade --region=us --for=1h");
     recorder.record("fleet maintenance start", "reboot spare --for=1h");
     recorder.record_with("fleet maintenance list", "", &["/maintenance/0"]);
+    recorder.record("fleet maintenance describe", "upgrade");
     recorder.record("fleet maintenance end", "upgrade");
     recorder.record("fleet maintenance end", "--cluster=spare");
     recorder.record_with("status", "", &["/clusters/problems/0"]);
@@ -178,6 +182,7 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record("fleet events", "");
     let receiver = ["/receivers/0/failed/0", "/receivers/0/attempts/0"];
     recorder.record_with("notification list", "", &receiver);
+    recorder.record("notification describe", "ops");
     recorder.record("notification retry", "ops");
     for request in webhook.requests(Some(500)) {
         recorder.add("webhook", "", &request.json());
@@ -315,6 +320,7 @@ async fn record_management(recorder: &mut Recorder) {
     recorder.record("fleet policy set", policy);
     recorder.record("fleet policy set", &format!("{policy} --description=changed"));
     recorder.record_with("fleet describe", "lab", &["/management/drift/0"]);
+    recorder.record("fleet policy update", "p --description=updated --yes");
     recorder.record("fleet policy list", "");
     recorder.record("fleet policy describe", "p");
     recorder.record("fleet policy confirm", "--yes");
@@ -400,6 +406,19 @@ fn restart_alone(replicas: &mut Replicas) {
     replicas.wait_replica_started(0);
 }
 
+/// A `NOUN VERB` spelling has the output of its original command.
+fn original_name(name: &str) -> String {
+    for (noun, verb, original) in VERBS {
+        if let Some(rest) = name.strip_prefix(&format!("{noun} {verb}"))
+            && (rest.is_empty() || rest.starts_with(' '))
+        {
+            let command = original.split(" --").next().unwrap();
+            return format!("{command}{rest}");
+        }
+    }
+    name.to_owned()
+}
+
 fn assert_all_commands_are_recorded(list: &List) {
     let is_json_flag = |flag: &clap::Arg| {
         matches!(flag.get_long(), Some("output-format" | "json"))
@@ -407,7 +426,8 @@ fn assert_all_commands_are_recorded(list: &List) {
     };
     let mut missing = Vec::new();
     for (name, _) in commands().iter().filter(|(_, it)| it.get_arguments().any(is_json_flag)) {
-        let name = name.trim_start_matches("muster ");
+        let name = &original_name(name.trim_start_matches("muster "));
+        let name = name.as_str();
         let name = NOT_RUN.iter().find(|(it, _)| *it == name).map_or(name, |(_, other)| other);
         let is_recorded = list.items().any(|item| item.starts_with(&format!("{name} ")));
         if !is_recorded && !NOT_RECORDED.contains(&name) {
