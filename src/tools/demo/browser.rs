@@ -1,6 +1,7 @@
 //! As much of a browser as a login needs, and requests with JSON.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
 use muster_base::net::http_client::{HttpClient, read_body};
@@ -13,6 +14,8 @@ use url::{Url, form_urlencoded};
 /// More than a login through two providers has.
 const REDIRECTS_MAX: usize = 10;
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+/// The client needs a limit, but the demo waits for a slow machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_hours(1);
 
 pub(super) struct Browser {
     http: HttpClient,
@@ -31,7 +34,7 @@ impl Browser {
         let http = TrustedRoots::load(&[])
             .and_then(|roots| HttpClient::without_proxy(&ClientTlsOptions::with_roots(&roots)))
             .map_err(|reason| Failure::new("cannot create an HTTP client").cause(reason))?;
-        Ok(Browser { http, cookies: BTreeMap::new() })
+        Ok(Browser { http: http.with_timeout(REQUEST_TIMEOUT), cookies: BTreeMap::new() })
     }
 
     pub(super) fn set_cookie(&mut self, name: &str, value: &str) {

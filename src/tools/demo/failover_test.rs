@@ -4,21 +4,19 @@ use std::time::Duration;
 
 use muster_cli::output;
 use muster_cli::output::Failure;
-use muster_proto::v1::{ReplicaStatus, StateDigest, StatusRequest};
+use muster_proto::v1::StateDigest;
 use tokio::time::{Instant, sleep};
 
 use super::replicas::Replicas;
 use super::simulated_clusters::{LostWrites, SimulatedClusters};
 use super::story::{Chapter, Verbosity};
+use super::waiting::wait_for;
 
 const INTERVAL: Duration = Duration::from_millis(20);
 /// Heartbeats of all clusters together, before the kill and again after it.
 const HEARTBEATS: u64 = 300;
-/// Each heartbeat waits for the disks of the replicas, which is slow on an overloaded machine.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(10);
 /// The replicas of the demo compare their states every few seconds.
-const COMPARISON_TIMEOUT: Duration = Duration::from_mins(1);
 const COMPARISON_POLL: Duration = Duration::from_millis(200);
 
 /// What a successful test has measured.
@@ -33,13 +31,13 @@ pub(super) struct Failover {
 
 /// Leaves the clusters without heartbeats.
 pub(super) async fn run(
-    replicas: &mut Replicas,
+    replicas: &Replicas,
     fleet: &mut SimulatedClusters,
     verbosity: Verbosity,
 ) -> Result<Failover, Failure> {
     fleet.start_heartbeats(INTERVAL);
-    wait_for_heartbeats(replicas, fleet, HEARTBEATS).await?;
-    let leader = replicas.wait_for_leader().await?;
+    wait_for_heartbeats(fleet, HEARTBEATS).await;
+    let leader = replicas.wait_for_leader().await;
     let name = replicas.names().nth(leader).unwrap_or_default();
     let heartbeats_before = fleet.acknowledged();
 
@@ -52,14 +50,14 @@ pub(super) async fn run(
     // Registrations must work during the failover, too.
     fleet.register(1).await?;
     fleet.start_heartbeats(INTERVAL);
-    let (first, all) = wait_for_recovery(fleet, killed).await?;
+    let (first, all) = wait_for("heartbeats after the kill", recovery_times(fleet)).await;
     chapter.step("the other two replicas answer the heartbeats");
-    wait_for_heartbeats(replicas, fleet, fleet.acknowledged() + HEARTBEATS).await?;
+    wait_for_heartbeats(fleet, fleet.acknowledged() + HEARTBEATS).await;
 
-    replicas.restart(leader)?;
-    replicas.wait_for_leader().await?;
+    replicas.launch(leader)?;
+    replicas.wait_for_leader().await;
     fleet.stop().await;
-    replicas.wait_for_equal_index().await?;
+    replicas.wait_for_equal_index().await;
     check_nothing_is_lost(replicas, fleet).await?;
     let heartbeats = fleet.acknowledged();
     chapter.step(&format!("{name} is back, and has all {heartbeats} acknowledged heartbeats"));
@@ -80,7 +78,8 @@ impl Failover {
         fleet: &SimulatedClusters,
         until: &str,
     ) -> Result<(), Failure> {
-        let StateDigest { index, sha256 } = next_comparison(replicas).await?;
+        let compared = wait_for("the replicas to compare their states", next_comparison(replicas));
+        let StateDigest { index, sha256 } = compared.await?;
         let Failover { leader, heartbeats_before, .. } = self;
         let failover = format!(
             "leader {leader} killed (kill -9): next heartbeat acknowledged after {} ms, one of each \
@@ -108,17 +107,13 @@ impl Failover {
     }
 }
 
-async fn wait_for_recovery(
-    fleet: &SimulatedClusters,
-    killed: Instant,
-) -> Result<(Instant, Instant), Failure> {
-    while killed.elapsed() < HEARTBEAT_TIMEOUT {
+async fn recovery_times(fleet: &SimulatedClusters) -> (Instant, Instant) {
+    loop {
         if let Some(times) = fleet.recovery_times() {
-            return Ok(times);
+            return times;
         }
         sleep(POLL).await;
     }
-    Err(Failure::new("no failover: heartbeats are not acknowledged after the kill"))
 }
 
 async fn check_nothing_is_lost(
@@ -136,29 +131,23 @@ async fn check_nothing_is_lost(
     Ok(())
 }
 
-async fn wait_for_heartbeats(
-    replicas: &mut Replicas,
-    fleet: &SimulatedClusters,
-    wanted: u64,
-) -> Result<(), Failure> {
-    let end = Instant::now() + HEARTBEAT_TIMEOUT;
-    while fleet.acknowledged() < wanted {
-        replicas.check_running()?;
-        if Instant::now() >= end {
-            return Err(Failure::new("heartbeats are not acknowledged"));
+async fn wait_for_heartbeats(fleet: &SimulatedClusters, wanted: u64) {
+    wait_for("the replicas to acknowledge heartbeats", async {
+        while fleet.acknowledged() < wanted {
+            sleep(POLL).await;
         }
-        sleep(POLL).await;
-    }
-    Ok(())
+    })
+    .await;
 }
 
 /// Waits until the replicas have compared states that contain all writes so far.
 async fn next_comparison(replicas: &Replicas) -> Result<StateDigest, Failure> {
-    let written = statuses(replicas).await?.iter().map(|status| status.applied_index).max();
-    let end = Instant::now() + COMPARISON_TIMEOUT;
-    while Instant::now() < end {
+    let statuses = replicas.statuses().await;
+    let written = statuses.iter().flatten().map(|status| status.applied_index).max();
+    loop {
+        let statuses = replicas.statuses().await;
         let digests: Option<Vec<StateDigest>> =
-            statuses(replicas).await?.into_iter().map(|status| status.state_digest).collect();
+            statuses.into_iter().map(|status| status?.state_digest).collect();
         if let Some([first, others @ ..]) = digests.as_deref()
             && Some(first.index) >= written
             && others.iter().all(|other| other.index == first.index)
@@ -172,16 +161,4 @@ async fn next_comparison(replicas: &Replicas) -> Result<StateDigest, Failure> {
         }
         sleep(COMPARISON_POLL).await;
     }
-    Err(Failure::new("the replicas did not compare their states"))
-}
-
-async fn statuses(replicas: &Replicas) -> Result<Vec<ReplicaStatus>, Failure> {
-    let mut statuses = Vec::new();
-    for mut client in replicas.clients() {
-        let response = client.status(StatusRequest {}).await.map_err(|status| {
-            Failure::new("a replica does not report its status").cause(status.message())
-        })?;
-        statuses.push(response.into_inner());
-    }
-    Ok(statuses)
 }

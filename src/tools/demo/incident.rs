@@ -13,7 +13,7 @@ use muster_proto::v1::{
     AcknowledgeIncidentsRequest, ClusterFilter, DescribeIncidentRequest, EventsRequest, FleetEvent,
     ListIncidentsRequest, SetAttributesRequest,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::inbox::Inbox;
 use super::receivers::{self, NOTIFY, NotifyFlags, TIER};
@@ -21,10 +21,9 @@ use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::simulated_clusters::SimulatedClusters;
 use super::story::{Chapter, Verbosity};
+use super::waiting::wait_for;
 use super::{INTERVAL, RETRY_PAUSE};
 
-/// LOST takes ten times the grace period of the replicas, and a receiver may take 15 s to fail.
-const TIMEOUT: Duration = Duration::from_mins(1);
 /// For how long a delivery may keep failing. The replicas retry it several times meanwhile.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The text of the IDs of simulated clusters.
@@ -69,10 +68,10 @@ pub(super) async fn run(
         delivery: notify.has_receiver().then_some(Ok(())),
         is_open: false,
     };
-    let shown = timeout(TIMEOUT, demo.show(fleet)).await;
+    let shown = demo.show(fleet).await;
     fleet.resume_first();
     receivers::remove(&clients.notifications).await?;
-    shown.unwrap_or_else(|_| Err(failure().cause("the incident demo timed out")))?;
+    shown?;
 
     match &demo.delivery {
         None => {}
@@ -116,7 +115,8 @@ impl IncidentDemo<'_> {
     async fn show(&mut self, fleet: &SimulatedClusters) -> Result<(), Failure> {
         let cluster = fleet.first_id().unwrap_or_default();
         self.set_attributes(&cluster).await?;
-        self.stop_until_lost(fleet, &cluster).await?;
+        let lost = format!("{cluster} to become LOST");
+        wait_for(&lost, self.stop_until_lost(fleet, &cluster)).await?;
         let apis = &self.clients.incidents;
         let request = ListIncidentsRequest { cluster: cluster.clone(), ..Default::default() };
         let open = retry_on_replicas("list the incidents", None, apis.clone(), async |mut api| {
@@ -210,14 +210,15 @@ impl IncidentDemo<'_> {
 
     /// Prints the next notification with this tag, and waits until `--notify` has got it, too.
     async fn show_notification(&mut self, incident: u64, tag: &str) -> Result<(), Failure> {
-        let text = self.inbox.next_with(tag).await;
+        let text = wait_for(&format!("the notification {tag}"), self.inbox.next_with(tag)).await;
         let text = text.ok_or_else(|| Failure::new("the local receiver has stopped"))?;
         let mut lines = text.lines();
         let title = lines.next().unwrap_or_default();
         let new_lines = lines.filter(|line| self.printed.insert((*line).to_owned()));
         self.chapter.step_with(&format!("a receiver like Slack gets: {title}"), new_lines);
         if self.delivery == Some(Ok(())) {
-            self.delivery = Some(self.wait_for_delivery(incident).await?.map_or(Ok(()), Err));
+            let error = wait_for("the receiver of --notify", self.wait_for_delivery(incident));
+            self.delivery = Some(error.await?.map_or(Ok(()), Err));
         }
         Ok(())
     }

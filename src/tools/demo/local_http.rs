@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
+use futures::StreamExt as _;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tonic::transport::server::TcpIncoming;
 use url::Url;
 
 /// Far more than a message about one cluster.
 const REQUEST_BYTES_MAX: u64 = 64 * 1024;
-/// Requests are answered one at a time, and browsers open connections that they never use.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Browsers open connections that they never use, so several are served at once.
+const CONNECTIONS_MAX: usize = 64;
 
 pub(super) struct Request {
     pub(super) url: Url,
@@ -44,12 +44,16 @@ impl LocalServer {
 
         let mut task = JoinSet::new();
         task.spawn(async move {
-            while let Ok((mut stream, _)) = listener.accept().await {
+            let handle = &handle;
+            let serve = |connection: io::Result<TcpStream>| async move {
                 // After an error, the client tries again.
-                if let Ok(Ok(request)) = timeout(REQUEST_TIMEOUT, read(&mut stream)).await {
+                if let Ok(mut stream) = connection
+                    && let Ok(request) = read(&mut stream).await
+                {
                     drop(write(&mut stream, handle(&request)).await);
                 }
-            }
+            };
+            TcpIncoming::from(listener).for_each_concurrent(CONNECTIONS_MAX, serve).await;
         });
         Ok(LocalServer { url, _task: task })
     }

@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use muster_base::secrets::entropy;
 use muster_cli::output::Failure;
@@ -16,9 +15,10 @@ use muster_pachyderm::identity_v2::{
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{ListRequest, UnlockUserRequest};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::company::{CONNECTOR, Company, Employee, Employment, RESEARCH};
 use super::example_fleet::{COMMANDS, ExampleCluster, FAILING, LAB, OTHERS, TEAM};
@@ -26,11 +26,10 @@ use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::stand_in::StandIn;
 use super::story::{Chapter, Verbosity};
+use super::waiting::{retry, wait_for};
 use super::{RETRY_PAUSE, storage_failure, write_config, write_secret};
 
 const LEAVER: Employee = Employee::Ada;
-/// Enough for all enrollments on an overloaded machine.
-const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The provider, the clusters and their agents run until this value is dropped.
 pub(super) struct ManagementDemo {
@@ -52,7 +51,25 @@ pub(super) struct ManagementDemo {
 struct ManagedCluster {
     id: String,
     pachd: StandIn,
-    _agent: Child,
+    agent: Mutex<Child>,
+    agent_log: PathBuf,
+}
+
+impl ManagedCluster {
+    /// Fails if the agent has exited, because waiting for it would never end.
+    fn check_agent(&self) -> Result<(), Failure> {
+        let Ok(Some(status)) = self.agent.lock().try_wait() else { return Ok(()) };
+        let log = muster_text::read(&self.agent_log).unwrap_or_default();
+        Err(failure()
+            .cause(format!("the agent of {} exited unexpectedly ({status})", self.id))
+            .cause(log.lines().last().unwrap_or_default()))
+    }
+
+    /// Returns a token of this cluster, or none if the provider refuses the user.
+    async fn sign_in(&self, employee: Employee) -> Result<Option<String>, Failure> {
+        let what = format!("{} to sign in to {}", employee.email(), self.id);
+        retry(&what, || async { self.pachd.sign_in(&mut employee.browser()?).await }).await
+    }
 }
 
 fn failure() -> Failure {
@@ -61,12 +78,6 @@ fn failure() -> Failure {
 
 fn io_failure(error: &io::Error) -> Failure {
     failure().caused_by(error)
-}
-
-async fn in_time(steps: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    timeout(TIMEOUT, steps)
-        .await
-        .unwrap_or_else(|_| Err(failure().cause("the enrollment and lock demo timed out")))
 }
 
 impl ManagementDemo {
@@ -90,12 +101,9 @@ impl ManagementDemo {
 
     /// Sets up the login, and enrolls clusters that are no part of the story. Prints nothing.
     pub(super) async fn prepare(&mut self, examples: &[ExampleCluster]) -> Result<(), Failure> {
-        in_time(Box::pin(async {
-            self.delete_earlier_clusters().await?;
-            self.set_up_login().await?;
-            if examples.is_empty() { Ok(()) } else { self.populate(examples).await }
-        }))
-        .await
+        self.delete_earlier_clusters().await?;
+        self.set_up_login().await?;
+        if examples.is_empty() { Ok(()) } else { self.populate(examples).await }
     }
 
     /// The stand-ins of an earlier run are gone, and their agents would be waited for.
@@ -118,9 +126,9 @@ impl ManagementDemo {
         }
 
         for (cluster, example) in self.other_clusters.iter().zip(examples) {
-            self.wait_for_agent(&cluster.id).await?;
+            self.wait_for_agent(cluster).await?;
             for employee in Employee::ALL.into_iter().filter(|it| it.group() == example.team) {
-                cluster.pachd.sign_in(&mut employee.browser()?).await?;
+                cluster.sign_in(employee).await?;
             }
         }
         for line in COMMANDS {
@@ -130,10 +138,6 @@ impl ManagementDemo {
     }
 
     pub(super) async fn run(&mut self, verbosity: Verbosity) -> Result<(), Failure> {
-        in_time(Box::pin(self.show(verbosity))).await
-    }
-
-    async fn show(&mut self, verbosity: Verbosity) -> Result<(), Failure> {
         let heading = "A user leaves (with stand-ins for pachd and the identity provider)";
         let chapter = Chapter::begin(verbosity, heading);
 
@@ -142,7 +146,7 @@ impl ManagementDemo {
             self.clusters.push(cluster);
         }
         for cluster in &self.clusters {
-            self.wait_for_agent(&cluster.id).await?;
+            self.wait_for_agent(cluster).await?;
         }
         let ids: Vec<&str> = self.clusters.iter().map(|cluster| cluster.id.as_str()).collect();
         chapter.step(&format!("the agents of {} have enrolled with a token", ids.join(" and ")));
@@ -156,12 +160,10 @@ impl ManagementDemo {
         }
         self.succeed("access list --refresh --managed").await?;
 
-        self.company.provision(LEAVER, Employment::Ended).await?;
+        retry("a SCIM request", || self.company.provision(LEAVER, Employment::Ended)).await?;
         chapter
             .step("the identity provider deactivates the user, and notifies Muster through SCIM");
-        while self.accepting_clusters(&leaver_tokens) > 0 {
-            sleep(RETRY_PAUSE).await;
-        }
+        wait_for("the agents to revoke the tokens", self.revocation_of(&leaver_tokens)).await?;
         self.check_leaver_cannot_sign_in().await?;
         if self.accepting_clusters(&colleague_tokens) < self.clusters.len() {
             return Err(failure().cause("a user who was not deactivated has also lost access"));
@@ -191,7 +193,7 @@ impl ManagementDemo {
             set_connector(IdentityClient::new(channel), self.company.connector()).await
         })
         .await?;
-        self.company.provision_all().await?;
+        retry("SCIM requests", || self.company.provision_all()).await?;
 
         // The story needs these two, whom the user of an earlier run may have locked.
         retry_on_replicas("end an earlier lock", None, self.channels.clone(), async |channel| {
@@ -227,11 +229,12 @@ impl ManagementDemo {
             self.addresses,
             address = pachd.address,
         );
+        let agent_log = self.folder.path().join(format!("{id}.log"));
         let start = || {
             let folder = self.folder.path();
             write_secret(&folder.join(format!("{id}.token")), &token)?;
             write_secret(&folder.join(format!("{id}.root-token")), &entropy::uuid())?;
-            let log = File::create(folder.join(format!("{id}.log")))?;
+            let log = File::create(&agent_log)?;
             self.muster(&agent)?.stdout(log.try_clone()?).stderr(log).spawn()
         };
         let child = start().map_err(|error| io_failure(&error))?;
@@ -239,16 +242,21 @@ impl ManagementDemo {
             chapter.detail(&format!("an administrator runs: muster {create}"), []);
             chapter.detail(&format!("the cluster's owner runs: muster {agent}"), []);
         }
-        Ok(ManagedCluster { id: id.to_owned(), pachd, _agent: child })
+        Ok(ManagedCluster { id: id.to_owned(), pachd, agent: Mutex::new(child), agent_log })
     }
 
     /// Waits until the agent has applied all locks. A lock of an earlier run would otherwise revoke
     /// the new tokens.
-    async fn wait_for_agent(&self, id: &str) -> Result<(), Failure> {
+    async fn wait_for_agent(&self, cluster: &ManagedCluster) -> Result<(), Failure> {
+        wait_for(&format!("the agent of {}", cluster.id), self.applied_locks(cluster)).await
+    }
+
+    async fn applied_locks(&self, cluster: &ManagedCluster) -> Result<(), Failure> {
         loop {
             for channel in &self.channels {
-                let request =
-                    ListRequest { id_prefix: id.to_owned(), page_size: 1, ..Default::default() };
+                cluster.check_agent()?;
+                let id_prefix = cluster.id.clone();
+                let request = ListRequest { id_prefix, page_size: 1, ..Default::default() };
                 let listed = FleetClient::new(channel.clone()).list(request).await;
                 let management =
                     listed.ok().and_then(|it| it.into_inner().clusters.pop()?.management);
@@ -262,15 +270,22 @@ impl ManagementDemo {
 
     /// Returns a token of each cluster.
     async fn sign_in_everywhere(&self, employee: Employee) -> Result<Vec<String>, Failure> {
-        let mut browser = employee.browser()?;
         let mut tokens = Vec::new();
         for cluster in &self.clusters {
-            let Some(token) = cluster.pachd.sign_in(&mut browser).await? else {
+            let Some(token) = cluster.sign_in(employee).await? else {
                 return Err(failure().cause(format!("{} cannot sign in", employee.email())));
             };
             tokens.push(token);
         }
         Ok(tokens)
+    }
+
+    async fn revocation_of(&self, tokens: &[String]) -> Result<(), Failure> {
+        while self.accepting_clusters(tokens) > 0 {
+            self.clusters.iter().try_for_each(ManagedCluster::check_agent)?;
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
     }
 
     fn accepting_clusters(&self, tokens: &[String]) -> usize {
@@ -280,7 +295,7 @@ impl ManagementDemo {
 
     async fn check_leaver_cannot_sign_in(&self) -> Result<(), Failure> {
         for cluster in &self.clusters {
-            if cluster.pachd.sign_in(&mut LEAVER.browser()?).await?.is_some() {
+            if cluster.sign_in(LEAVER).await?.is_some() {
                 return Err(failure()
                     .cause(format!("the deactivated user can still sign in to {}", cluster.id)));
             }
@@ -290,6 +305,10 @@ impl ManagementDemo {
 
     /// Runs a command as the administrator, and returns its standard output.
     async fn succeed(&self, line: &str) -> Result<String, Failure> {
+        retry(&format!("muster {line}"), || self.run_command(line)).await
+    }
+
+    async fn run_command(&self, line: &str) -> Result<String, Failure> {
         let run = async {
             let mut command = self.muster(line)?;
             command.env("PACH_CONFIG", &self.config).output().await

@@ -21,7 +21,6 @@ use serde_json::json;
 use time::format_description::well_known::Iso8601;
 use time::{Duration as Days, OffsetDateTime};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
 
 mod browser;
 mod company;
@@ -37,11 +36,12 @@ mod setup;
 mod simulated_clusters;
 mod stand_in;
 mod story;
+mod waiting;
 
 use incident::Clients;
 use management::ManagementDemo;
 use receivers::NotifyFlags;
-use replicas::Replicas;
+use replicas::{AfterKill, Replicas};
 use simulated_clusters::SimulatedClusters;
 use story::Verbosity;
 
@@ -52,7 +52,6 @@ const LICENSE_BITS: usize = 2048;
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const LINK_LIFETIME: Duration = Duration::from_hours(12);
-const ONCE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Start three local replicas and a simulated fleet. The demo kills the leader, loses a cluster, and
 /// locks out a user who leaves the company. It ends with a link to the web console, and keeps running.
@@ -100,31 +99,35 @@ impl Demo {
         };
 
         // After an interrupt, dropping `replicas` kills the processes, then the folder is deleted.
-        let end = Instant::now() + ONCE_TIMEOUT;
-        let (mut replicas, mut fleet, until) = tokio::select! {
-            started = self.start(folder) => started?,
+        let secrets = DemoSecrets::load(folder).map_err(|error| storage_failure(folder, &error))?;
+        output::write_stderr_line("starting three replicas");
+        let replicas = Replicas::start(folder, &secrets.root_token)?;
+        let (mut fleet, until) = tokio::select! {
+            biased;
             interrupted = shutdown_signal() => return Err(interrupted),
+            failure = replicas.supervise(AfterKill::Fail) => return Err(failure),
+            prepared = Box::pin(self.prepare(&replicas, secrets)) => prepared?,
         };
 
         if self.once {
-            let steps = Box::pin(run_once(&mut replicas, &mut fleet, folder, &until, &self.notify));
+            let steps = Box::pin(run_once(&replicas, &mut fleet, folder, &until, &self.notify));
             let result = tokio::select! {
-                done = tokio::time::timeout_at(end, steps) => {
-                    let late = format!("not completed within {} s", ONCE_TIMEOUT.as_secs());
-                    done.unwrap_or_else(|_| Err(Failure::new(late)))
-                }
+                biased;
                 interrupted = shutdown_signal() => Err(interrupted),
+                failure = replicas.supervise(AfterKill::Fail) => Err(failure),
+                done = steps => done,
             };
             replicas.kill_all().await;
             return result;
         }
 
         let demonstrate =
-            Box::pin(self.demonstrate(&mut replicas, &mut fleet, folder, &until, verbosity));
+            Box::pin(self.demonstrate(&replicas, &mut fleet, folder, &until, verbosity));
         // Ctrl-C also stops the replicas, which is no failure.
         let result = tokio::select! {
             biased;
             _ = shutdown_signal() => Ok(()),
+            failure = replicas.supervise(AfterKill::Restart) => Err(failure),
             failed = demonstrate => failed,
         };
 
@@ -137,7 +140,7 @@ impl Demo {
     /// Shows each step, prints the instructions, and keeps the demo running. Returns only on failure.
     async fn demonstrate(
         &self,
-        replicas: &mut Replicas,
+        replicas: &Replicas,
         fleet: &mut SimulatedClusters,
         folder: &Path,
         until: &str,
@@ -158,45 +161,43 @@ impl Demo {
 
         // The rest of the demo is still worth a look after a step has failed.
         let report = |failure: Failure| output::write_stderr_line(&failure.summary());
-        let show = async {
-            // The incident mostly waits, so the example fleet enrolls meanwhile.
-            let (incident, enrolled) = tokio::join!(
-                incident::run(&clients, fleet, &self.notify, verbosity),
-                management.prepare(&example_fleet::OTHERS),
-            );
-            incident.unwrap_or_else(report);
-            enrolled.unwrap_or_else(report);
 
-            // Clusters without an agent would make every lock and every access review incomplete.
-            if self.members.is_none() {
-                fleet.stop().await;
-                let deleted =
-                    example_fleet::delete_clusters(licenses, |id| id.starts_with(incident::IDS));
-                deleted.await.unwrap_or_else(report);
-            }
-            management.run(verbosity).await.unwrap_or_else(report);
-            output::data(&instructions).unwrap_or_else(report);
-            std::future::pending().await
-        };
-        tokio::select! {
-            failure = restart_killed(replicas) => Err(failure),
-            never = show => never,
+        // The incident mostly waits, so the example fleet enrolls meanwhile.
+        let (incident, enrolled) = tokio::join!(
+            incident::run(&clients, fleet, &self.notify, verbosity),
+            management.prepare(&example_fleet::OTHERS),
+        );
+        incident.unwrap_or_else(report);
+        enrolled.unwrap_or_else(report);
+
+        // Clusters without an agent would make every lock and every access review incomplete.
+        if self.members.is_none() {
+            fleet.stop().await;
+            let deleted =
+                example_fleet::delete_clusters(licenses, |id| id.starts_with(incident::IDS));
+            deleted.await.unwrap_or_else(report);
         }
+        management.run(verbosity).await.unwrap_or_else(report);
+        output::data(&instructions).unwrap_or_else(report);
+        std::future::pending().await
     }
 
-    /// Starts the replicas, activates a license and registers the clusters. Also returns the
-    /// expiration date of the license.
-    async fn start(&self, folder: &Path) -> Result<(Replicas, SimulatedClusters, String), Failure> {
-        let secrets = DemoSecrets::load(folder).map_err(|error| storage_failure(folder, &error))?;
-        output::write_stderr_line("starting three replicas");
-        let replicas = Replicas::start(folder, &secrets.root_token).await?;
+    /// Activates a license and registers the clusters. Also returns the expiration date of the
+    /// license.
+    async fn prepare(
+        &self,
+        replicas: &Replicas,
+        secrets: DemoSecrets,
+    ) -> Result<(SimulatedClusters, String), Failure> {
+        replicas.wait_for_leader().await;
         let now = OffsetDateTime::from_unix_timestamp(clock::to_message(SystemClock.now()).seconds);
         let until = now.unwrap_or(OffsetDateTime::UNIX_EPOCH) + Days::days(LICENSE_DAYS);
-        setup::set_up(&replicas, &secrets, until).await?;
+        setup::set_up(replicas, &secrets, until).await?;
+
         let run = entropy::uuid();
         let mut fleet = SimulatedClusters::new(run, secrets.fleet_secret, replicas.licenses());
         fleet.register(self.members.unwrap_or(MEMBERS_DEFAULT).into()).await?;
-        Ok((replicas, fleet, until.date().format(&Iso8601::DATE).unwrap_or_default()))
+        Ok((fleet, until.date().format(&Iso8601::DATE).unwrap_or_default()))
     }
 
     async fn instructions(
@@ -280,7 +281,7 @@ fn config_text(address: &str, token: &str) -> String {
 
 /// Tests a failover, then shows an incident, an enrollment and a lock.
 async fn run_once(
-    replicas: &mut Replicas,
+    replicas: &Replicas,
     fleet: &mut SimulatedClusters,
     folder: &Path,
     until: &str,
@@ -342,16 +343,6 @@ fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(text.as_bytes())
-}
-
-/// Restarts killed replicas. Returns when one exits by itself.
-async fn restart_killed(replicas: &mut Replicas) -> Failure {
-    loop {
-        if let Err(failure) = replicas.restart_killed() {
-            return failure;
-        }
-        sleep(RETRY_PAUSE).await;
-    }
 }
 
 /// Returns after SIGINT or SIGTERM.

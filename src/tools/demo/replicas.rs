@@ -20,13 +20,16 @@ use muster_proto::v1::incident_client::IncidentClient;
 use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_proto::v1::{ReplicaStatus, Role, StatusRequest};
+use parking_lot::Mutex;
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+
+use super::waiting::wait_for;
 
 const NAMES: [&str; 3] = ["muster-0", "muster-1", "muster-2"];
 /// One for each replica.
@@ -40,9 +43,7 @@ const OPS_PORT_OFFSET: u16 = 6;
 const LOGIN_PORT_OFFSET: u16 = 7;
 const IDENTITY_PORT_OFFSET: u16 = 8;
 const PEER_PORT_OFFSET: u16 = 9;
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The three replicas. Dropping this value kills their processes.
 pub(super) struct Replicas {
@@ -70,32 +71,38 @@ struct Replica {
     region: &'static str,
     grpc_port: u16,
     channel: Channel,
-    process: Option<Child>,
+    /// `None` while the demo has killed it on purpose.
+    process: Mutex<Option<Child>>,
+}
+
+/// What happens after a signal from outside the demo has killed a replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AfterKill {
+    Restart,
+    Fail,
 }
 
 impl Replicas {
-    /// Starts the replicas with the secrets and their data in `folder`, and waits for a leader.
-    pub(super) async fn start(folder: &Path, root_token: &str) -> Result<Replicas, Failure> {
+    /// Starts the replicas with the secrets and their data in `folder`.
+    pub(super) fn start(folder: &Path, root_token: &str) -> Result<Replicas, Failure> {
         let (ports, reservation) = reserve_ports()?;
         let mut replicas = Vec::new();
         for ((name, region), grpc_port) in NAMES.into_iter().zip(REGIONS).zip(ports) {
             let channel = Endpoint::from_shared(format!("http://127.0.0.1:{grpc_port}"))
                 .map_err(|error| Failure::new("cannot connect to this machine").caused_by(&error))?
-                .connect_timeout(CALL_TIMEOUT)
                 .tcp_nodelay(true)
                 .connect_lazy();
-            replicas.push(Replica { name, region, grpc_port, channel, process: None });
+            replicas.push(Replica { name, region, grpc_port, channel, process: Mutex::new(None) });
         }
 
         let root = root_token.parse().map(RootToken);
         let root = root
             .map_err(|error| Failure::new("the stored root token is invalid").caused_by(&error))?;
-        let mut replicas =
+        let replicas =
             Replicas { folder: folder.to_owned(), all: replicas, root, _reservation: reservation };
         for at in 0..NAMES.len() {
             replicas.launch(at)?;
         }
-        replicas.wait_for_leader().await?;
         Ok(replicas)
     }
 
@@ -144,7 +151,7 @@ impl Replicas {
         self.channels().map(AuthClient::new).collect()
     }
 
-    pub(super) fn clients(&self) -> Vec<ReplicaClient<RootChannel>> {
+    fn clients(&self) -> Vec<ReplicaClient<RootChannel>> {
         self.channels().map(ReplicaClient::new).collect()
     }
 
@@ -177,9 +184,9 @@ impl Replicas {
         peers.collect::<Vec<_>>().join(",")
     }
 
-    fn launch(&mut self, at: usize) -> Result<(), Failure> {
+    pub(super) fn launch(&self, at: usize) -> Result<(), Failure> {
         let initial_cluster = self.initial_cluster();
-        let Some(replica) = self.all.get_mut(at) else { return Ok(()) };
+        let Some(replica) = self.all.get(at) else { return Ok(()) };
         let cannot_start = |error: io::Error| {
             Failure::new(format!("cannot start {}", replica.name)).caused_by(&error)
         };
@@ -217,24 +224,21 @@ impl Replicas {
             .stdout(log.try_clone().map_err(cannot_start)?)
             .stderr(log)
             .kill_on_drop(true);
-        replica.process = Some(command.spawn().map_err(cannot_start)?);
+        *replica.process.lock() = Some(command.spawn().map_err(cannot_start)?);
         Ok(())
     }
 
     /// Waits until all running replicas follow the same leader, and returns its position.
-    pub(super) async fn wait_for_leader(&mut self) -> Result<usize, Failure> {
-        let end = Instant::now() + READY_TIMEOUT;
-        loop {
-            self.check_running()?;
-            let statuses = self.statuses().await;
-            if let Some(at) = self.agreed_leader(&statuses) {
-                return Ok(at);
+    pub(super) async fn wait_for_leader(&self) -> usize {
+        wait_for("the replicas to elect a leader", async {
+            loop {
+                if let Some(at) = self.agreed_leader(&self.statuses().await) {
+                    return at;
+                }
+                sleep(POLL).await;
             }
-            if Instant::now() >= end {
-                return Err(self.failure_with_logs("no leader was elected in time"));
-            }
-            sleep(POLL).await;
-        }
+        })
+        .await
     }
 
     /// The position of the leader, if all running replicas follow it.
@@ -245,100 +249,80 @@ impl Replicas {
 
         let follows = |status: &ReplicaStatus| status.leader == leader.id;
         for (status, replica) in statuses.iter().zip(&self.all) {
-            if replica.process.is_some() && !status.as_ref().is_some_and(follows) {
+            if replica.process.lock().is_some() && !status.as_ref().is_some_and(follows) {
                 return None;
             }
         }
         Some(at)
     }
 
-    /// Waits until all replicas have applied the same index, and returns it.
-    pub(super) async fn wait_for_equal_index(&mut self) -> Result<u64, Failure> {
-        let end = Instant::now() + READY_TIMEOUT;
-        loop {
-            self.check_running()?;
-            let statuses = self.statuses().await;
-            let applied: Option<Vec<_>> = statuses
-                .into_iter()
-                .map(|status| status.map(|status| (status.applied_index, status.last_index)))
-                .collect();
-            match applied.as_deref() {
-                Some([(first, last), rest @ ..])
-                    if first == last && rest.iter().all(|other| other == &(*first, *last)) =>
-                {
-                    return Ok(*first);
-                }
-                _ if Instant::now() >= end => {
-                    return Err(
-                        self.failure_with_logs("the replicas did not reach the same index in time")
-                    );
-                }
-                _ => sleep(POLL).await,
+    /// Waits until all replicas have applied all entries of the same log.
+    pub(super) async fn wait_for_equal_index(&self) {
+        wait_for("all replicas to catch up", async {
+            while !have_equal_index(&self.statuses().await) {
+                sleep(POLL).await;
             }
-        }
+        })
+        .await;
     }
 
-    async fn statuses(&self) -> Vec<Option<ReplicaStatus>> {
+    /// `None` for a replica that does not respond.
+    pub(super) async fn statuses(&self) -> Vec<Option<ReplicaStatus>> {
         let statuses = self.clients().into_iter().map(|mut client| async move {
-            let response = timeout(CALL_TIMEOUT, client.status(StatusRequest {})).await;
-            Some(response.ok()?.ok()?.into_inner())
+            Some(client.status(StatusRequest {}).await.ok()?.into_inner())
         });
         futures::future::join_all(statuses).await
     }
 
     /// Sends SIGKILL and waits for the exit of the process.
-    pub(super) async fn kill(&mut self, at: usize) -> Result<(), Failure> {
-        let Some(replica) = self.all.get_mut(at) else { return Ok(()) };
-        let Some(mut process) = replica.process.take() else { return Ok(()) };
+    pub(super) async fn kill(&self, at: usize) -> Result<(), Failure> {
+        let Some(replica) = self.all.get(at) else { return Ok(()) };
+        let Some(mut process) = replica.process.lock().take() else { return Ok(()) };
         let killed = process.kill().await;
         killed.map_err(|error| {
             Failure::new(format!("cannot kill {}", replica.name)).caused_by(&error)
         })
     }
 
-    pub(super) fn restart(&mut self, at: usize) -> Result<(), Failure> {
-        self.launch(at)
-    }
-
     /// Waits for the processes, which get the terminal's SIGINT too, and kills them after a
     /// timeout.
     pub(super) async fn stop(mut self) {
         const GRACE: Duration = Duration::from_secs(10);
-        let processes = self.all.iter_mut().filter_map(|replica| replica.process.as_mut());
+        let processes = self.all.iter_mut().filter_map(|it| it.process.get_mut().as_mut());
         drop(timeout(GRACE, futures::future::join_all(processes.map(Child::wait))).await);
         self.kill_all().await;
     }
 
-    pub(super) async fn kill_all(&mut self) {
+    pub(super) async fn kill_all(&self) {
         for at in 0..self.all.len() {
             // A process that cannot be killed has exited.
             drop(self.kill(at).await);
         }
     }
 
-    /// Restarts the replicas that a signal killed. Fails if one exited by itself.
-    pub(super) fn restart_killed(&mut self) -> Result<(), Failure> {
-        for at in 0..self.all.len() {
-            let Some(replica) = self.all.get_mut(at) else { continue };
-            let exited = replica.process.as_mut().and_then(|process| process.try_wait().ok()?);
-            if let Some(signal) = exited.and_then(|status| status.signal()) {
-                output::write_stderr_line(&format!(
-                    "{} was killed by signal {signal}, restarting it",
-                    replica.name
-                ));
-                self.launch(at)?;
+    /// Watches the processes. Returns when one of them has exited, and is not restarted.
+    pub(super) async fn supervise(&self, after_kill: AfterKill) -> Failure {
+        loop {
+            if let Err(failure) = self.check_processes(after_kill) {
+                return failure;
             }
+            sleep(POLL).await;
         }
-        self.check_running()
     }
 
-    pub(super) fn check_running(&mut self) -> Result<(), Failure> {
-        for replica in &mut self.all {
-            let Some(process) = &mut replica.process else { continue };
-            if let Ok(Some(status)) = process.try_wait() {
-                let what = format!("{} exited unexpectedly ({status})", replica.name);
+    fn check_processes(&self, after_kill: AfterKill) -> Result<(), Failure> {
+        for (at, Replica { name, process, .. }) in self.all.iter().enumerate() {
+            let exited = process.lock().as_mut().and_then(|process| process.try_wait().ok()?);
+            let Some(status) = exited else { continue };
+
+            let (Some(signal), AfterKill::Restart) = (status.signal(), after_kill) else {
+                let what = format!("{name} exited unexpectedly ({status})");
                 return Err(self.failure_with_logs(&what));
-            }
+            };
+            output::write_stderr_line(&format!(
+                "{name} was killed by signal {signal}, restarting it"
+            ));
+            self.launch(at)?;
         }
         Ok(())
     }
@@ -356,6 +340,14 @@ impl Replicas {
         }
         failure
     }
+}
+
+fn have_equal_index(statuses: &[Option<ReplicaStatus>]) -> bool {
+    let Some(Some(first)) = statuses.first() else { return false };
+    let has_same_log = |status: &ReplicaStatus| {
+        status.applied_index == first.last_index && status.last_index == first.last_index
+    };
+    statuses.iter().all(|status| status.as_ref().is_some_and(has_same_log))
 }
 
 /// The gRPC ports of the replicas: from the documented one if it is free, otherwise lower ones,

@@ -9,14 +9,16 @@ use muster_pachyderm::auth_v2::ActivateRequest as ActivateAuthRequest;
 use muster_pachyderm::enterprise_v2::ActivateRequest as ActivateEnterpriseRequest;
 use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest};
 use time::OffsetDateTime;
-use tokio::time::{Instant, sleep};
-use tonic::Status;
+use tokio::time::sleep;
+use tonic::{Code, Status};
 
 use super::DemoSecrets;
 use super::replicas::Replicas;
 use super::simulated_clusters::ID_NOT_UNIQUE;
+use super::waiting::wait_for;
 
-const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// A new group refuses some requests for a moment, such as those that need the newest feature level.
+const REFUSALS_MAX: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Part of the error if auth is active already.
 const AUTH_ACTIVATED: &str = "already activated";
@@ -100,16 +102,38 @@ pub(super) async fn retry_on_replicas<C: Clone, T: Default>(
     clients: Vec<C>,
     call: impl AsyncFn(C) -> Result<T, Status>,
 ) -> Result<T, Failure> {
-    let end = Instant::now() + SETUP_TIMEOUT;
-    for client in clients.iter().cycle() {
-        match call(client.clone()).await {
-            Ok(response) => return Ok(response),
-            Err(status) if done.is_some_and(|done| status.message().contains(done)) => break,
-            Err(status) if Instant::now() >= end => {
+    wait_for(&format!("a replica to {what}"), async {
+        let mut refusals = 0;
+        for client in clients.iter().cycle() {
+            let status = match call(client.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(status) => status,
+            };
+            if done.is_some_and(|done| status.message().contains(done)) {
+                break;
+            }
+
+            if !is_transient(&status) {
+                refusals += 1;
+            }
+            if refusals > REFUSALS_MAX {
                 return Err(Failure::new(format!("cannot {what}")).cause(status.message()));
             }
-            Err(_) => sleep(RETRY_PAUSE).await,
+            sleep(RETRY_PAUSE).await;
         }
-    }
-    Ok(T::default())
+        Ok(T::default())
+    })
+    .await
+}
+
+/// Whether the error can come from an election, a restart or a busy machine.
+fn is_transient(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::Unavailable
+            | Code::DeadlineExceeded
+            | Code::ResourceExhausted
+            // tonic's code for a request whose connection broke before it was sent.
+            | Code::Cancelled
+    )
 }

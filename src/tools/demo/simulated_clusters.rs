@@ -9,12 +9,11 @@ use muster_pachyderm::license_v2::{AddClusterRequest, HeartbeatRequest, ListClus
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Status};
 
 use super::replicas::RootChannel;
+use super::setup::retry_on_replicas;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Part of the error for an ID that is registered already. Clients match this text, not the code.
 pub(super) const ID_NOT_UNIQUE: &str = "is not unique";
 
@@ -82,23 +81,13 @@ impl SimulatedClusters {
             ..AddClusterRequest::default()
         };
 
-        let mut turn = number;
-        let end = Instant::now() + REGISTRATION_TIMEOUT;
-        while let Some(mut api) = self.api(turn) {
-            match api.add_cluster(request.clone()).await {
-                Ok(_) => break,
-                // Registered by an earlier run, or by an attempt whose response was lost.
-                Err(status) if status.message().contains(ID_NOT_UNIQUE) => break,
-                Err(status) if Instant::now() >= end || !is_transient(&status) => {
-                    return Err(
-                        Failure::new(format!("cannot register {id}")).cause(status.message())
-                    );
-                }
-                Err(_) => sleep(RETRY_PAUSE).await,
-            }
-            turn += 1;
-        }
-        Ok(())
+        let mut apis = self.apis.clone();
+        apis.rotate_left(number % self.apis.len().max(1));
+        // The ID is taken by an earlier run, or by an attempt whose response was lost.
+        retry_on_replicas(&format!("register {id}"), Some(ID_NOT_UNIQUE), apis, async |mut api| {
+            api.add_cluster(request.clone()).await.map(drop)
+        })
+        .await
     }
 
     /// Starts sending heartbeats every `interval` for each cluster that sends none yet.
@@ -173,12 +162,12 @@ impl SimulatedClusters {
     /// Counts the acknowledged heartbeats and registrations that are missing in the state of a
     /// replica.
     pub(super) async fn count_lost(&self, replica: usize) -> Result<LostWrites, Failure> {
-        let mut api = self.api(replica).ok_or_else(|| Failure::new("no replica"))?;
-        let listed = api
-            .list_clusters(ListClustersRequest {})
-            .await
-            .map_err(|status| Failure::new("cannot list the fleet").cause(status.message()))?;
-        let listed = listed.into_inner().clusters;
+        let api = self.apis.get(replica).ok_or_else(|| Failure::new("no replica"))?;
+        let listed =
+            retry_on_replicas("list the fleet", None, vec![api.clone()], async |mut api| {
+                Ok(api.list_clusters(ListClustersRequest {}).await?.into_inner().clusters)
+            })
+            .await?;
 
         let mut lost = LostWrites::default();
         for member in &self.clusters {
@@ -193,10 +182,6 @@ impl SimulatedClusters {
             lost.heartbeats += member.acknowledged.saturating_sub(recorded.unwrap_or(0));
         }
         Ok(lost)
-    }
-
-    fn api(&self, turn: usize) -> Option<ApiClient<RootChannel>> {
-        self.apis.get(turn % self.apis.len().max(1)).cloned()
     }
 }
 
@@ -241,18 +226,6 @@ async fn send_heartbeat(
         *turn += 1;
         sleep(RETRY_PAUSE).await;
     }
-}
-
-fn is_transient(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::Unavailable
-            | Code::DeadlineExceeded
-            | Code::ResourceExhausted
-            | Code::Unknown
-            // tonic's code for a request whose connection broke before it was sent.
-            | Code::Cancelled
-    )
 }
 
 fn lock(member: &Mutex<SimulatedCluster>) -> parking_lot::MutexGuard<'_, SimulatedCluster> {
