@@ -58,6 +58,11 @@ finish_background() {
   return "$result"
 }
 
+# Adds a line to the end of the report.
+summarize() {
+  echo "$1" >>"$MUSTER_TEST_REPORT/summary"
+}
+
 print_section() {
   if [ -s "$MUSTER_TEST_REPORT/$1" ]; then
     printf '\n== %s\n' "$2"
@@ -90,8 +95,9 @@ finish() {
   "$owns_report" || return 0
 
   print_times
-  # Skipped, flaky and failed tests come last, so that the times never push them out of sight.
+  # Skipped, flaky and failed tests come after the times, which would push them out of sight.
   print_findings
+  print_section summary "summary"
   rm -rf "$MUSTER_TEST_REPORT"
 }
 trap finish EXIT

@@ -18,7 +18,7 @@ jobs:
     with:
       command: >-
         BOLERO_RANDOM_SEED=${{ github.run_id }} MUSTER_CHAOS_FROM=${{ github.run_id }} MUSTER_CHAOS_SEEDS=400
-        tests/run unit simulations faults
+        tests/run unit unit-long simulations faults
       cache: seeds
       timeout-minutes: 150
 

@@ -45,7 +45,9 @@ def run_rust_tests(executor: Executor, tests: list[Test]) -> bool:
             else:
                 failed += 1
 
-    print(f"{passed} of {len(tests)} tests passed, and {failed} failed")
+    counts = f"{passed} of {len(tests)} tests in Rust passed, and {failed} failed"
+    print(counts)
+    report.add("summary", f"{counts}\n")
     return passed > 0 and passed == len(tests)
 
 

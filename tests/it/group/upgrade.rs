@@ -255,7 +255,9 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 }
 
 mod older_releases {
-    use super::{FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
+    use super::{
+        FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, upgrade_by_hand, upgrade_with_upgrade_run,
+    };
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
