@@ -5,6 +5,7 @@ use muster_hooks::Mutant;
 
 use crate::alerts::AlertsArgs;
 use crate::fleet::FleetArgs;
+use crate::fleet::outages::OutagesArgs;
 use crate::real::{DelayArgs, RealArgs};
 use crate::runner::mutants;
 use crate::simulation::plan::PlanOverrides;
@@ -78,6 +79,7 @@ pub(crate) enum Command {
     },
     Real(RealArgs),
     Fleet(FleetArgs),
+    Outages(OutagesArgs),
     Alerts(AlertsArgs),
     Volumes(VolumesArgs),
     #[command(hide = true)]

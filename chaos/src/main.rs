@@ -53,6 +53,7 @@ fn main() -> ExitCode {
             Command::Check { file, budget } => check_history(file, *budget),
             Command::Real(args) => real::run(args),
             Command::Fleet(args) => fleet::run(args),
+            Command::Outages(args) => fleet::outages::run(args),
             Command::Alerts(args) => alerts::run(args),
             Command::Volumes(args) => volumes::run(args),
             Command::Delay(args) => real::run_packet_delay(args).into(),

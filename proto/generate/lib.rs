@@ -67,11 +67,12 @@ pub fn compile(mut builder: Builder, own: &[&str], lower: &[&str]) -> Result {
 }
 
 /// Texts in the code of tonic's generator, and their replacements, which compile much faster.
-const REPLACEMENTS: [(&str, &str); 5] = [
+const REPLACEMENTS: [(&str, &str); 6] = [
     // This macro gives each method lifetime bounds, with which the compiler proves again for every
     // RPC that the whole state is `Send`.
     ("#[async_trait]", "#[muster_proto_support::trait_variant::make(Send)]"),
     // `muster_proto_support` explains these.
+    ("Encoded::default()", "Encoded"),
     ("self.inner.unary(", "muster_proto_support::client::unary(&mut self.inner, "),
     (
         "self.inner.server_streaming(",

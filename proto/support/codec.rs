@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 1 << 10;
 const YIELD_BYTES: usize = 32 << 10;
 
 /// Passes the bytes of each message on unchanged.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Encoded;
 
 impl Codec for Encoded {

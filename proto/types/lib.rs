@@ -1,7 +1,9 @@
 //! The part of `muster.v1` that the layers below the API use: the protocol of agents, and the
 //! settings of clients.
 
+pub mod component;
 pub mod heartbeat_metadata;
+pub mod probe_details;
 pub mod sync_report;
 
 #[expect(

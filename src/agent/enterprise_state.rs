@@ -90,7 +90,7 @@ impl EnterpriseState {
         &self,
         credentials: LicenseServerCredentials,
     ) -> Result<(), Status> {
-        let content = self.heartbeat_content().await;
+        let content = Box::pin(self.heartbeat_content());
         let AcceptedHeartbeat { license, .. } =
             heartbeat::send(&credentials, content, &self.dialer, INTERACTIVE_DIAL_TIMEOUT).await?;
         let now_us = self.clock.now().0;
@@ -126,7 +126,7 @@ impl EnterpriseState {
             return Ok(HeartbeatOutcome::NotActivated);
         };
 
-        let content = self.heartbeat_content().await;
+        let content = Box::pin(self.heartbeat_content());
         let result = heartbeat::send(&credentials, content, &self.dialer, dial_timeout).await;
         let now_us = self.clock.now().0;
 

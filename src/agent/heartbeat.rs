@@ -16,8 +16,8 @@ use super::record::LicenseServerCredentials;
 use super::report::HeartbeatContent;
 use super::server_dialer::ServerDialer;
 
-/// The timeout for a heartbeat, including the connection.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
+/// The timeout for a heartbeat, including the connection and the probes.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// The average delay after a failed heartbeat.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -39,16 +39,17 @@ pub(super) struct AcceptedHeartbeat {
     pub(super) interval: Option<Duration>,
 }
 
-/// Sends a heartbeat over a new connection.
+/// Sends a heartbeat over a new connection. The content is awaited only once that is open: Muster is
+/// the issuer of most clusters, so a probe during its outage would blame the cluster.
 pub(super) async fn send(
     credentials: &LicenseServerCredentials,
-    content: HeartbeatContent,
+    content: impl Future<Output = HeartbeatContent>,
     dialer: &ServerDialer,
     dial_timeout: Duration,
 ) -> Result<AcceptedHeartbeat, Status> {
     let attempt = async {
         let channel = dialer.connect(&credentials.license_server, dial_timeout).await?;
-        let request = heartbeat_request(credentials, content);
+        let request = heartbeat_request(credentials, content.await);
         let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let response = client.heartbeat(request).await?;
 

@@ -20,7 +20,7 @@ mod registration;
 mod report;
 mod server_dialer;
 mod service;
-mod settings_problem;
+mod shared_problem;
 mod trust;
 
 use std::fs::File;
@@ -55,7 +55,7 @@ pub use registration::{AgentRegistration, LicenseServerToken};
 use report::ReportSettings;
 use server_dialer::ServerDialer;
 use service::AgentService;
-pub use settings_problem::SettingsProblem;
+pub use shared_problem::SharedProblem;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -101,7 +101,8 @@ pub struct AgentOptions {
     pub credentials: Option<AgentCredentials>,
     /// The agent has got `credentials` from its own enrollment.
     pub enrolls_itself: bool,
-    pub settings_problem: SettingsProblem,
+    /// Why the cluster lacks the addresses that the agent was given.
+    pub settings_problem: SharedProblem,
 }
 
 impl AgentOptions {

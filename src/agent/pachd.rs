@@ -22,6 +22,7 @@ use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_text::file_name;
+use muster_types::component::{Component, DATABASE_PREFIX, PAUSED, REJECTED_PREFIX};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -54,10 +55,7 @@ pub(super) const AUTH_ERRORS: [&str; 3] =
 /// Part of tonic's text for an error page of a proxy.
 const NO_GRPC_RESPONSE: &str = "HTTP status code";
 
-const HEARTBEAT_REJECTED: &str = "pachd has disabled its enterprise features, because its ID or \
-                                  secret was rejected: register it again";
-
-const PAUSED: &str = "pachd is paused";
+const LICENSE_EXPIRED: &str = "its license has expired, so pachd accepts only administrators";
 
 /// What the agent must know about pachd, so that registering does not break pachd's own
 /// registration.
@@ -98,16 +96,22 @@ impl Pachd {
         previous: Option<&PachdStatus>,
     ) -> Result<(Channel, PachdStatus), String> {
         let connected = tokio::time::timeout(STEP_TIMEOUT, self.connect_and_read_version()).await;
-        let (channel, version) = connected.map_err(|_| no_response_problem("timeout"))??;
+        let (channel, version, license) =
+            connected.map_err(|_| no_response_problem("timeout"))??;
 
         let auth_enabled = self.check_database_and_auth(channel.clone()).await?;
         let was_auth_enabled = previous.is_some_and(|status| status.auth_enabled);
         let auth_enabled = auth_enabled.unwrap_or(was_auth_enabled);
+        // Without auth, pachd serves everybody even without a license.
+        if auth_enabled && license == Some(State::Expired) {
+            return Err(Component::License.problem("work", LICENSE_EXPIRED));
+        }
         Ok((channel, PachdStatus { version, auth_enabled }))
     }
 
-    /// Also fails if pachd is paused, or if its license server has rejected it.
-    async fn connect_and_read_version(&self) -> Result<(Channel, String), String> {
+    /// Also returns the state of the license. Fails if pachd is paused, or if its license server has
+    /// rejected it.
+    async fn connect_and_read_version(&self) -> Result<(Channel, String, Option<State>), String> {
         let channel = self.connect().await.map_err(|error| dial_problem(&error))?;
 
         let version = match VersionClient::new(channel.clone()).get_version(()).await {
@@ -117,10 +121,13 @@ impl Pachd {
         };
         let version = limit_text(&format_version(version.get_ref()), VERSION_BYTES_MAX);
 
-        if enterprise_state(channel.clone()).await == Some(State::HeartbeatFailed) {
-            return Err(HEARTBEAT_REJECTED.to_owned());
+        let license = enterprise_state(channel.clone()).await;
+        if license == Some(State::HeartbeatFailed) {
+            return Err(format!(
+                "{REJECTED_PREFIX}, because its ID or secret was rejected: register it again"
+            ));
         }
-        Ok((channel, version))
+        Ok((channel, version, license))
     }
 
     async fn connect(&self) -> Result<Channel, DialError> {
@@ -234,7 +241,7 @@ pub(super) fn is_unsupported(status: &Status) -> bool {
 }
 
 pub(super) fn database_problem(reason: &str) -> String {
-    format!("pachd cannot use its database: {reason}")
+    format!("{DATABASE_PREFIX}: {reason}")
 }
 
 fn dial_problem(error: &DialError) -> String {

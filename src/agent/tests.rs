@@ -175,7 +175,7 @@ impl TestEnvironment {
         let record = self.folder.path().join("agent.json");
         AgentOptions {
             probes: ProbeSettings::default(),
-            settings_problem: SettingsProblem::default(),
+            settings_problem: SharedProblem::default(),
             listen: "127.0.0.1:0".parse().unwrap(),
             tls: None,
             interval: None,

@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, Incident, IncidentKind, Severity};
+use muster_log::{FleetEvent, Incident, IncidentKind, IncidentUpdate, Severity};
 use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
 use muster_state::monitoring::events::severity_name;
 use muster_state::monitoring::sentences::{event_sentence, format_seconds};
 use muster_state::{LogTime, State};
+use muster_types::component::Component;
 use serde_json::{Value, json};
 
 use super::links::{self, Links};
-use super::problem::ProblemDescription;
+use super::problem::{ProblemDescription, failed_component};
 
 pub(crate) const ALERTS_PATH: &str = "/api/v2/alerts";
 
@@ -45,7 +46,15 @@ pub(crate) fn of(
         update.is_start() && is_addressed
     });
 
-    let alert = |event: &FleetEvent| {
+    let alert = |update: &IncidentUpdate| {
+        let event = update.event();
+        let mut labels = incident_labels(incident, event, state);
+        // Alertmanager notifies only about an alert with new labels.
+        if update.has_new_trouble {
+            let trouble = failed_component(event).map_or("silence", Component::name);
+            labels.insert("component".to_owned(), trouble.to_owned());
+        }
+
         // Events have log time, which may be ahead of the wall clock.
         let start = LogTime(event.time_us).min(now);
         let end = match incident.resolution() {
@@ -55,14 +64,14 @@ pub(crate) fn of(
             }
         };
         let alert = json!({
-            "labels": incident_labels(incident, event, state),
+            "labels": labels,
             "annotations": annotations(incident, event, state.time().max(now)),
             "startsAt": clock::rfc3339(start.0),
             "endsAt": clock::rfc3339(end.0),
         });
         links::add(alert, "generatorURL", links.incident(incident))
     };
-    starts.map(|it| alert(it.event())).collect()
+    starts.map(alert).collect()
 }
 
 /// The alert that `muster receiver test` sends.

@@ -8,12 +8,13 @@ use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::{event_id, kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::{LogTime, State};
+use muster_types::component::Component;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::links::{self, Links};
 use super::message::Notice;
-use super::problem::ProblemDescription;
+use super::problem::{ProblemDescription, failed_component};
 use super::summary::Summary;
 
 const REMINDER_TYPE: &str = "muster.IncidentReminder";
@@ -146,6 +147,7 @@ fn data(notice: &Notice, links: &Links) -> Value {
         "previous": event.previous,
         "current": event.current,
         "reason": event.reason,
+        "component": failed_component(event).map_or("", Component::name),
         "count": event.count,
         "duration_seconds": event.duration_us / 1_000_000,
         "incident": notice.incident().map(|it| incident(it, notice.change())),

@@ -6,8 +6,9 @@ use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::management::conditions;
 use muster_state::monitoring::sentences::{
-    CUT_OFF, LOCKED_OUT, event_sentence, format_seconds, silent_sender_note,
+    CUT_OFF, event_sentence, format_seconds, silent_sender_note,
 };
+use muster_types::component::Component;
 
 use crate::summary::{CertificateOwner, Summary};
 
@@ -29,6 +30,12 @@ const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Ch
 const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
     pachd may still be serving users. Runbooks: \"An agent is silent\" and \"A node is dead\".";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
+const RESUME: &str = "Resume the cluster with pachctl enterprise unpause. If the pause is planned, \
+    cover it with muster silence create.";
+const FETCH_LICENSE: &str = "Check the license with muster license describe. If it is valid, make pachd \
+    fetch it with pachctl enterprise heartbeat. Runbook: \"A cluster is down\".";
+const CHECK_COMMON_CAUSE: &str = "The clusters reach Muster, but report a failure. Repair what they have \
+    in common, such as their issuer, its certificate or their storage. Runbook: \"A cluster is down\".";
 const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
     the connector, and set it with muster idp update-connector.";
 const RENEW_ALL: &str = "Renew the certificates with muster tls renew, or with create-secrets \
@@ -41,7 +48,8 @@ const CHECK_NETWORK: &str =
 
 /// The columns are the event kind, and the alert, title and advice of its [`ProblemDescription`].
 #[rustfmt::skip]
-const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
+const PROBLEMS: [(Kind, &str, &str, &str); 26] = [
+    (Kind::ClusterDown, "MusterClusterDown", "down", CHECK_PACHD),
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
@@ -51,7 +59,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 25] = [
          interval with muster fleet set --interval."),
     (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
     (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Run muster fleet describe, and fix the condition that it shows as failed."),
-    (Kind::ClusterProbeWarning, "MusterClusterProbeWarning", "probe warning", "Open the URL of the cluster as a user would, and renew its certificate or repair its proxy."),
+    (Kind::ClusterProbeWarning, "MusterClusterProbeWarning", "probe warning", "Read the warning. Renew the certificate of the cluster or repair its proxy, or give the agent a valid token."),
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
@@ -83,14 +91,32 @@ impl ProblemDescription {
         ProblemDescription { alert, title, advice }
     }
 
+    /// As [`ProblemDescription::of`], with the title and the advice for the component that has failed.
+    pub fn of_event(event: &FleetEvent) -> ProblemDescription {
+        let problem = ProblemDescription::of(event.kind());
+        let Some(component) = failed_component(event) else { return problem };
+        #[expect(clippy::wildcard_enum_match_arm, reason = "most components share their advice")]
+        let advice = match component {
+            Component::Registration => REGISTER_AGAIN,
+            Component::Paused => RESUME,
+            Component::License => FETCH_LICENSE,
+            Component::OidcClient => conditions::remedy("client").unwrap_or(CHECK_PACHD),
+            _ => CHECK_PACHD,
+        };
+        ProblemDescription { title: component.title(), advice, ..problem }
+    }
+
     pub fn all() -> impl Iterator<Item = ProblemDescription> {
         PROBLEMS.into_iter().map(|(kind, ..)| ProblemDescription::of(kind))
     }
 
     /// The current problem of an incident, with the advice for its cause if that is known.
     pub fn of_incident(incident: &Incident) -> ProblemDescription {
-        let event = incident.problem();
-        let problem = ProblemDescription::of(event.kind());
+        let event = incident.current_problem();
+        // The alert changes only when receivers are notified.
+        let alert = ProblemDescription::of(incident.problem().kind()).alert;
+        let problem = ProblemDescription { alert, ..ProblemDescription::of_event(event) };
+        let is_disruption = [Kind::RegionDisrupted, Kind::FleetDisrupted].contains(&event.kind());
         let is_missing_or_lost = [Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind());
         let has_reported_cause = is_missing_or_lost && !event.reason.is_empty();
 
@@ -111,16 +137,22 @@ impl ProblemDescription {
             match event.cause() {
                 DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => CHECK_AGENT,
                 DowntimeCause::PachdSilent => CHECK_SILENT_CLUSTER,
-                DowntimeCause::Unspecified | DowntimeCause::Problem => problem.advice,
+                DowntimeCause::Unspecified
+                | DowntimeCause::Problem
+                | DowntimeCause::Excused
+                | DowntimeCause::NotStarted => problem.advice,
             }
-        } else if !has_reported_cause {
-            problem.advice
-        } else if event.reason == LOCKED_OUT {
-            REGISTER_AGAIN
+        } else if is_disruption && !event.reason.is_empty() {
+            CHECK_COMMON_CAUSE
         } else {
-            CHECK_PACHD
+            problem.advice
         };
         ProblemDescription { advice, ..problem }
+    }
+
+    /// Describes the current problem of an incident.
+    pub fn current_sentence(incident: &Incident, now: LogTime) -> String {
+        ProblemDescription::sentence(incident, incident.current_problem(), now)
     }
 
     /// Describes a `problem` of this incident. If a cluster is still silent, the sentence counts
@@ -131,7 +163,14 @@ impl ProblemDescription {
         let is_missing_or_lost =
             [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
 
-        if is_silent && is_missing_or_lost && problem.reason.is_empty() {
+        if incident.is_open() && incident.is_about_cluster() && incident.calm_since_us != 0 {
+            let last = if problem.reason.is_empty() { "no heartbeats" } else { &problem.reason };
+            format!(
+                "cluster {} works again, and the incident stays open until it is stable; the last \
+                 problem was: {last}",
+                problem.subject
+            )
+        } else if is_silent && is_missing_or_lost && problem.reason.is_empty() {
             let FleetEvent { subject, current, .. } = problem;
             let duration = format_seconds(duration_us / 1_000_000);
             let note = silent_sender_note(problem.cause());
@@ -169,8 +208,18 @@ impl ProblemDescription {
     }
 }
 
+/// The component that an event about an outage blames.
+pub(crate) fn failed_component(event: &FleetEvent) -> Option<Component> {
+    if ![Kind::ClusterDown, Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind()) {
+        return None;
+    }
+    Component::of_problem(&event.reason)
+}
+
 #[cfg(test)]
 mod tests {
+    use muster_types::component::LOCKED_OUT;
+
     use super::*;
     use crate::samples::incident;
 

@@ -45,10 +45,10 @@ impl CertificateOwner {
 
 impl Summary {
     pub fn of(incident: &Incident) -> Summary {
-        let event = incident.problem();
+        let event = incident.current_problem();
         if incident.is_about_cluster() {
             let title =
-                format!("{}: {}", incident.subject, ProblemDescription::of(event.kind()).title);
+                format!("{}: {}", incident.subject, ProblemDescription::of_event(event).title);
             return Summary { title, about: About::Cluster(incident.subject.clone()) };
         }
         if event.kind() == Kind::ReplicaProblem

@@ -114,13 +114,18 @@ pub(super) fn overview(notices: &[Notice]) -> String {
 
     let parts = groups.iter().zip(1..).map(|((heading, names), number)| match names.as_slice() {
         [] => heading.clone(),
-        [name] => format!("{heading}: {name}"),
+        [name] => format!("{heading}{}{name}", separator(heading)),
         [first, second, _, ..] if number < groups.len() => {
             format!("{heading} ({}): {first}, {second}, …", names.len())
         }
         _ => format!("{heading} ({}): {}", names.len(), names.join(", ")),
     });
     parts.collect::<Vec<_>>().join("; ")
+}
+
+/// What stands between a heading and its only subject. A title such as `down: database` has a colon already.
+fn separator(heading: &str) -> &'static str {
+    if heading.contains("] down: ") { " in " } else { ": " }
 }
 
 /// The details of one notice. With `now`, a cluster's silence is counted until then.
@@ -193,7 +198,12 @@ fn label_lines(incident: &Incident) -> Vec<String> {
 
 /// Describes a notice in a sentence. Only the subject is shortened, so callers must clip the result.
 pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
-    let event = FleetEvent { subject: shorten(&notice.event().subject), ..notice.event().clone() };
+    // A reminder describes the problem as it is now.
+    let event = match (notice.incident(), now) {
+        (Some(incident), Some(_)) if notice.is_start() => incident.current_problem(),
+        _ => notice.event(),
+    };
+    let event = FleetEvent { subject: shorten(&event.subject), ..event.clone() };
     match (notice.incident(), now) {
         (Some(incident), Some(now)) => ProblemDescription::sentence(incident, &event, now),
         (Some(incident), None) => ProblemDescription::update_sentence(incident, &event),
@@ -277,9 +287,9 @@ fn problem_title(notice: &Notice) -> String {
     let title = if has_own_heading(notice) {
         shorten(&Summary::of(incident).title)
     } else if notice.is_start() {
-        ProblemDescription::of(notice.event().kind()).title.to_owned()
+        ProblemDescription::of_event(notice.event()).title.to_owned()
     } else {
-        ProblemDescription::of(incident.problem().kind()).title.to_owned()
+        ProblemDescription::of_event(incident.current_problem()).title.to_owned()
     };
 
     let is_acknowledged = notice.is_start() && incident.acknowledgement().is_some();

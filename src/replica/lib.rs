@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use muster_base::net::handshake;
+use muster_base::net::url_check;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_base::runtime::supervisor::Supervisor;
@@ -101,7 +101,7 @@ impl Expiry {
 
     /// How long before the expiry it is reported.
     pub fn warning_seconds(&self) -> i64 {
-        handshake::warning_seconds(self.lifetime_seconds.unwrap_or(i64::MAX))
+        url_check::warning_seconds(self.lifetime_seconds.unwrap_or(i64::MAX))
     }
 
     pub fn critical_seconds(&self) -> i64 {

@@ -10,7 +10,7 @@ use crate::{State, rejection};
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;
 
-pub const NEWEST: u32 = 7;
+pub const NEWEST: u32 = 8;
 
 /// What an operator must do to get a feature that the group's level lacks.
 pub const HOW_TO_RAISE: &str =
@@ -117,6 +117,8 @@ pub enum Feature {
     PlannedRestarts,
     /// The audit log has the runs of jobs, and accounts have the reason of a refused login.
     LoginDetails,
+    /// Each cluster is up, down or unknown, and its incident and its availability follow from that.
+    Timelines,
 }
 
 impl Feature {
@@ -165,6 +167,7 @@ impl Feature {
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
             Self::Probes | Self::ExactIdentities | Self::PlannedRestarts | Self::LoginDetails => 7,
+            Self::Timelines => 8,
         }
     }
 }
@@ -203,10 +206,15 @@ impl State {
             self.complete_locks();
         }
 
+        let gets_timelines = !self.has(Feature::Timelines) && level >= Feature::Timelines.level();
+
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {
             self.fleet.monitoring.enable(self.level);
         }
         self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
+        if gets_timelines {
+            self.fleet.add_alarms_to_open_incidents(self.time);
+        }
     }
 }

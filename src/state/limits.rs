@@ -324,8 +324,11 @@ pub const INCIDENTS_PER_COMMAND_MAX: usize = 1000;
 /// Bytes of the note of an acknowledgement, and of the reason for muting.
 pub const NOTE_BYTES_MAX: usize = 1024;
 
-/// Stored downtimes of a cluster: two each week for a year.
+/// Downtimes of a cluster that are stored individually: two each week for a year.
 pub const DOWNTIMES_MAX: usize = 100;
+
+/// Daily totals of a cluster's older downtimes: thirteen months, if it fails every day.
+pub const DAY_TOTALS_MAX: usize = 401;
 
 /// Results in the report of an agent, which leaves room for the probes of later releases.
 pub const PROBES_MAX: usize = 8;

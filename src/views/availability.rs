@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use muster_proto::v1::{ClusterReport, ReportResponse};
+use muster_proto::v1::{Availability, ClusterReport, ReportResponse};
 use muster_text::{csv, parse_time};
 use prost_types::{Duration, Timestamp};
 
@@ -20,6 +20,11 @@ pub fn parse_month(text: &str) -> Result<Range<Timestamp>, &'static str> {
 
 pub fn milliseconds(duration: Option<Duration>) -> Option<u64> {
     std::time::Duration::try_from(duration?).ok()?.as_millis().try_into().ok()
+}
+
+/// A server of an earlier release cannot tell confirmed downtime from silence, and reports their sum.
+pub fn confirmed_downtime(availability: &Availability) -> Option<Duration> {
+    availability.confirmed_downtime.or(availability.downtime)
 }
 
 pub fn percent(up_ppm: u32) -> f64 {
@@ -40,6 +45,8 @@ pub fn csv_header() -> String {
         "downtime_ms",
         "downtimes",
         "planned_downtime_ms",
+        "confirmed_downtime_ms",
+        "unknown_ms",
     ])
 }
 
@@ -63,6 +70,8 @@ fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
             duration(known.downtime),
             known.downtimes.to_string(),
             duration(known.planned_downtime),
+            duration(known.confirmed_downtime),
+            duration(known.unknown_time),
         ]
     });
     let figures = figures.unwrap_or_default();

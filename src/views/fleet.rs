@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{
     ClusterCount, ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent,
-    FleetIncident, IntervalSource, ProbeOutcome, SummaryResponse,
+    FleetIncident, IntervalSource, Liveness, ProbeOutcome, SummaryResponse,
 };
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
@@ -49,6 +49,26 @@ pub fn state_name(state: ClusterState) -> &'static str {
         return "";
     }
     state.as_str_name().trim_start_matches("CLUSTER_STATE_")
+}
+
+/// `up`, `down` or `unknown`; empty for an older release.
+pub fn liveness_name(liveness: Liveness) -> &'static str {
+    match liveness {
+        Liveness::Unspecified => "",
+        Liveness::Up => "up",
+        Liveness::Down => "down",
+        Liveness::Unknown => "unknown",
+    }
+}
+
+/// Such as `down: object store`.
+pub fn liveness_text(cluster: &FleetCluster) -> String {
+    let name = liveness_name(cluster.liveness());
+    if cluster.component.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{name}: {}", cluster.component)
+    }
 }
 
 /// The reason of a problem, and why it is not notified; empty for a healthy cluster.

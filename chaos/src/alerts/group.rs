@@ -6,8 +6,8 @@ use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet,
-    GroupMemberState, Internal, Label, License, MaintenanceWindow, ReceiverKind, ReceiverSettings,
-    RecordHeartbeats, SetClusterAttributes, SetReceiver, StartMaintenance, reply,
+    GroupMemberState, IncidentKind, Internal, Label, License, MaintenanceWindow, ReceiverKind,
+    ReceiverSettings, RecordHeartbeats, SetClusterAttributes, SetReceiver, StartMaintenance, reply,
 };
 use muster_monitoring::schedule::EvaluationSchedule;
 use muster_notifications::dispatcher::{Dispatcher, Plan};
@@ -253,6 +253,13 @@ impl<'a> Group<'a> {
             region: region.to_owned(),
         };
         REGIONS.map(member).into()
+    }
+
+    /// The keys of the pages of all disruptions so far.
+    pub(super) fn disruption_pages(&self) -> Vec<String> {
+        let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
+        let disruptions = self.state.incidents().iter().filter(|it| kinds.contains(&it.kind()));
+        disruptions.filter_map(|it| Some(it.updates.first()?.page.clone())).collect()
     }
 
     /// Sends what is due to a receiver. With `loses_record`, the leader fails before it has recorded

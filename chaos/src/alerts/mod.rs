@@ -63,6 +63,7 @@ enum Invariant {
     /// Each start has exactly one end.
     OneEnd,
     /// No incident reaches a pager only as the trigger of an acknowledged alert, which notifies nobody.
+    /// The clusters of a disruption are an exception, because they share its page on purpose.
     Paged,
     /// The state rejects no command of the simulation.
     Accepted,

@@ -233,6 +233,7 @@ impl Simulation<'_> {
     fn deliver(&mut self, now: u64) {
         let is_last_step = !self.scenario.has_leader(now + 1);
         let Simulation { args, rng, group, senders, inboxes, outcome, .. } = self;
+        let disruption_pages = group.disruption_pages();
         for (receiver, inbox, _) in inboxes {
             let name = receiver.name;
             let failure = receiver.failure(now);
@@ -256,7 +257,11 @@ impl Simulation<'_> {
                 }
 
                 outcome.messages += 1;
-                if let Some(id) = inbox.unheard(message) {
+                let shares_disruption = matches!(message, Message::Page { key, .. }
+                    if disruption_pages.iter().any(|page| key.starts_with(page)));
+                if let Some(id) = inbox.unheard(message)
+                    && !shares_disruption
+                {
                     outcome.violate(Invariant::Paged, now, format_args!("{name}: incident {id}"));
                 }
                 // The start of a filtered incident may have been skipped.

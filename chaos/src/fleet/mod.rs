@@ -1,6 +1,8 @@
 //! Simulates the health evaluation of a fleet for days, with the state machine and the schedule of
-//! the server. Clusters send a heartbeat every hour and do not retry, like Pachyderm.
+//! the server. Clusters send a heartbeat every hour and do not retry, like Pachyderm. [`outages`]
+//! simulates a few clusters with agents in detail.
 
+pub(crate) mod outages;
 mod scenarios;
 mod simulation;
 

@@ -288,12 +288,6 @@ impl Cluster for Connection {
         Ok(response.configuration.unwrap_or_default())
     }
 
-    async fn start_login(&self) -> Result<(), Status> {
-        let request = self.request(auth::GetOidcLoginRequest {});
-        let mut client = self.auth_client().await?;
-        self.call(client.get_oidc_login(request)).await.map(drop)
-    }
-
     async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status> {
         let request = self.request(auth::SetConfigurationRequest { configuration: Some(config) });
         let mut client = self.auth_client().await?;

@@ -39,8 +39,6 @@ pub trait Cluster: Send + Sync {
         roles: Vec<String>,
     ) -> Result<(), Status>;
     async fn login_config(&self) -> Result<OidcConfig, Status>;
-    /// Begins a login that nobody finishes. For that, pachd fetches its issuer's discovery document.
-    async fn start_login(&self) -> Result<(), Status>;
     async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status>;
     /// Returns `None` for pachd 2.12 and later, which need no license.
     async fn license(&self) -> Result<Option<GetStateResponse>, Status>;

@@ -52,7 +52,7 @@ use self::clock_steps::ClockSteps;
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
 use super::server_dialer::ServerDialer;
-use super::{AgentCredentials, AgentOptions, Pachd, RecordError, SettingsProblem};
+use super::{AgentCredentials, AgentOptions, Pachd, RecordError, SharedProblem};
 
 /// How long a sync asks the server to wait for a change. The server allows no more.
 const SYNC_WAIT: Duration = Duration::from_secs(12);
@@ -151,12 +151,10 @@ impl Shared {
 pub struct Manager {
     /// Differs for each start, so that Muster notices two agents with the same credentials.
     instance: String,
-    /// When a test login at pachd last showed no problem with the issuer.
-    last_good_login_check: parking_lot::Mutex<Option<tokio::time::Instant>>,
-    settings_problem: SettingsProblem,
+    /// What the login probe has found.
+    issuer_problem: SharedProblem,
+    settings_problem: SharedProblem,
     enrolls_itself: bool,
-    /// False if the login probe is turned off.
-    checks_login: bool,
     /// None in simulations, which have no TLS.
     ca_follower: Option<CaFollower>,
     /// None in simulations.
@@ -188,10 +186,9 @@ impl Manager {
 
         Manager {
             instance: String::new(),
-            last_good_login_check: parking_lot::Mutex::default(),
-            settings_problem: SettingsProblem::default(),
+            issuer_problem: SharedProblem::default(),
+            settings_problem: SharedProblem::default(),
             enrolls_itself: false,
-            checks_login: true,
             ca_follower: None,
             access_reporter: None,
             clock_steps: None,
@@ -235,7 +232,7 @@ impl Manager {
             instance: entropy::uuid(),
             settings_problem: options.settings_problem.clone(),
             enrolls_itself: options.enrolls_itself,
-            checks_login: !options.probes.disabled.contains(&crate::Probe::Login),
+            issuer_problem: options.probes.issuer_problem.clone(),
             ca_follower: Some(CaFollower { trust: options.trust.clone(), dialer }),
             access_reporter: Some(access_reporter),
             clock_steps: Some(Mutex::new(ClockSteps::new(manager.clock.now()))),

@@ -1,11 +1,8 @@
 //! Reads the facts from which Muster derives the conditions of the cluster. Together they are
 //! the *observation*, which is a part of each report.
 
-use std::time::Duration;
-
 use muster_types::v1::ClusterObservation;
 use sha2::{Digest as _, Sha256};
-use tokio::time::Instant;
 use tonic::Status;
 
 use super::Manager;
@@ -13,13 +10,6 @@ use crate::pachd::{AUTH_NOT_ACTIVATED, PROBLEM_BYTES_MAX, limit_text, shows_acti
 
 /// An ID or a URL is cut to this length, so that a report always fits into a request.
 const NAME_BYTES_MAX: usize = 2 << 10;
-
-/// The agent checks the login by starting one. pachd stores each such login for some minutes, so a
-/// check that has passed is repeated only after this time.
-const LOGIN_CHECK_INTERVAL: Duration = Duration::from_mins(1);
-
-/// pachd names this path in every error about the connection to its issuer.
-const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 impl Manager {
     pub(super) async fn observe(&self) {
@@ -48,8 +38,8 @@ impl Manager {
 
         self.read_license(&mut observation).await?;
         self.read_login_config(&mut observation).await?;
-        if !observation.issuer.is_empty() && self.checks_login {
-            observation.login_problem = self.login_problem().await.unwrap_or_default();
+        if !observation.issuer.is_empty() {
+            observation.login_problem = self.issuer_problem.get().unwrap_or_default();
         }
         Ok(observation)
     }
@@ -88,22 +78,5 @@ impl Manager {
             Err(status) => return Err(status),
         }
         Ok(())
-    }
-
-    /// Notices a pachd that no longer trusts Muster's CA, or cannot reach the issuer. The login probe
-    /// reports all other errors.
-    async fn login_problem(&self) -> Option<String> {
-        let last_success = *self.last_good_login_check.lock();
-        if last_success.is_some_and(|time| time.elapsed() < LOGIN_CHECK_INTERVAL) {
-            return None;
-        }
-
-        if let Err(status) = self.cluster.start_login().await
-            && status.message().contains(DISCOVERY_PATH)
-        {
-            return Some(limit_text(status.message(), PROBLEM_BYTES_MAX));
-        }
-        *self.last_good_login_check.lock() = Some(Instant::now());
-        None
     }
 }

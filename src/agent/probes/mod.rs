@@ -4,17 +4,20 @@
 //! The probes run before each heartbeat, on its connection to pachd. Locks and policies use another
 //! connection, and never wait for them.
 
+mod file_sets;
 mod requests;
 mod url;
 
 use std::str::FromStr;
 
 use muster_base::net::address::Address;
+use muster_types::probe_details::{LOGIN, NO_URL, TURNED_OFF};
 use muster_types::v1::{ProbeOutcome, ProbeResult};
 use tokio::sync::Mutex;
 
 pub(crate) use self::requests::PachdSession;
 use self::url::UrlProbe;
+use crate::SharedProblem;
 use crate::pachd::{PROBLEM_BYTES_MAX, limit_text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +32,7 @@ impl Probe {
 
     fn name(self) -> &'static str {
         match self {
-            Probe::Login => "login",
+            Probe::Login => LOGIN,
             Probe::Storage => "storage",
             Probe::Url => "url",
         }
@@ -50,6 +53,8 @@ pub struct ProbeSettings {
     pub disabled: Vec<Probe>,
     /// Where users reach the cluster.
     pub url: Option<Address>,
+    /// Why pachd cannot use its issuer, as of the last login probe. A managing agent reports that too.
+    pub issuer_problem: SharedProblem,
 }
 
 /// A [`ProbeOutcome`] with its reason.
@@ -94,17 +99,17 @@ fn without_middle(error: &str) -> String {
     format!("{start}{GAP}{}", end.unwrap_or_default())
 }
 
-const TURNED_OFF: &str = "it is turned off";
-
 #[derive(Debug)]
 pub(crate) struct Probes {
     disabled: Vec<Probe>,
     url: Option<Mutex<UrlProbe>>,
+    issuer_problem: SharedProblem,
 }
 
 impl Probes {
     pub(crate) fn new(settings: ProbeSettings) -> Probes {
-        Probes { disabled: settings.disabled, url: settings.url.map(UrlProbe::new).map(Mutex::new) }
+        let ProbeSettings { disabled, url, issuer_problem } = settings;
+        Probes { disabled, url: url.map(UrlProbe::new).map(Mutex::new), issuer_problem }
     }
 
     /// `now` is in seconds since the Unix epoch.
@@ -112,12 +117,12 @@ impl Probes {
         let url = async {
             match &self.url {
                 Some(probe) => probe.lock().await.run(now).await,
-                None => ProbeFinding::not_checked("the agent has no --url"),
+                None => ProbeFinding::not_checked(NO_URL),
             }
         };
         let (login, storage, url) = tokio::join!(
-            self.if_enabled(Probe::Login, pachd.start_login()),
-            self.if_enabled(Probe::Storage, pachd.write_file(now)),
+            self.if_enabled(Probe::Login, pachd.start_login(&self.issuer_problem)),
+            self.if_enabled(Probe::Storage, pachd.write_and_read_file()),
             self.if_enabled(Probe::Url, url),
         );
         vec![login, storage, url]

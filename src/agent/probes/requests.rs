@@ -4,8 +4,12 @@
 use std::time::Duration;
 
 use muster_base::net::metadata::TOKEN;
+use muster_base::secrets::entropy;
 use muster_pachyderm::auth_v2::GetOidcLoginRequest;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_proto_support::{Encoded, client};
+use muster_types::component::Component;
+use muster_types::probe_details::TOKEN_REJECTED;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::client::Grpc;
@@ -13,31 +17,21 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use tonic_prost::ProstCodec;
 
-use super::ProbeFinding;
-use crate::pachd::{AUTH_ERRORS, AUTH_NOT_ACTIVATED, is_unsupported, reason};
+use super::{ProbeFinding, file_sets};
+use crate::SharedProblem;
+use crate::pachd::{
+    AUTH_ERRORS, AUTH_NOT_ACTIVATED, PROBLEM_BYTES_MAX, is_unsupported, limit_text, reason,
+};
 
-/// For a request and its retry. A working pachd needs about a tenth of a second.
+/// For the requests of one probe, with their retries. A working pachd needs about a tenth of a second.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 const AUTH_OFF: &str = "auth is off";
 
-/// The fields of Pachyderm's `ModifyFileRequest` that add a file. They are the same from 2.0 to 2.12.
-#[derive(Clone, Message)]
-struct ModifyFileRequest {
-    #[prost(message, optional, tag = "2")]
-    add_file: Option<AddFile>,
-}
-
-#[derive(Clone, Message)]
-struct AddFile {
-    #[prost(string, tag = "1")]
-    path: String,
-    #[prost(message, optional, tag = "3")]
-    raw: Option<Vec<u8>>,
-}
+/// pachd names this path in every error about the connection to its issuer.
+const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 /// A connection to a pachd that has just responded.
 pub(crate) struct PachdSession {
@@ -48,35 +42,73 @@ pub(crate) struct PachdSession {
 
 impl PachdSession {
     /// pachd contacts its issuer, and stores the login in etcd, where it expires after some minutes.
-    pub(super) async fn start_login(&self) -> ProbeFinding {
+    pub(super) async fn start_login(&self, issuer_problem: &SharedProblem) -> ProbeFinding {
         if !self.has_auth {
+            issuer_problem.set(None);
             return ProbeFinding::not_checked(AUTH_OFF);
         }
+
         let send = || async {
             let mut client = AuthClient::new(self.channel.clone());
             client.get_oidc_login(self.request(GetOidcLoginRequest {})).await.map(drop)
         };
-        attempt_twice(send, login_failure).await
+        let result = attempt_twice(send, Instant::now() + TIMEOUT).await;
+
+        let error = result.as_ref().err().map(Status::message);
+        let about_issuer = error.filter(|error| error.contains(DISCOVERY_PATH));
+        issuer_problem.set(about_issuer.map(|error| limit_text(error, PROBLEM_BYTES_MAX)));
+        match result {
+            Ok(()) => ProbeFinding::Passed,
+            Err(error) => finding_of(&error, login_component(&error), "sign in"),
+        }
     }
 
     /// A file set belongs to no repo, needs no role, and expires after ten minutes.
-    pub(super) async fn write_file(&self, now: i64) -> ProbeFinding {
+    pub(super) async fn write_and_read_file(&self) -> ProbeFinding {
         if self.has_auth && self.token.is_none() {
             return ProbeFinding::not_checked("the agent has no token for pachd");
         }
 
-        // For known content, pachd only checks that its object exists. So this uploads once an hour.
-        let content = format!("muster probe {}\n", now / 3600);
-        let file = AddFile { path: "/muster-probe".to_owned(), raw: Some(content.into_bytes()) };
-        let send = || async {
-            let mut client = Grpc::new(self.channel.clone());
-            client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            // On the wire, a stream with one message is the same as a unary request.
-            let request = self.request(ModifyFileRequest { add_file: Some(file.clone()) });
-            let path = PathAndQuery::from_static("/pfs_v2.API/CreateFileSet");
-            client.unary(request, path, ProstCodec::<_, ()>::default()).await.map(drop)
+        let deadline = Instant::now() + TIMEOUT;
+        let file = match attempt_twice(|| self.write_file(), deadline).await {
+            Ok(file) => file,
+            Err(error) => return finding_of(&error, storage_component(&error), "write files"),
         };
-        attempt_twice(send, storage_failure).await
+        match attempt_twice(|| self.read_file(&file), deadline).await {
+            Ok(()) => ProbeFinding::Passed,
+            Err(error) if is_unsupported(&error) => ProbeFinding::Passed,
+            Err(error) => finding_of(&error, storage_component(&error), "read files"),
+        }
+    }
+
+    /// The content is new each time, because pachd does not upload content that it knows.
+    async fn write_file(&self) -> Result<WrittenFile, Status> {
+        let content = format!("muster probe {}\n", entropy::uuid()).into_bytes();
+        let request = file_sets::add_file(content.clone());
+        let file_set = self.call("/pfs_v2.API/CreateFileSet", request).await?;
+        Ok(WrittenFile { file_set, content })
+    }
+
+    async fn read_file(&self, file: &WrittenFile) -> Result<(), Status> {
+        let request = file_sets::get_file(&file.file_set);
+        let content: Vec<u8> = self.call("/pfs_v2.API/GetFile", request).await?;
+        if content != file.content {
+            return Err(Status::data_loss("a file that was just written has other content"));
+        }
+        Ok(())
+    }
+
+    /// On the wire, a stream with one message is the same as a single message.
+    async fn call<R: Message + Default>(
+        &self,
+        path: &'static str,
+        message: impl Message,
+    ) -> Result<R, Status> {
+        let mut grpc = Grpc::new(self.channel.clone());
+        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let path = PathAndQuery::from_static(path);
+        let response = client::unary(&mut grpc, self.request(message), path, Encoded).await?;
+        Ok(response.into_inner())
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -88,69 +120,79 @@ impl PachdSession {
     }
 }
 
-/// Retries once, so that occasional errors do not make a cluster LATE again and again.
-async fn attempt_twice<F>(send: impl Fn() -> F, describe: fn(&Status) -> String) -> ProbeFinding
+struct WrittenFile {
+    /// The ID of its file set.
+    file_set: String,
+    content: Vec<u8>,
+}
+
+/// Retries once, so that an occasional error is no outage. Returns the first error.
+async fn attempt_twice<T, F>(send: impl Fn() -> F, deadline: Instant) -> Result<T, Status>
 where
-    F: Future<Output = Result<(), Status>>,
+    F: Future<Output = Result<T, Status>>,
 {
-    let deadline = Instant::now() + TIMEOUT;
     let error = match timeout_at(deadline, send()).await {
-        Ok(Ok(())) => return ProbeFinding::Passed,
+        Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => error,
         Err(_) => {
             let text = format!("no response within {} s", TIMEOUT.as_secs());
-            return ProbeFinding::Failed(describe(&Status::deadline_exceeded(text)));
+            return Err(Status::deadline_exceeded(text));
         }
     };
-    if let Some(reason) = why_it_cannot_run(&error) {
-        return ProbeFinding::not_checked(reason);
+    if why_it_cannot_run(&error).is_some() {
+        return Err(error);
     }
 
     sleep(RETRY_DELAY).await;
     match timeout_at(deadline, send()).await {
-        Ok(Ok(())) => ProbeFinding::Passed,
-        Ok(Err(_)) | Err(_) => ProbeFinding::Failed(describe(&error)),
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(_)) | Err(_) => Err(error),
     }
 }
 
+/// `action` is what users cannot do if the error is a failure of the component.
+fn finding_of(error: &Status, component: Component, action: &str) -> ProbeFinding {
+    why_it_cannot_run(error)
+        .unwrap_or_else(|| ProbeFinding::Failed(component.problem(action, reason(error))))
+}
+
 /// The code `PermissionDenied` alone is no such reason, because it may come from the object store.
-fn why_it_cannot_run(error: &Status) -> Option<&'static str> {
+fn why_it_cannot_run(error: &Status) -> Option<ProbeFinding> {
     let says = |text: &str| error.message().contains(text);
     if says(AUTH_NOT_ACTIVATED) {
-        Some(AUTH_OFF)
+        Some(ProbeFinding::not_checked(AUTH_OFF))
     } else if says("OIDC ID provider configuration not found") {
-        Some("the cluster has no login")
+        Some(ProbeFinding::not_checked("the cluster has no login"))
     } else if is_unsupported(error) {
-        Some("this pachd does not support the request")
+        Some(ProbeFinding::not_checked("this pachd does not support the request"))
     } else if AUTH_ERRORS.into_iter().any(says) || says("needs permissions") {
-        Some("pachd rejects the agent's token")
+        // Nobody would notice otherwise that the probe has stopped working.
+        Some(ProbeFinding::Warning(TOKEN_REJECTED.to_owned()))
     } else {
         None
     }
 }
 
-fn login_failure(error: &Status) -> String {
-    let component = if error.message().contains("login session") {
-        "etcd"
+fn login_component(error: &Status) -> Component {
+    if error.message().contains("login session") {
+        Component::Etcd
     } else if error.code() == Code::DeadlineExceeded {
-        "etcd or issuer"
+        Component::EtcdOrIssuer
     } else if error.code() == Code::Unknown {
-        "issuer"
+        Component::Issuer
     } else {
-        "pachd"
-    };
-    format!("users cannot sign in ({component}): {}", reason(error))
+        Component::Pachd
+    }
 }
 
-fn storage_failure(error: &Status) -> String {
-    let component = if error.message().contains("SQLSTATE") {
-        "database"
+fn storage_component(error: &Status) -> Component {
+    if error.message().contains("SQLSTATE") {
+        Component::Database
     } else if error.message().contains("chunk/") || error.message().contains("blob") {
-        "object store"
+        Component::ObjectStore
     } else {
-        "object store or database"
-    };
-    format!("users cannot write files ({component}): {}", reason(error))
+        Component::ObjectStoreOrDatabase
+    }
 }
 
 #[cfg(test)]
@@ -162,7 +204,10 @@ mod tests {
     async fn storage(errors: Vec<Status>) -> ProbeFinding {
         let errors = RefCell::new(errors);
         let send = || std::future::ready(errors.borrow_mut().pop().map_or(Ok(()), Err));
-        attempt_twice(send, storage_failure).await
+        match attempt_twice(send, Instant::now() + TIMEOUT).await {
+            Ok(()) => ProbeFinding::Passed,
+            Err(error) => finding_of(&error, storage_component(&error), "write files"),
+        }
     }
 
     #[tokio::test]
@@ -180,11 +225,22 @@ mod tests {
             Status::unknown("no auth function for \"/pfs_v2.API/CreateFileSet\", this is a bug"),
             Status::unknown(AUTH_NOT_ACTIVATED),
             Status::unknown("OIDC ID provider configuration not found"),
-            Status::unauthenticated("no authentication token (try logging in)"),
-            Status::internal("token expiration is in the past"),
         ] {
             let finding = storage(vec![error; 2]).await;
             assert!(matches!(finding, ProbeFinding::NotChecked(_)), "{finding:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rejected_token_is_a_warning() {
+        for error in [
+            Status::unauthenticated("no authentication token (try logging in)"),
+            Status::internal("token expiration is in the past"),
+        ] {
+            assert_eq!(
+                storage(vec![error]).await,
+                ProbeFinding::Warning(TOKEN_REJECTED.to_owned())
+            );
         }
     }
 }

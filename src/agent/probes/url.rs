@@ -3,10 +3,12 @@
 //! Many networks have no route from a cluster to its own URL, or resolve the name differently inside.
 //! So only an expired certificate for the right host name is an outage.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use muster_base::net::address::Address;
-use muster_base::net::handshake::{self, CertificateLifetime};
+use muster_base::net::url_check::{self, CertificateLifetime, Visit};
+use muster_types::component::CERTIFICATE_PREFIX;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -17,29 +19,38 @@ const WAIT: Duration = Duration::from_millis(500);
 /// The first heartbeat has no earlier result to report.
 const FIRST_WAIT: Duration = Duration::from_secs(3);
 
-/// A URL that has worked keeps its last result for this many failed connections, as during a rollout.
+/// The last result stays for this many failed connections or gateway errors, as during a rollout.
 const TOLERATED_FAILURES: u32 = 3;
 
-/// The certificate if the URL has TLS, or why it was not reached.
-type Handshake = Result<Option<CertificateLifetime>, String>;
+/// The statuses with which a proxy says that it cannot reach what is behind it.
+const GATEWAY_ERRORS: RangeInclusive<u16> = 502..=504;
+
+/// `Err` says why the URL was not reached.
+type Outcome = Result<Visit, String>;
 
 #[derive(Debug)]
 pub(super) struct UrlProbe {
     address: Address,
-    running: Option<JoinHandle<Handshake>>,
+    running: Option<JoinHandle<Outcome>>,
     last: Option<ProbeFinding>,
-    /// `None` until a connection has succeeded.
-    failures_since_success: Option<u32>,
+    has_been_reached: bool,
+    failures_in_a_row: u32,
 }
 
 impl UrlProbe {
     pub(super) fn new(address: Address) -> UrlProbe {
-        UrlProbe { address, running: None, last: None, failures_since_success: None }
+        UrlProbe {
+            address,
+            running: None,
+            last: None,
+            has_been_reached: false,
+            failures_in_a_row: 0,
+        }
     }
 
     pub(super) async fn run(&mut self, now: i64) -> ProbeFinding {
         let address = self.address.clone();
-        let connect = async move { handshake::connect(&address).await };
+        let connect = async move { url_check::visit(&address).await };
         let running = self.running.get_or_insert_with(|| tokio::spawn(connect));
 
         let wait = if self.last.is_none() { FIRST_WAIT } else { WAIT };
@@ -52,45 +63,67 @@ impl UrlProbe {
             .clone()
     }
 
-    fn record(&mut self, handshake: Handshake, now: i64) {
+    fn record(&mut self, outcome: Outcome, now: i64) {
         let address = &self.address;
-        let finding = match (handshake, &mut self.failures_since_success) {
-            (Ok(certificate), failures) => {
-                *failures = Some(0);
-                certificate.map_or(ProbeFinding::Passed, |it| certificate_finding(address, it, now))
+        let failure = match outcome {
+            Ok(Visit { chain, status }) => {
+                self.has_been_reached = true;
+                let finding = chain_finding(address, &chain, now);
+                match status {
+                    Some(status)
+                        if GATEWAY_ERRORS.contains(&status)
+                            && !matches!(finding, ProbeFinding::Failed(_)) =>
+                    {
+                        format!("the proxy at {address} responds with HTTP status {status}")
+                    }
+                    Some(_) | None => {
+                        self.failures_in_a_row = 0;
+                        self.last = Some(finding);
+                        return;
+                    }
+                }
             }
-            (Err(reason), None) => {
-                ProbeFinding::NotChecked(format!("the agent cannot reach {address}: {reason}"))
+            Err(reason) if self.has_been_reached => {
+                format!("the agent can no longer reach {address}: {reason}")
             }
-            (Err(_), Some(failures)) if *failures < TOLERATED_FAILURES => {
-                *failures += 1;
+            Err(reason) => {
+                let reason = format!("the agent cannot reach {address}: {reason}");
+                self.last = Some(ProbeFinding::NotChecked(reason));
                 return;
             }
-            (Err(reason), Some(_)) => {
-                ProbeFinding::Warning(format!("the agent can no longer reach {address}: {reason}"))
-            }
         };
-        self.last = Some(finding);
+
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        if self.failures_in_a_row > TOLERATED_FAILURES {
+            self.last = Some(ProbeFinding::Warning(failure));
+        } else if self.last.is_none() {
+            self.last = Some(ProbeFinding::NotChecked(failure));
+        }
     }
 }
 
-fn certificate_finding(
-    address: &Address,
-    certificate: CertificateLifetime,
-    now: i64,
-) -> ProbeFinding {
-    let end = muster_text::format_time(certificate.end, 0).unwrap_or_default();
-    if now > certificate.end {
-        ProbeFinding::Failed(format!(
-            "users cannot connect: the certificate of {address} expired at {end}"
-        ))
-    } else if certificate.end - now
-        < handshake::warning_seconds(certificate.end - certificate.start)
+/// An expired issuer is only a warning, because clients may find another path to a CA that they trust.
+fn chain_finding(address: &Address, chain: &[CertificateLifetime], now: i64) -> ProbeFinding {
+    let format_time = |time| muster_text::format_time(time, 0).unwrap_or_default();
+    if let Some(own) = chain.first()
+        && now > own.end
     {
-        ProbeFinding::Warning(format!("the certificate of {address} expires at {end}"))
-    } else {
-        ProbeFinding::Passed
+        let end = format_time(own.end);
+        return ProbeFinding::Failed(format!(
+            "{CERTIFICATE_PREFIX}: the certificate of {address} expired at {end}"
+        ));
     }
+
+    let is_due =
+        |it: &CertificateLifetime| it.end - now < url_check::warning_seconds(it.end - it.start);
+    let due = chain.iter().enumerate().filter(|(_, certificate)| is_due(certificate));
+    let Some((position, first)) = due.min_by_key(|(_, certificate)| certificate.end) else {
+        return ProbeFinding::Passed;
+    };
+    let which =
+        if position == 0 { "the certificate" } else { "an issuer's certificate in the chain" };
+    let expires = if now > first.end { "expired" } else { "expires" };
+    ProbeFinding::Warning(format!("{which} of {address} {expires} at {}", format_time(first.end)))
 }
 
 #[cfg(test)]
@@ -103,13 +136,34 @@ mod tests {
     const HOUR: i64 = 3600;
     const DAY: i64 = 24 * HOUR;
 
-    fn outcomes(handshakes: Vec<Handshake>) -> Vec<ProbeOutcome> {
+    fn outcomes(visits: Vec<Outcome>) -> Vec<ProbeOutcome> {
         let mut probe = UrlProbe::new("grpcs://payroll.example:443".parse().unwrap());
-        let outcome = |handshake| {
-            probe.record(handshake, 0);
+        let outcome = |visit| {
+            probe.record(visit, 0);
             probe.last.as_ref().unwrap().result_of(Probe::Url).outcome()
         };
-        handshakes.into_iter().map(outcome).collect()
+        visits.into_iter().map(outcome).collect()
+    }
+
+    fn with_chain(chain: Vec<CertificateLifetime>) -> Visit {
+        Visit { chain, status: Some(200) }
+    }
+
+    #[test]
+    fn an_expired_issuer_is_a_warning() {
+        let valid = CertificateLifetime { start: -DAY, end: 300 * DAY };
+        let expired = CertificateLifetime { start: -900 * DAY, end: -1 };
+        assert_eq!(outcomes(vec![Ok(with_chain(vec![valid, expired]))]), [Warning]);
+    }
+
+    #[test]
+    fn lasting_gateway_errors_warn_even_if_the_url_has_never_worked() {
+        let responses = [503, 502, 504, 503, 404];
+        let visits = responses.map(|status| Ok(Visit { chain: Vec::new(), status: Some(status) }));
+        assert_eq!(
+            outcomes(visits.to_vec()),
+            [NotChecked, NotChecked, NotChecked, Warning, Passed]
+        );
     }
 
     #[test]
@@ -123,7 +177,11 @@ mod tests {
             (DAY, -1, Failed),
         ] {
             let certificate = CertificateLifetime { start: left - lifetime, end: left };
-            assert_eq!(outcomes(vec![Ok(Some(certificate))]), [expected], "{certificate:?}");
+            assert_eq!(
+                outcomes(vec![Ok(with_chain(vec![certificate]))]),
+                [expected],
+                "{certificate:?}"
+            );
         }
     }
 
@@ -131,7 +189,7 @@ mod tests {
     fn an_unreachable_url_warns_only_if_it_has_worked() {
         let failures = vec![Err("connection refused".to_owned()); 4];
         assert_eq!(outcomes(failures.clone()), [NotChecked; 4]);
-        let outage = [vec![Ok(None)], failures, vec![Ok(None)]].concat();
+        let outage = [vec![Ok(Visit::default())], failures, vec![Ok(Visit::default())]].concat();
         assert_eq!(outcomes(outage), [Passed, Passed, Passed, Passed, Warning, Passed]);
     }
 }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use muster_log::{AgentReport, Label, ProbeResult};
 use muster_proto::v1::AgentReport as WireReport;
 use muster_replica::Reader;
-use muster_state::State;
 use muster_state::fleet::Cluster;
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::check_report;
-use muster_types::heartbeat_metadata;
+use muster_state::{State, limits};
+use muster_types::component::Component;
+use muster_types::v1::ProbeOutcome;
+use muster_types::{heartbeat_metadata, probe_details};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tracing::debug;
@@ -63,9 +65,48 @@ impl AgentHeartbeat {
             if !state.has(Feature::Probes) {
                 report.probes.clear();
             }
+            if state.has(Feature::Timelines) {
+                add_login_refusal(&mut report, id, state);
+            }
+            omit_covered_problems(&mut report, id, state);
             with_known_region(report, id, state)
         });
         AgentHeartbeat { report, interval }
+    }
+}
+
+/// The probe `login` only starts a login. Whether pachd can complete one depends on its OIDC client, which
+/// only this server knows.
+fn add_login_refusal(report: &mut AgentReport, id: &str, state: &State) {
+    let has_passed = |probe: &&mut ProbeResult| {
+        probe.name == probe_details::LOGIN && probe.outcome == i32::from(ProbeOutcome::Passed)
+    };
+    let Some(probe) = report.probes.iter_mut().find(has_passed) else { return };
+    let Some(refusal) = state.login_refusal(id, state.time()) else { return };
+
+    let mut problem = Component::OidcClient.problem("sign in", &refusal);
+    problem.truncate(problem.floor_char_boundary(limits::AGENT_PROBLEM_BYTES_MAX));
+    probe.outcome = ProbeOutcome::Failed.into();
+    probe.detail.clone_from(&problem);
+    if report.problem.is_empty() {
+        report.problem = problem;
+    }
+}
+
+/// Keeps a problem that has another incident from opening a second one.
+fn omit_covered_problems(report: &mut AgentReport, id: &str, state: &State) {
+    // The rules of earlier levels would report each cluster as lost when Muster's license expires.
+    let is_license = Component::of_problem(&report.problem) == Some(Component::License);
+    if is_license && !state.has(Feature::Timelines) {
+        report.problem.clear();
+    }
+
+    // A managed cluster has the condition `token`.
+    let is_managed = state.fleet().get(id).is_some_and(|it| it.health.protection().is_some());
+    for probe in &mut report.probes {
+        if is_managed && probe.detail == probe_details::TOKEN_REJECTED {
+            probe.outcome = ProbeOutcome::NotChecked.into();
+        }
     }
 }
 

@@ -204,7 +204,7 @@ fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIn
         problem: problem.title.to_owned(),
         severity: severity_name(incident.severity()).to_owned(),
         subject: incident.subject.clone(),
-        message: ProblemDescription::sentence(incident, event, now),
+        message: ProblemDescription::current_sentence(incident, now),
         merged: incident.merged,
         finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
         finding_name: finding_names(state, incident),

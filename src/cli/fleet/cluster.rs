@@ -1,7 +1,7 @@
 //! Texts and JSON about one cluster.
 
 use muster_proto::v1::FleetCluster;
-use muster_views::fleet::{interval_ms, is_managed, source_name, state_name};
+use muster_views::fleet::{interval_ms, is_managed, liveness_name, source_name, state_name};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -29,6 +29,8 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
         "created_at": time_json(cluster.created_at.as_ref()),
         "last_heartbeat": time_json(cluster.last_heartbeat.as_ref()),
         "state": state(cluster.state()),
+        "liveness": liveness_name(cluster.liveness()),
+        "component": cluster.component,
         "state_since": time_json(cluster.state_since.as_ref()),
         "missed": cluster.missed,
         "next_state": state(cluster.next_state()),

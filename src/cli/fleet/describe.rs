@@ -5,8 +5,8 @@ use muster_proto::v1::{
     DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
 use muster_views::fleet::{
-    NO_PROBES, csv_table, flags, interval_text, marked_labels, marked_region, probe_outcome_name,
-    state_name,
+    NO_PROBES, csv_table, flags, interval_text, liveness_text, marked_labels, marked_region,
+    probe_outcome_name, state_name,
 };
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -122,6 +122,7 @@ fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'stati
         ("id", cluster.id.clone()),
         ("state", format!("{}: {}", state_name(cluster.state()), cluster.reason)),
         ("since", with_age(&cluster.state_since)),
+        ("liveness", or_dash(&liveness_text(cluster))),
         ("missed heartbeats", cluster.missed.to_string()),
         ("next state", or_dash(&next_state_text(cluster, now))),
         ("last heartbeat", with_age(&cluster.last_heartbeat)),
@@ -236,6 +237,7 @@ mod tests {
             id:                payroll
             state:             LATE: 1 heartbeat is missing
             since:             2021-05-21T19:34:00Z (6m00s ago)
+            liveness:          -
             missed heartbeats: 1
             next state:        MISSING at 2021-05-21T20:34:00Z (in 54m00s) if no heartbeat arrives
             last heartbeat:    2021-05-21T18:19:00Z (1h21m ago)

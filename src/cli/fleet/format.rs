@@ -287,6 +287,7 @@ mod tests {
                       "auth_enabled": false,
                       "client_id": "",
                       "cluster_deployment_id": "",
+                      "component": "",
                       "created_at": "2021-05-20T18:40:00Z",
                       "enterprise_server": false,
                       "flapping": false,
@@ -299,6 +300,7 @@ mod tests {
                       },
                       "last_heartbeat": "2021-05-21T18:19:00Z",
                       "license_pending": false,
+                      "liveness": "",
                       "maintenance_name": "",
                       "maintenance_reason": "",
                       "maintenance_until": "2021-05-21T21:40:00Z",
@@ -344,6 +346,7 @@ mod tests {
                   auth_enabled: false
                   client_id: ""
                   cluster_deployment_id: ""
+                  component: ""
                   created_at: "2021-05-20T18:40:00Z"
                   enterprise_server: false
                   flapping: false
@@ -355,6 +358,7 @@ mod tests {
                     team: data
                   last_heartbeat: "2021-05-21T18:19:00Z"
                   license_pending: false
+                  liveness: ""
                   maintenance_name: ""
                   maintenance_reason: ""
                   maintenance_until: "2021-05-21T21:40:00Z"

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{ClusterDowntime, ClusterReport, LicenseUse, ReportResponse};
+use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, LicenseUse, ReportResponse};
 use muster_text::format_duration;
-use muster_views::availability::{milliseconds, percent};
+use muster_views::availability::{confirmed_downtime, milliseconds, percent};
 use muster_views::fleet::state_name;
 use serde_json::{Value, json};
 
@@ -12,11 +12,12 @@ use super::cluster::time_json;
 use crate::format::relative_time::{milliseconds_between, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
 
-const COLUMNS: [&str; 10] = [
+const COLUMNS: [&str; 11] = [
     "ID",
     "STATE",
     "AVAILABILITY",
     "DOWNTIME",
+    "UNKNOWN",
     "TIMES",
     "PLANNED",
     "SINCE",
@@ -38,29 +39,34 @@ pub(super) fn report_table(report: &ReportResponse) -> String {
     [table(COLUMNS, &clusters), table(["VERSION", "CLUSTERS"], &versions), summary].join("\n")
 }
 
-fn row(cluster: &ClusterReport) -> [String; 10] {
-    let duration = |duration| match milliseconds(duration) {
-        None | Some(0) => "0s".to_owned(),
-        Some(milliseconds) => format_duration(milliseconds),
-    };
+fn row(cluster: &ClusterReport) -> [String; 11] {
     let figures = cluster.availability.map(|it| {
         // Rounded down, so that only a cluster without a downtime has 100 %.
         let percent = it.up_ppm.map(|ppm| format!("{}.{:03}%", ppm / 10_000, ppm % 10_000 / 10));
         [
             percent.unwrap_or_default(),
-            duration(it.downtime),
+            duration(confirmed_downtime(&it)),
+            duration(it.unknown_time),
             it.downtimes.to_string(),
             duration(it.planned_downtime),
             whole_seconds(it.since.as_ref()),
         ]
     });
-    let [percent, down, times, planned, since] = figures.unwrap_or_default();
+    let [percent, down, unknown, times, planned, since] = figures.unwrap_or_default();
     let id = cluster.id.as_str();
     let state = state_name(cluster.state());
     let region = &cluster.region;
     let tier = &cluster.tier;
     let version = &cluster.version;
-    [id, state, &percent, &down, &times, &planned, &since, region, tier, version].map(or_dash)
+    [id, state, &percent, &down, &unknown, &times, &planned, &since, region, tier, version]
+        .map(or_dash)
+}
+
+fn duration(duration: Option<prost_types::Duration>) -> String {
+    match milliseconds(duration) {
+        None | Some(0) => "0s".to_owned(),
+        Some(milliseconds) => format_duration(milliseconds),
+    }
 }
 
 fn license_text(license: &LicenseUse) -> String {
@@ -124,7 +130,21 @@ fn cluster_json(cluster: &ClusterReport, report: &ReportResponse) -> Value {
         "downtime_ms": known.and_then(|it| milliseconds(it.downtime)),
         "downtimes": known.map(|it| it.downtimes),
         "planned_downtime_ms": known.and_then(|it| milliseconds(it.planned_downtime)),
+        "confirmed_downtime_ms": known.and_then(|it| milliseconds(it.confirmed_downtime)),
+        "unknown_ms": known.and_then(|it| milliseconds(it.unknown_time)),
         "history": cluster.downtimes.iter().map(downtime_json).collect::<Value>(),
+        "excused": cluster.excused.iter().map(downtime_json).collect::<Value>(),
+        "daily_totals": cluster.daily_totals.iter().map(day_json).collect::<Value>(),
+    })
+}
+
+fn day_json(day: &DailyTotal) -> Value {
+    json!({
+        "start": time_json(day.start.as_ref()),
+        "end": time_json(day.end.as_ref()),
+        "confirmed_downtime_ms": milliseconds(day.confirmed_downtime),
+        "unknown_ms": milliseconds(day.unknown_time),
+        "planned_downtime_ms": milliseconds(day.planned_downtime),
     })
 }
 
@@ -134,6 +154,7 @@ fn downtime_json(downtime: &ClusterDowntime) -> Value {
         "end": time_json(downtime.end.as_ref()),
         "planned": downtime.planned,
         "cause": downtime.cause,
+        "component": downtime.component,
     })
 }
 
@@ -141,7 +162,20 @@ fn downtime_json(downtime: &ClusterDowntime) -> Value {
 pub(super) fn downtimes_table(report: &ReportResponse) -> String {
     let mut rows = Vec::new();
     for cluster in &report.clusters {
-        for downtime in &cluster.downtimes {
+        for day in &cluster.daily_totals {
+            let start = whole_seconds(day.start.as_ref());
+            let cause = format!(
+                "total of that day; also {} unknown and {} planned",
+                duration(day.unknown_time),
+                duration(day.planned_downtime)
+            );
+            let down = duration(day.confirmed_downtime);
+            rows.push([&cluster.id, &start, &down, "no", &cause].map(or_dash));
+        }
+
+        let mut periods: Vec<_> = cluster.downtimes.iter().chain(&cluster.excused).collect();
+        periods.sort_by_key(|period| period.start.map(|start| (start.seconds, start.nanos)));
+        for downtime in periods {
             let start = downtime.start.unwrap_or_default();
             let duration = match &downtime.end {
                 Some(end) => format_duration(milliseconds_between(&start, end)),

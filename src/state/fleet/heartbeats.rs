@@ -94,7 +94,7 @@ pub fn check_heartbeat(heartbeat: &Beat) -> Result<(), Rejection> {
 
 impl Fleet {
     /// Checks first ID and secret, then the fields and the license, and stores the heartbeat. The
-    /// cluster is looked up only once, because that is the largest cost in a large fleet.
+    /// cluster is usually looked up only once, because that is the largest cost in a large fleet.
     fn store_heartbeat(
         &mut self,
         heartbeat: &Beat,
@@ -102,7 +102,7 @@ impl Fleet {
         has_license: bool,
         now: LogTime,
     ) -> BeatOutcome {
-        let Some(cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+        let Some(mut cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
             return BeatOutcome::IdOrSecretInvalid;
         };
         if !cluster.accepts_secret(secret, now) {
@@ -116,6 +116,14 @@ impl Fleet {
         }
 
         self.monitoring.report_heartbeat(&self.counts, now);
+        if self.monitoring.has_gap(cluster, now) {
+            self.record_gap(&heartbeat.id, now);
+            let Some(changed) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+                return BeatOutcome::IdOrSecretInvalid;
+            };
+            cluster = changed;
+        }
+
         let cluster = Arc::make_mut(cluster);
         cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some(), now);
         let merged =

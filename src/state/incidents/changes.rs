@@ -8,6 +8,7 @@ use muster_log::{
     AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
     IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
 };
+use muster_types::component::Component;
 
 use super::pages::GroupingWindow;
 use super::{IncidentExt as _, UpdateExt as _};
@@ -33,10 +34,21 @@ impl Monitoring {
         event: FleetEvent,
         cluster: Option<&Cluster>,
     ) {
-        if !self.incidents.is_news(kind, subject, event.kind(), event.severity()) {
-            return;
+        if self.incidents.is_news(kind, subject, event.kind(), event.severity()) {
+            self.raise_again(kind, subject, event, cluster, false);
         }
+    }
 
+    /// As [`Monitoring::raise`], but also if the incident has this type and severity already. A new
+    /// trouble gets a new page, and is not covered by an acknowledgement.
+    pub(crate) fn raise_again(
+        &mut self,
+        kind: IncidentKind,
+        subject: &str,
+        event: FleetEvent,
+        cluster: Option<&Cluster>,
+        has_new_trouble: bool,
+    ) {
         let open = self.incidents.find_open(kind, subject);
         if let Some(incident) = open
             && incident.severity() > event.severity()
@@ -53,7 +65,8 @@ impl Monitoring {
             (id, IncidentChange::Opened)
         };
 
-        self.add_update(id, change, event);
+        let update = IncidentUpdate { has_new_trouble, ..update_of(change) };
+        self.add_update(id, update, event);
         if let Some(inherited) = inherited {
             self.acknowledge(id, &inherited.principal, &inherited.reason);
         }
@@ -94,7 +107,8 @@ impl Monitoring {
             && !previous.is_open()
             && previous.last_seen_us == cluster.last_seen().0
             && previous.opened() >= cluster.created_at
-            && previous.severity() >= problem.severity();
+            && previous.severity() >= problem.severity()
+            && has_trouble(previous, &problem.reason);
         if is_still_unheard { previous.acknowledgement().cloned() } else { None }
     }
 
@@ -109,7 +123,7 @@ impl Monitoring {
             principal: principal.to_owned(),
             ..general_event(FleetEventKind::IncidentAcknowledged, incident, note)
         };
-        self.add_update(id, IncidentChange::Acknowledged, event);
+        self.add_update(id, update_of(IncidentChange::Acknowledged), event);
     }
 
     /// Resolves the open incident of a subject, if there is one.
@@ -119,7 +133,7 @@ impl Monitoring {
             end.duration_us = self.now().0.saturating_sub(incident.opened().0);
         }
         end.set_severity(Severity::Info);
-        self.add_update(incident.id, IncidentChange::Resolved, end);
+        self.add_update(incident.id, update_of(IncidentChange::Resolved), end);
     }
 
     /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
@@ -162,19 +176,22 @@ impl Monitoring {
     }
 
     /// Records the event, and addresses it to all receivers of the earlier updates.
-    fn add_update(&mut self, id: u64, change: IncidentChange, event: FleetEvent) {
+    fn add_update(&mut self, id: u64, update: IncidentUpdate, event: FleetEvent) {
         let event = self.recorded(FleetEvent { incident: id, ..event }).as_ref().clone();
         let Some(incident) = self.incidents.get(id) else { return };
 
-        let mut update = IncidentUpdate {
-            change: change.into(),
-            addressed: incident.audience(),
-            pending: incident.audience(),
-            ..IncidentUpdate::default()
-        };
+        let change = update.change();
+        let audience = incident.audience();
+        let mut update = IncidentUpdate { addressed: audience, pending: audience, ..update };
         if update.is_start() {
-            update.page = match page_with_severity(incident, event.severity) {
-                Some(page) => page.to_owned(),
+            let known_page = if update.has_new_trouble {
+                None
+            } else {
+                let own = page_with_severity(incident, event.severity).map(str::to_owned);
+                own.or_else(|| self.disruption_page(incident, event.severity()))
+            };
+            update.page = match known_page {
+                Some(page) => page,
                 None if incident.is_about_cluster() => {
                     self.incidents.cluster_page(&event, self.grace(), self.grouping_window())
                 }
@@ -191,9 +208,31 @@ impl Monitoring {
             if change == IncidentChange::Acknowledged {
                 incident.updates.pop_if(|last| last.change() == IncidentChange::Acknowledged);
             }
+            if update.is_start() {
+                incident.latest_problem = None;
+            }
             incident.updates.reserve_exact(1);
             incident.updates.push(update);
         });
+    }
+
+    /// The page that a cluster shares with an open disruption, if it had stopped working when that began.
+    /// A warning has another page, so that its escalation still notifies.
+    fn disruption_page(&self, incident: &Incident, severity: Severity) -> Option<String> {
+        if !self.has(Feature::Timelines) || incident.kind() != IncidentKind::ClusterUnheard {
+            return None;
+        }
+        let of_fleet = self.incidents.find_open(IncidentKind::FleetDisrupted, "");
+        let of_region = self.incidents.find_open(IncidentKind::RegionDisrupted, &incident.region);
+        let disruption = of_region.or(of_fleet)?;
+        // A cluster that stays down while most others are back has a cause of its own.
+        let is_over = disruption.calm_since_us != 0;
+        if is_over || !(1..=disruption.opened().0).contains(&incident.last_seen_us) {
+            return None;
+        }
+
+        let page = &disruption.updates.first()?.page;
+        Some(if severity == Severity::Critical { page.clone() } else { format!("{page}-warning") })
     }
 
     fn grouping_window(&self) -> GroupingWindow {
@@ -203,6 +242,18 @@ impl Monitoring {
             GroupingWindow::WholeBurst
         }
     }
+}
+
+fn update_of(change: IncidentChange) -> IncidentUpdate {
+    IncidentUpdate { change: change.into(), ..IncidentUpdate::default() }
+}
+
+/// Whether an incident was about the component of this problem. Without a problem, or for an incident of
+/// an earlier feature level, that is assumed.
+fn has_trouble(incident: &Incident, problem: &str) -> bool {
+    let Some(component) = Component::of_problem(problem) else { return true };
+    let mut known = incident.troubles.iter().filter_map(|name| Component::named(name));
+    incident.troubles.is_empty() || known.any(|known| known.may_be(component))
 }
 
 /// The current page of an incident, if it has this severity. Only a new severity needs a new page.

@@ -52,6 +52,9 @@ pub trait IncidentExt {
     /// The event of the last escalation, or of the opening.
     fn problem(&self) -> &FleetEvent;
 
+    /// As [`IncidentExt::problem`], with later changes that have notified nobody.
+    fn current_problem(&self) -> &FleetEvent;
+
     /// The severity of an incident never decreases: a lower one opens a new incident.
     fn severity(&self) -> Severity {
         self.problem().severity()
@@ -59,7 +62,7 @@ pub trait IncidentExt {
 
     fn opened(&self) -> LogTime;
 
-    /// The last acknowledgement, unless the severity has increased since.
+    /// The last acknowledgement, unless the severity has increased or a new trouble has appeared since.
     fn acknowledgement(&self) -> Option<&FleetEvent>;
 
     fn resolution(&self) -> Option<&FleetEvent>;
@@ -88,6 +91,10 @@ impl IncidentExt for Incident {
         self.updates.iter().rfind(|it| it.is_start()).map_or(&NO_EVENT, UpdateExt::event)
     }
 
+    fn current_problem(&self) -> &FleetEvent {
+        self.latest_problem.as_ref().unwrap_or_else(|| self.problem())
+    }
+
     fn opened(&self) -> LogTime {
         LogTime(self.updates.first().map_or(0, |it| it.event().time_us))
     }
@@ -96,7 +103,9 @@ impl IncidentExt for Incident {
         let severity = self.severity();
         let reaches_severity =
             |it: &&IncidentUpdate| it.is_start() && it.event().severity() == severity;
-        let later_updates = self.updates.iter().skip_while(|it| !reaches_severity(it));
+        let last_news = self.updates.iter().rposition(|it| it.has_new_trouble).unwrap_or(0);
+        let later_updates =
+            self.updates.iter().skip(last_news).skip_while(|it| !reaches_severity(it));
         later_updates
             .filter(|it| it.change() == IncidentChange::Acknowledged)
             .last()

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet, Vector};
 use muster_log::record::Kind;
 use muster_log::{
-    FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind,
-    IncidentRecords, IncidentUpdate, Severity,
+    FleetEvent, FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters,
+    IncidentKind, IncidentRecords, IncidentUpdate, Severity,
 };
 
 pub use self::changes::describe_cluster;
@@ -158,6 +158,24 @@ impl Incidents {
             let id = incident.id;
             self.change(id, |incident| incident.calm_since_us = 0);
         }
+    }
+
+    /// Notes the current problem of an open incident, without notifying anybody.
+    pub(crate) fn note_problem(&mut self, id: u64, problem: FleetEvent) {
+        let Some(known) = self.get(id).map(|it| it.current_problem()) else { return };
+        let is_known = known.kind == problem.kind && known.reason == problem.reason;
+        if !is_known {
+            self.change(id, |incident| incident.latest_problem = Some(problem));
+        }
+    }
+
+    /// Notes that receivers know about these troubles of an incident's cluster.
+    pub(crate) fn add_troubles<'a>(&mut self, id: u64, names: impl IntoIterator<Item = &'a str>) {
+        self.change(id, |incident| {
+            incident.troubles.extend(names.into_iter().map(str::to_owned));
+            incident.troubles.sort();
+            incident.troubles.dedup();
+        });
     }
 
     /// Routes a cluster's open incidents again, because new labels may match further receivers.

@@ -308,21 +308,38 @@ impl<'a> Checks<'a> {
         if !observation.login_problem.is_empty() {
             return fail(&format!("pachd cannot use its issuer ({})", observation.login_problem));
         }
+        self.client_mismatch(observation).map_or(Ok(()), |cause| fail(&cause))
+    }
 
+    /// How pachd's settings differ from those of its OIDC client.
+    fn client_mismatch(&self, observation: &ClusterObservation) -> Option<String> {
         let id = &observation.client_id;
-        let Some(client) = self.state.identity.clients.get(id) else { return Ok(()) };
+        let client = self.state.identity.clients.get(id)?;
         if !self.state.uses_current_issuer(observation) || !self.row.clients.contains(id) {
-            return Ok(());
+            return None;
         }
         if observation.has_wrong_client_secret {
-            return fail(&format!("pachd has a wrong secret of its OIDC client {id}"));
+            return Some(format!("pachd has a wrong secret of its OIDC client {id}"));
         }
         let redirect = &observation.redirect_uri;
         let is_registered = client.redirect_uris.iter().any(|uri| stored_form(uri) == *redirect);
         if !redirect.is_empty() && !is_registered {
-            return fail(&format!("its OIDC client {id} lacks pachd's redirect URI {redirect}"));
+            return Some(format!("its OIDC client {id} lacks pachd's redirect URI {redirect}"));
         }
-        Ok(())
+        None
+    }
+
+    /// Why this server will refuse each login that pachd starts.
+    pub(super) fn login_refusal(&self) -> Option<String> {
+        self.require_admin_access().ok()?;
+        let observation = self.observation().ok()?;
+        let id = &observation.client_id;
+        let uses_muster =
+            !observation.issuer.is_empty() && self.state.uses_current_issuer(observation);
+        if uses_muster && self.state.identity.clients.get(id).is_none() {
+            return Some(format!("its OIDC client {id} does not exist"));
+        }
+        self.client_mismatch(observation)
     }
 
     /// Whether pachd has a license that may come from another server. There are two signs: the

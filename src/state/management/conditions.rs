@@ -140,6 +140,16 @@ impl State {
         Some(CONDITIONS.map(|(kind, ..)| Condition { kind, outcome: checks.outcome(kind) }).into())
     }
 
+    /// Why a login to a managed cluster cannot be completed, although pachd can start it. `None` also if
+    /// the last report of the agent is too old to tell.
+    pub fn login_refusal(&self, id: &str, now: LogTime) -> Option<String> {
+        let renewal = self.fleet.get(id)?.health.protection()?;
+        if renewal.is_superseded || protection::is_expired(renewal, now) {
+            return None;
+        }
+        Checks::new(self, id, now)?.login_refusal()
+    }
+
     /// Whether the agent should ask pachd for a heartbeat, whose arrival shows that pachd still
     /// gets its license from this server.
     pub(super) fn wants_heartbeat(&self, id: &str, now: LogTime) -> bool {

@@ -20,19 +20,16 @@ pub(super) struct Cause {
 impl Monitoring {
     /// Whether heartbeats have stopped, so that the last report of the agent is outdated.
     pub fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
-        self.silence_since(cluster, cluster.last_heartbeat).status(now) >= Status::Late
+        if self.has(Feature::Timelines) && !cluster.health.is_locked_out() {
+            return self.condition(cluster, now).is_unknown();
+        }
+        self.report_silence(cluster).status(now) >= Status::Late
     }
 
     /// The last problem of an agent that has fallen silent may be over.
     pub(super) fn has_current_problem(&self, cluster: &Cluster, now: LogTime) -> bool {
         let is_reported = !cluster.problem().is_empty() && !self.is_silent(cluster, now);
         is_reported || cluster.health.is_locked_out()
-    }
-
-    /// Whether the incident about flapping stands for the times in which the cluster is MISSING. It does
-    /// not hide a problem that the agent reports, because that has its own cause and remedy.
-    pub(super) fn flapping_covers(&self, cluster: &Cluster) -> bool {
-        !self.has(Feature::Probes) || cluster.problem().is_empty()
     }
 
     pub(super) fn cause(&self, cluster: &Cluster, now: LogTime) -> Cause {
@@ -44,9 +41,7 @@ impl Monitoring {
             return Cause { kind: DowntimeCause::Problem, problem: cluster.problem().to_owned() };
         }
 
-        // A report without an interval is left over from an agent that stopped while pachd continued.
-        let has_agent = cluster.report.as_ref().is_some_and(|report| report.interval_ms != 0);
-        let kind = if !has_agent {
+        let kind = if !cluster.has_agent() {
             DowntimeCause::PachdSilent
         } else if cluster.health.protection().is_some() {
             DowntimeCause::ManagingAgentSilent
@@ -58,6 +53,11 @@ impl Monitoring {
 }
 
 impl Cluster {
+    /// A report without an interval is left over from an agent that stopped while pachd continued.
+    pub(super) fn has_agent(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.interval_ms != 0)
+    }
+
     /// The detail of the first probe with a warning.
     pub(super) fn probe_warning(&self) -> Option<&str> {
         let mut probes = self.report.as_ref()?.probes.iter();

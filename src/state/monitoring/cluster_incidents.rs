@@ -22,24 +22,49 @@ impl Fleet {
     /// Changes the health of a cluster to what it should be now.
     pub(crate) fn evaluate(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
-        let old = cluster.health.evaluation();
         let (new, _) = self.monitoring.evaluate(cluster, now);
-        if new == old {
-            return;
+        if new != cluster.health.evaluation() {
+            self.update_health(id, None, now);
+        }
+    }
+
+    /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem that an
+    /// incident names, even if the health stays the same.
+    pub(super) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<FleetEvent>) {
+        self.update_health(id, arrival, self.monitoring.now());
+    }
+
+    fn update_health(&mut self, id: &str, arrival: Option<FleetEvent>, now: LogTime) {
+        let has_timelines = self.monitoring.has(Feature::Timelines);
+        let Some(cluster) = self.get(id) else { return };
+        let old = cluster.health.evaluation();
+        // The alarm follows from the timeline, so that comes first.
+        if has_timelines {
+            self.record_condition(id, self.monitoring.condition(cluster, now), now);
         }
 
+        let Some(cluster) = self.get(id) else { return };
+        let (new, _) = self.monitoring.evaluate(cluster, now);
         let unmuted = if new.ends_muting { cluster.attributes.as_deref() } else { None };
         let unmuted = unmuted.cloned().map(Attributes::unmuted);
-        let due = self.monitoring.down_since(cluster);
-        let planned_since = self.monitoring.maintenance.start_for(cluster, now);
-        let cause = self.monitoring.cause(cluster, now);
-        self.modify(id, |cluster| {
-            cluster.health.apply(new, now);
-            cluster.health.update_downtime(due, planned_since, now, &cause);
-        });
+        if has_timelines {
+            self.modify(id, |cluster| cluster.health.apply(new, now));
+        } else {
+            self.apply_at_level_7(id, new, now);
+        }
 
-        let facts = self.get(id).map(|cluster| self.monitoring.facts(id, cluster, old));
-        self.update_incidents(id, facts.unwrap_or_default());
+        // A disruption opens first, so that the incidents of its clusters share its page.
+        let is_confirmed =
+            |it: Evaluation| it.alarm.is_some_and(|alarm| alarm.is_confirmed && alarm.is_watched);
+        if is_confirmed(new) && !is_confirmed(old) {
+            self.update_disruptions(Some(id));
+        }
+
+        let mut facts = Vec::from_iter(arrival);
+        if let Some(cluster) = self.get(id) {
+            facts.extend(self.monitoring.facts(id, cluster, old));
+        }
+        self.update_incidents(id, facts);
         if let Some(attributes) = unmuted {
             self.set_attributes(id, Arc::new(attributes), "", "unmuted, as the time is over");
         }
@@ -94,7 +119,13 @@ impl Monitoring {
     }
 
     /// The event of this kind, with the details that the kind has. `old` is the previous state.
-    fn fact(&self, kind: FleetEventKind, id: &str, cluster: &Cluster, old: Status) -> FleetEvent {
+    pub(super) fn fact(
+        &self,
+        kind: FleetEventKind,
+        id: &str,
+        cluster: &Cluster,
+        old: Status,
+    ) -> FleetEvent {
         let event = cluster_event(kind, id, cluster);
         let status = cluster.health.status;
         if kind == FleetEventKind::ClusterUnprotected {
@@ -168,17 +199,8 @@ impl Monitoring {
             warning(health.has_probe_warning, Event::ClusterProbeWarning)
         } else if kind == IncidentKind::ClusterUnprotected {
             health.unprotected().map(|_| (Event::ClusterUnprotected, loss))
-        } else if health.status == Status::Lost {
-            Some((Event::ClusterLost, loss))
-        } else if health.overdue {
-            let is_new = health.status == Status::Pending;
-            Some((if is_new { Event::ClusterSilent } else { Event::ClusterUnobserved }, loss))
         } else {
-            // The incident about flapping covers MISSING, unless the silence has an open incident.
-            let is_covered = health.flapping
-                && self.flapping_covers(cluster)
-                && self.incidents.find_open(kind, id).is_none();
-            warning(health.status == Status::Missing && !is_covered, Event::ClusterMissing)
+            self.unheard_problem(id, cluster)
         }
     }
 
@@ -196,8 +218,20 @@ impl Monitoring {
             self.resolve(IncidentKind::ClusterUnprotected, id, end);
         }
 
+        if cluster.health.has_confirmed_outage()
+            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterFlapping, id)
+        {
+            let end = closure(incident, "replaced", "the cluster has a confirmed outage");
+            take(&mut facts, &[FleetEventKind::ClusterFlappingEnded]);
+            self.resolve(IncidentKind::ClusterFlapping, id, end);
+        }
+
         for kind in CLUSTER_KINDS {
-            self.update_incident(kind, id, cluster, silenced_by, &mut facts);
+            if kind == IncidentKind::ClusterUnheard && self.has(Feature::Timelines) {
+                self.update_alarm_incident(id, cluster, silenced_by.is_some(), &mut facts);
+            } else {
+                self.update_incident(kind, id, cluster, silenced_by, &mut facts);
+            }
         }
 
         for fact in facts {
@@ -317,6 +351,6 @@ fn ending_of(kind: IncidentKind) -> Ending {
 }
 
 /// Removes and returns the first fact that has one of these kinds.
-fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
+pub(super) fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
     facts.iter().position(|fact| kinds.contains(&fact.kind())).map(|at| facts.remove(at))
 }

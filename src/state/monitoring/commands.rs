@@ -172,7 +172,9 @@ impl ReplicatedCommand for DeclareOutage {
 
         outages.insert(&declared.region, Outage { start, end });
         state.fleet.monitoring.outages = outages;
-        if state.has(Feature::ExactDowntimes) {
+        if state.has(Feature::Timelines) {
+            state.fleet.excuse_silences(&declared.region, Outage { start, end });
+        } else if state.has(Feature::ExactDowntimes) {
             state.fleet.excuse_downtimes(&declared.region, Outage { start, end });
         }
         state.fleet.monitoring.record_event(FleetEvent {

@@ -6,6 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use muster_log::Rejection;
 
 use crate::monitoring::status::Status;
+use crate::monitoring::timeline::Condition;
 use crate::{limits, rejection};
 
 /// The properties of a cluster that decide where it is counted.
@@ -16,6 +17,8 @@ pub(crate) struct CountedBy {
     pub(crate) status: Status,
     pub(crate) in_maintenance: bool,
     pub(crate) muted: bool,
+    /// `Up` during planned downtime.
+    pub(crate) condition: Condition,
 }
 
 /// The clusters of one region and tier.
@@ -30,6 +33,10 @@ pub struct GroupCounts {
     pub watched: u64,
     /// The watched clusters that are LATE or worse.
     pub watched_problems: u64,
+    /// The watched clusters whose heartbeats are missing.
+    pub watched_silent: u64,
+    /// The watched clusters that report a failure.
+    pub watched_failing: u64,
 }
 
 impl GroupCounts {
@@ -109,7 +116,7 @@ impl ClusterCounts {
     }
 
     fn change(&mut self, id: &Arc<str>, cluster: CountedBy, counting: Counting) {
-        let CountedBy { region, tier, status, in_maintenance, muted } = cluster;
+        let CountedBy { region, tier, status, in_maintenance, muted, condition } = cluster;
 
         let key = (region, tier);
         let group = self.groups.entry(key.clone()).or_default();
@@ -123,6 +130,12 @@ impl ClusterCounts {
             counting.apply(&mut group.watched);
             if status >= Status::Late {
                 counting.apply(&mut group.watched_problems);
+            }
+            if condition == Condition::Silent {
+                counting.apply(&mut group.watched_silent);
+            }
+            if condition.failure().is_some() {
+                counting.apply(&mut group.watched_failing);
             }
         }
         if group.total() == 0 {

@@ -12,10 +12,12 @@ use muster_log::{ConditionKind, FleetEventKind, Severity};
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
+use crate::monitoring::alarm::Alarm;
 use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceSilence};
 use crate::monitoring::outages::Outage;
 use crate::monitoring::silence::Silence;
 use crate::monitoring::status::Status;
+use crate::monitoring::timeline::Condition;
 use crate::time::LogTime;
 
 /// The tier whose lost clusters are critical.
@@ -53,6 +55,10 @@ pub struct Evaluation {
     pub has_incidents: bool,
     /// The cluster has a downtime without an end.
     pub is_down: bool,
+    /// The current part of the timeline, and whether it is planned.
+    pub condition: Condition,
+    pub is_planned: bool,
+    pub(super) alarm: Option<Alarm>,
     /// The time for which the cluster was muted is over.
     pub ends_muting: bool,
     /// The time of the cluster's maintenance by ID is over.
@@ -101,7 +107,14 @@ impl Monitoring {
         next.add(flapping_end);
 
         let in_maintenance = status >= Status::Late && maintenance_end.is_some();
-        let mut new = Evaluation { status, in_maintenance, flapping, ..Evaluation::default() };
+        let mut new = Evaluation {
+            status,
+            in_maintenance,
+            flapping,
+            condition: health.timeline().condition(),
+            is_planned: health.timeline().is_planned(),
+            ..Evaluation::default()
+        };
         if in_maintenance {
             new.maintenance_silence = self.evaluate_maintenance_silence(cluster, now);
             next.add(maintenance_end);
@@ -121,19 +134,44 @@ impl Monitoring {
                 attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
         }
 
-        // The incident of a flapping cluster covers its short absences.
-        let is_covered = flapping && self.flapping_covers(cluster) && !health.alerted;
-        let is_missing = status == Status::Missing && !is_covered;
-        let is_unheard = new.overdue || status == Status::Lost || is_missing;
-        let has_problem = is_unheard || new.has_other_problem();
         let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
+        let needs_incident;
+        if self.has(Feature::Timelines) {
+            self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
+            new.alarm = self.evaluate_alarm(cluster, &new, is_watched, now, &mut next);
+            // The incident about a confirmed outage covers its changes.
+            new.flapping &= !new.alarm.is_some_and(|alarm| alarm.is_confirmed);
+            needs_incident = new.alarm.is_some();
+        } else {
+            needs_incident = self.is_unheard(cluster, &new);
+        }
 
-        new.alerted = is_unheard && is_watched;
+        let has_problem = needs_incident || new.has_other_problem();
+        new.alerted =
+            needs_incident && is_watched && (new.status >= Status::Missing || new.overdue);
         new.has_incidents = has_problem && is_watched;
         if has_problem {
             next.add(maintenance_end);
         }
         (new, next.0)
+    }
+
+    fn evaluate_timeline(
+        &self,
+        cluster: &Cluster,
+        new: &mut Evaluation,
+        maintenance_end: Option<LogTime>,
+        now: LogTime,
+        next: &mut Earliest,
+    ) {
+        new.condition = self.evaluate_condition(cluster, now, next);
+        new.is_down = new.condition != Condition::Up;
+
+        let can_be_planned = new.is_down && new.condition != Condition::Excused;
+        new.is_planned = can_be_planned && maintenance_end.is_some();
+        if new.is_planned {
+            next.add(maintenance_end);
+        }
     }
 
     /// Adds the problems that only groups with incidents know to the `new` evaluation.
@@ -302,18 +340,6 @@ impl Monitoring {
         self.silence_since(cluster, cluster.last_seen())
     }
 
-    /// When the first missing heartbeat was expected. An outage after it was missed does not excuse it.
-    pub(super) fn down_since(&self, cluster: &Cluster) -> LogTime {
-        if !self.has(Feature::ExactDowntimes) {
-            return self.silence(cluster).expected_at(1);
-        }
-        let health = &cluster.health;
-        let mut outages = self.excusing_outages(cluster, cluster.last_seen());
-        outages.retain(|outage| health.status < Status::Late || outage.start < health.since);
-        Silence::new(cluster.last_seen(), self.interval(cluster), self.grace(), outages)
-            .unexcused_at(1)
-    }
-
     pub(super) fn silence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Silence {
         let outages = self.excusing_outages(cluster, last_heartbeat);
         let interval = self.interval(cluster);
@@ -324,11 +350,15 @@ impl Monitoring {
         }
     }
 
-    fn excusing_outages(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Vec<Outage> {
+    pub(super) fn excusing_outages(
+        &self,
+        cluster: &Cluster,
+        last_heartbeat: LogTime,
+    ) -> Vec<Outage> {
         let mut outages = self.outages.since(cluster.region(), last_heartbeat);
         if self.has_incidents && !cluster.problem().is_empty() {
             // An outage is no excuse if the agent has reported since then that the cluster is down.
-            outages.retain(|outage| outage.end > cluster.last_heartbeat);
+            outages.retain(|outage| outage.end > self.last_report(cluster));
         }
         outages
     }

@@ -125,6 +125,7 @@ impl EventLog {
 pub fn is_about_cluster(kind: FleetEventKind) -> bool {
     (FleetEventKind::ClusterRegistered..FleetEventKind::MaintenanceStarted).contains(&kind)
         || kind == FleetEventKind::ClusterProbeWarning
+        || kind == FleetEventKind::ClusterDown
 }
 
 /// The ID of the cluster that an event is about.

@@ -110,8 +110,8 @@ impl State {
         if self.has(Feature::PlannedRestarts) {
             self.fleet.monitoring.close_removed_regions();
         }
+        self.fleet.update_disruptions(None);
         let monitoring = &mut self.fleet.monitoring;
-        monitoring.update_disruption_incidents(&self.fleet.counts);
         monitoring.update_member_incidents();
         monitoring.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
             plain_event(RestoreConfirmed, Severity::Info)

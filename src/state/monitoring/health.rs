@@ -2,9 +2,10 @@
 
 use muster_log as log;
 
-use crate::monitoring::downtime::Downtimes;
+use crate::monitoring::alarm::Alarm;
 use crate::monitoring::evaluation::Evaluation;
 use crate::monitoring::status::Status;
+use crate::monitoring::timeline::Timeline;
 use crate::time::LogTime;
 
 /// Number of stored gaps between heartbeats.
@@ -78,7 +79,10 @@ pub(super) struct Irregularities {
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(super) agent_seen: LogTime,
     pub(super) maintenance_silence: MaintenanceSilence,
-    pub(super) downtimes: Downtimes,
+    pub(super) timeline: Timeline,
+    pub(super) alarm: Option<Alarm>,
+    /// The failure in the last report was ignored, because it came from an outage of Muster.
+    pub(super) has_ignored_report: bool,
     pub(super) protection: Option<Box<log::Protection>>,
 }
 
@@ -199,7 +203,10 @@ impl ClusterHealth {
             has_probe_warning: self.has_probe_warning,
             has_incidents: self.has_incidents,
             unprotected: self.unprotected(),
-            is_down: self.current_downtime().is_some(),
+            is_down: self.timeline().current().is_some(),
+            condition: self.timeline().condition(),
+            is_planned: self.timeline().is_planned(),
+            alarm: self.alarm(),
             ends_muting: false,
             ends_maintenance: false,
             maintenance_silence: self.maintenance_silence(),
@@ -211,6 +218,11 @@ impl ClusterHealth {
         self.in_maintenance = evaluation.in_maintenance;
         self.change_irregular(|stored| stored.maintenance_silence = evaluation.maintenance_silence);
         self.set_unprotected(evaluation.unprotected);
+        self.set_alarm(evaluation.alarm);
+        if self.has_confirmed_outage() {
+            // The incident about the outage covers these changes, also after its end.
+            self.change_irregular(|stored| stored.changes.clear());
+        }
         self.flapping = evaluation.flapping;
         self.alerted = evaluation.alerted;
         self.overdue = evaluation.overdue;
@@ -258,6 +270,11 @@ impl ClusterHealth {
     /// The last heartbeat before the cluster had a problem; `NEVER` without a problem.
     pub(crate) fn available_until(&self) -> LogTime {
         self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.available_until)
+    }
+
+    /// The last heartbeat of the agent, if pachd has sent a later one; otherwise `NEVER`.
+    pub(super) fn agent_seen(&self) -> LogTime {
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.agent_seen)
     }
 
     /// Whether pachd sends a secret that is no longer valid, and has disabled its features.
@@ -308,7 +325,9 @@ impl ClusterHealth {
             available_until: LogTime(record.available_until_us),
             locked_out: LogTime(record.locked_out_us),
             agent_seen: LogTime(record.agent_seen_us),
-            downtimes: Downtimes::load(record),
+            timeline: Timeline::load(record),
+            alarm: record.alarm.as_ref().map(Alarm::load),
+            has_ignored_report: record.has_ignored_report,
             maintenance_silence: MaintenanceSilence::load(record.maintenance_ended_us),
             protection: record.protection.clone().map(Box::new),
         };
@@ -354,9 +373,12 @@ impl ClusterHealth {
             rejected: self.rejected,
             has_probe_warning: self.has_probe_warning,
             has_incidents: self.has_incidents,
-            downtimes: irregular.downtimes.periods,
+            downtimes: irregular.timeline.periods,
+            days: irregular.timeline.days,
+            alarm: irregular.alarm.map(Alarm::to_proto),
+            has_ignored_report: irregular.has_ignored_report,
             maintenance_ended_us: irregular.maintenance_silence.to_proto(),
-            downtimes_known_since_us: irregular.downtimes.known_since.0,
+            downtimes_known_since_us: irregular.timeline.known_since.0,
             protection: irregular.protection.map(|protection| *protection),
         };
         (record != log::ClusterHealth::default()).then_some(record)

@@ -3,7 +3,7 @@
 //! A cluster can have two senders: pachd, and an agent, whose heartbeats carry a *report*. A
 //! heartbeat passes three steps here. `merge_senders` adds what only the other sender knows, and
 //! `observe_heartbeat` updates the health. If more than the time has changed, `finish_heartbeat`
-//! then updates the counts and incidents.
+//! then updates the counts, the timeline and the incidents.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,12 +11,14 @@ use std::sync::Arc;
 use muster_log::{AgentReport, Beat, FleetEvent, FleetEventKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
 use crate::monitoring::attributes::Report;
 use crate::monitoring::causes::Cause;
 use crate::monitoring::counts::CountedBy;
 use crate::monitoring::health::GapKind;
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::status::Status;
+use crate::monitoring::timeline::Condition;
 use crate::monitoring::{Monitoring, cluster_event};
 use crate::secret;
 use crate::time::LogTime;
@@ -28,7 +30,7 @@ const LOCKED_OUT_SECONDS: u64 = 75 * 60;
 
 /// How long region and labels outlast their agent, while pachd sends heartbeats: longer than a
 /// maintenance of the agent.
-const REPORT_SECONDS: u64 = 24 * 60 * 60;
+pub(super) const REPORT_SECONDS: u64 = 24 * 60 * 60;
 
 /// The time of a wrong secret is stored at most this often, as anybody can send one.
 const REJECTION_SECONDS: u64 = 60;
@@ -57,10 +59,18 @@ impl Monitoring {
         heartbeat: &'a Beat,
         now: LogTime,
     ) -> Cow<'a, Beat> {
-        match &heartbeat.report {
-            Some(report) => complete_agent_heartbeat(cluster, heartbeat, report, now),
-            None => self.complete_pachd_heartbeat(cluster, heartbeat, now),
+        let Some(report) = &heartbeat.report else {
+            return self.complete_pachd_heartbeat(cluster, heartbeat, now);
+        };
+
+        if self.has(Feature::Timelines)
+            && let Some(report) = self.correct_report(cluster, report, now)
+        {
+            let corrected = Beat { report: Some(report.clone()), ..heartbeat.clone() };
+            let merged = complete_agent_heartbeat(cluster, &corrected, &report, now);
+            return Cow::Owned(merged.into_owned());
         }
+        complete_agent_heartbeat(cluster, heartbeat, report, now)
     }
 
     /// Adds the stored report of the agent, so that a heartbeat of pachd does not remove it.
@@ -80,7 +90,8 @@ impl Monitoring {
             irregular.agent_seen = cluster.last_heartbeat;
         }
         let agent_seen = irregular.agent_seen;
-        if self.silence_since(cluster, agent_seen).status(now) < Status::Late {
+        let is_agent_running = self.silence_since(cluster, agent_seen).status(now) < Status::Late;
+        if is_agent_running || self.waits_for_agent(cluster, now) {
             return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
         }
 
@@ -116,6 +127,7 @@ impl Monitoring {
         let mut is_faster = false;
         let may_change = cluster.health.status != Status::Healthy
             || cluster.health.overdue
+            || self.is_unsettled(cluster)
             || heartbeat.report.is_some()
             || cluster.report.is_some()
             || cluster.version() != heartbeat.version
@@ -137,6 +149,13 @@ impl Monitoring {
             }
         }
         change.map(Box::new)
+    }
+
+    /// Whether any heartbeat can change the timeline or the alarm, even if it is like the previous one.
+    fn is_unsettled(&self, cluster: &Cluster) -> bool {
+        let health = &cluster.health;
+        self.has(Feature::Timelines)
+            && (health.timeline().condition() != Condition::Up || health.alarm().is_some())
     }
 
     /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
@@ -176,7 +195,11 @@ impl Monitoring {
             cluster.report = report.map(Arc::new);
         }
         let has_problem = !cluster.problem().is_empty();
-        if has_problem {
+        if self.waits_for_agent(cluster, now) {
+            // The state continues to count from the last good heartbeat of the agent.
+            let last_seen = cluster.last_seen();
+            cluster.health.irregular.get_or_insert_default().available_until = last_seen;
+        } else if has_problem {
             self.observe_problem(cluster, now);
         } else {
             self.observe_working(cluster, now);
@@ -188,6 +211,7 @@ impl Monitoring {
         let has_changed = before != cluster.counted_by()
             || was_overdue != cluster.health.overdue
             || availability_changed
+            || self.is_unsettled(cluster)
             || cluster.needs_probe_warning() != cluster.health.has_probe_warning
             || old_interval != self.interval(cluster)
             || version_changed
@@ -206,7 +230,7 @@ impl Monitoring {
         })
     }
 
-    /// A cluster with a problem counts as silent, although the heartbeats of its agent arrive.
+    /// The state of a cluster with a problem counts from its last good heartbeat.
     fn observe_problem(&self, cluster: &mut Cluster, now: LogTime) {
         let is_new_problem = cluster.health.available_until() == LogTime::NEVER;
         if is_new_problem {
@@ -239,7 +263,7 @@ impl Monitoring {
         health.in_maintenance = false;
         health.notified = false;
         health.overdue = false;
-        if self.has_incidents {
+        if self.has_incidents && !self.has(Feature::Timelines) {
             health.update_downtime(now, now, now, &Cause::default());
         }
     }
@@ -292,7 +316,9 @@ impl Fleet {
         self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
 
         let fact = self.arrival_event(&id, &cluster, &change);
-        if self.monitoring.has_incidents {
+        if self.monitoring.has(Feature::Timelines) {
+            self.evaluate_after_heartbeat(&id, fact);
+        } else if self.monitoring.has_incidents {
             self.update_incidents(&id, fact.into_iter().collect());
         } else if let Some(fact) = fact {
             self.monitoring.record_at_level_2(fact);

@@ -1,12 +1,20 @@
 //! Fleet monitoring: evaluates the health of clusters from their heartbeats.
 //!
+//! Each cluster has one `timeline`: it is up, down with a component, or unknown. `evidence` decides what
+//! a heartbeat or a silence proves. An `alarm` follows from the timeline, and keeps the incident of the
+//! cluster open; `availability` sums the timeline up. The *state*, such as LATE or LOST, says for how
+//! long the cluster has not been up. `level2` and `level7` only have the rules of earlier releases.
+//!
 //! Heartbeats improve the state of a cluster when they are applied. For the other direction, the
 //! leader sends [`EvaluateFleet`] with the clusters whose deadline has passed, and each replica
 //! evaluates them with the same functions.
 //!
 //! [`EvaluateFleet`]: muster_log::EvaluateFleet
 
+mod alarm;
+mod alarm_incident;
 pub mod attributes;
+pub mod availability;
 mod causes;
 pub mod changes;
 mod cluster_incidents;
@@ -14,15 +22,16 @@ mod commands;
 pub mod counts;
 mod disconnection;
 mod disruption;
-pub mod downtime;
 pub mod evaluation;
 pub mod events;
+mod evidence;
 pub mod group;
 pub mod health;
 pub mod heartbeats;
 pub mod history;
 pub(crate) mod keyed_selector;
 mod level2;
+mod level7;
 pub mod maintenance;
 mod maintenance_by_id;
 mod occurrences;
@@ -34,6 +43,7 @@ mod selector_index;
 pub mod sentences;
 pub mod silence;
 pub mod status;
+pub mod timeline;
 pub mod transitions;
 
 use std::sync::Arc;

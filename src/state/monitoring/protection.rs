@@ -140,14 +140,17 @@ impl Monitoring {
             // read-only database fails a probe, and refuses locks and policies.
             let needs_writes = matches!(kind, ConditionKind::Locks | ConditionKind::Policies);
             let has_reported_outage = !cluster.problem().is_empty() || status == Status::Recovering;
-            let fails_with_probe =
-                kind == ConditionKind::Client || (needs_writes && has_reported_outage);
+            // The agent also reports a pachd without a license as down.
+            let is_license = kind == ConditionKind::License && self.has(Feature::Timelines);
+            let fails_with_probe = kind == ConditionKind::Client
+                || ((needs_writes || is_license) && has_reported_outage);
             kind <= ConditionKind::Pachd || (fails_with_probe && self.has(Feature::Probes))
         };
+        let is_up = status < Status::Late && cluster.health.alarm().is_none();
         let can_be_cause = |kind: &ConditionKind| {
             !fails_in_outages(*kind)
                 || current == Some(*kind)
-                || (status < Status::Late && next.has_come(settled, now))
+                || (is_up && next.has_come(settled, now))
         };
 
         let mut lasting: Vec<&FailedCondition> =

@@ -1,14 +1,13 @@
 //! Sentences about events and states, for people.
 
 use muster_log::{Downtime, DowntimeCause, FleetEvent, FleetEventKind as Kind};
+use muster_types::component::Component;
+pub use muster_types::component::LOCKED_OUT;
 
 use crate::fleet::Cluster;
 use crate::monitoring::Monitoring;
 use crate::monitoring::status::Status;
 use crate::time::LogTime;
-
-/// The problem of a cluster that sends a secret which is no longer valid.
-pub const LOCKED_OUT: &str = "its secret was replaced and is rejected: register it again";
 
 /// The reason of a quorum alert whose sender cannot tell whether the other voters are down.
 pub const CUT_OFF: &str = "cut off";
@@ -42,9 +41,13 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ClusterRegistered => format!("{clusters} registered"),
         Kind::ClusterSilent => format!("{clusters} sent no heartbeat since the registration"),
         Kind::ClusterFirstHeartbeat => format!("{clusters} sent the first heartbeat"),
-        Kind::ClusterLate | Kind::ClusterMissing | Kind::ClusterLost if !reason.is_empty() => {
+        Kind::ClusterLate if !reason.is_empty() => {
             format!("{clusters} {are} {current}: {}", problem_sentence(reason))
         }
+        Kind::ClusterMissing | Kind::ClusterLost if !reason.is_empty() => {
+            format!("{clusters} {are} {}", outage_sentence(reason))
+        }
+        Kind::ClusterDown => format!("{clusters} {are} {}", outage_sentence(reason)),
         Kind::ClusterLate => {
             format!("{clusters} {are} LATE: {}{hint}", missing(event.missed.max(1)))
         }
@@ -106,11 +109,17 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             format!("{} of {} ended", maintenance(subject), all_if_empty(previous))
         }
         Kind::RegionDisrupted => {
-            format!("most clusters {} have problems: {}", in_region(subject), share(event))
+            let common = common_problem(reason);
+            format!("most clusters {} have problems: {}{common}", in_region(subject), share(event))
         }
         Kind::RegionRecovered => format!(
             "the disruption of the clusters {} is over; still with problems: {count}",
             in_region(subject)
+        ),
+        Kind::FleetDisrupted if !reason.is_empty() => format!(
+            "most clusters of the fleet have problems: {}{}",
+            share(event),
+            common_problem(reason)
         ),
         Kind::FleetDisrupted => format!(
             "most clusters of the fleet have problems: {}; check the network to Muster",
@@ -208,7 +217,11 @@ pub fn silent_sender_note(cause: DowntimeCause) -> &'static str {
             "; its agent is silent, so locks and policies do not arrive"
         }
         DowntimeCause::AgentSilent => "; its agent is silent",
-        DowntimeCause::Unspecified | DowntimeCause::Problem | DowntimeCause::PachdSilent => "",
+        DowntimeCause::Unspecified
+        | DowntimeCause::Problem
+        | DowntimeCause::PachdSilent
+        | DowntimeCause::Excused
+        | DowntimeCause::NotStarted => "",
     }
 }
 
@@ -220,6 +233,8 @@ pub fn downtime_cause(downtime: &Downtime) -> &str {
         DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => {
             "the agent sent no heartbeats, so it is unknown whether pachd worked"
         }
+        DowntimeCause::Excused => "Muster could not receive heartbeats",
+        DowntimeCause::NotStarted => "the cluster had not sent its first heartbeat",
     }
 }
 
@@ -271,6 +286,9 @@ pub fn state_sentence(
         Status::Healthy if cluster.health.restarting => {
             "sends heartbeats as if it restarts again and again".to_owned()
         }
+        Status::Healthy | Status::Recovering if cluster.health.has_confirmed_outage() => {
+            "works again; its incident stays open until it is stable".to_owned()
+        }
         Status::Healthy => "heartbeats arrive in time".to_owned(),
         Status::Recovering => "sends heartbeats again".to_owned(),
         Status::Late | Status::Missing | Status::Lost if missed == 1 => {
@@ -280,6 +298,20 @@ pub fn state_sentence(
             format!("{missed} heartbeats are missing")
         }
     }
+}
+
+/// Such as `down: database; the agent runs, but reports: ERROR`.
+fn outage_sentence(problem: &str) -> String {
+    let title = Component::of_problem(problem).map_or("down", Component::title);
+    format!("{title}; {}", problem_sentence(problem))
+}
+
+/// Follows the number of clusters in a disruption.
+fn common_problem(problem: &str) -> String {
+    if problem.is_empty() {
+        return String::new();
+    }
+    format!("; the most common report is: {problem}")
 }
 
 fn problem_sentence(problem: &str) -> String {

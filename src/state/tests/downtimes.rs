@@ -2,6 +2,7 @@
 
 use muster_log::FleetEventKind::{MaintenanceEnded, MaintenanceStarted};
 use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::timeline::Condition;
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored};
@@ -19,8 +20,9 @@ fn openings(script: &str) -> Vec<u64> {
 }
 
 fn downtimes(replica: &ScriptReplica) -> Vec<(u64, bool)> {
-    let all = replica.state.fleet().get("a").unwrap().health.downtimes().into_iter();
-    all.flat_map(|it| &it.periods).map(|it| (it.start_us / MINUTE, it.is_planned)).collect()
+    let all = replica.state.fleet().get("a").unwrap().health.timeline().periods.iter();
+    let all = all.filter(|period| Condition::of(period) != Condition::Excused);
+    all.map(|it| (it.start_us / MINUTE, it.is_planned)).collect()
 }
 
 #[test]

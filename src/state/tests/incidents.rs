@@ -16,7 +16,7 @@ use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored, monitored_at};
 
 /// Each incident with the minutes and types of its updates.
-fn timelines(replica: &ScriptReplica) -> Vec<String> {
+pub(super) fn timelines(replica: &ScriptReplica) -> Vec<String> {
     let loaded = State::from_records(replica.state.records()).unwrap();
     assert_eq!(loaded.digest(), replica.state.digest());
     let timelines = loaded.incidents().iter().map(|incident| {
@@ -130,7 +130,7 @@ fn a_mass_loss_is_grouped_with_the_critical_cluster_first() {
     script.push_str("\n1 attributes c29 tier=production");
     let mut replica = monitored(&script, 140);
     let pages = received(&mut replica, "pager");
-    assert_eq!(pages.len(), 12, "the fleet, ten clusters, and the others: {pages:#?}");
+    assert_eq!(pages.len(), 2, "the fleet, and the warnings of its clusters: {pages:#?}");
 
     let mut replica = monitored(&script, 197);
     assert_eq!(received(&mut replica, "chat"), ["31 incidents, first "], "the fleet");
@@ -140,8 +140,12 @@ fn a_mass_loss_is_grouped_with_the_critical_cluster_first() {
     }
     assert_eq!(received(&mut replica, "chat"), ["30 incidents, first c29"]);
     let ends = received(&mut replica, "pager");
-    assert!(ends.iter().all(|it| it.starts_with("Resolve")), "{ends:#?}");
-    assert_eq!(ends.len(), 12, "eleven warnings, and the critical page: {ends:#?}");
+    let resolved = ends.iter().filter(|it| it.starts_with("Resolve"));
+    assert_eq!(
+        resolved.count(),
+        1,
+        "the warnings; the fleet's page lasts until it is calm: {ends:#?}"
+    );
 }
 
 #[test]
@@ -173,7 +177,7 @@ fn a_muted_cluster_that_was_lost_at_level_2_has_a_downtime() {
     let mut replica = monitored_at(2, &format!("{PAYROLL}1 attributes a muted=yes"), 197);
     replica.state.raise_level(level::NEWEST);
     evaluate(&mut replica, 1);
-    let downtimes = replica.state.fleet().get("a").unwrap().health.downtimes().unwrap();
+    let downtimes = replica.state.fleet().get("a").unwrap().health.timeline();
     assert_eq!(downtimes.periods[0].start_us / 60_000_000, 61);
 }
 
@@ -232,7 +236,7 @@ fn a_later_maintenance_has_no_effect_before_its_start_and_pages_at_its_end() {
 fn only_the_downtime_within_an_occurrence_is_planned() {
     for ids in ["", "a"] {
         let replica = monitored(&format!("{PAYROLL}2 maintenance m {ids} {RECURRING}"), 181);
-        let downtimes = replica.state.fleet().get("a").unwrap().health.downtimes().unwrap();
+        let downtimes = replica.state.fleet().get("a").unwrap().health.timeline();
         let periods = downtimes.periods.iter().map(|it| (it.start_us / 60_000_000, it.is_planned));
         assert_eq!(periods.collect::<Vec<_>>(), [(61, false), (120, true), (180, false)]);
     }
@@ -434,7 +438,5 @@ fn the_last_problem_of_a_silent_agent_is_not_reported_as_current() {
 #[test]
 fn flapping_does_not_hide_a_reported_outage() {
     let outage = ["", "problem=etcd", "problem=etcd", "problem=etcd", ""];
-    let timelines = timelines(&with_agent(&outage.repeat(4), 20));
-    let count = |event: &str| timelines.iter().filter(|it| it.contains(event)).count();
-    assert_eq!((count("ClusterFlappingStarted"), count("ClusterMissing")), (1, 4), "{timelines:?}");
+    assert_eq!(timelines(&with_agent(&outage.repeat(4), 20)), ["a Warning: 7 ClusterDown"]);
 }

@@ -22,6 +22,7 @@ mod management;
 mod monitoring;
 mod notifications;
 mod orphans;
+mod outages;
 mod people;
 mod pinned_logs;
 mod protection;

@@ -132,7 +132,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, env = "MUSTER_AGENT_CONSOLE_REDIRECT", value_name = "URI", value_parser = redirect_uri, requires = "console_secret_file")]
     console_redirect: Option<String>,
     #[arg(skip)]
-    pub(super) settings_problem: muster_agent::SettingsProblem,
+    pub(super) settings_problem: muster_agent::SharedProblem,
     /// Let the enrollment replace a login that uses another identity provider.
     #[arg(long, env = "MUSTER_AGENT_REPLACE_LOGIN")]
     replace_login: bool,
@@ -265,7 +265,11 @@ impl AgentArgs {
             version: self.report_version.clone(),
             attributes,
             pachd,
-            probes: ProbeSettings { disabled: self.disable_probe.clone(), url },
+            probes: ProbeSettings {
+                disabled: self.disable_probe.clone(),
+                url,
+                ..ProbeSettings::default()
+            },
             deployment_id: self.deployment_id.clone(),
             trust,
             registration,

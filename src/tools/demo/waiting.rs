@@ -16,8 +16,9 @@ const ATTEMPTS: u32 = 5;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Waits for a step, however long it takes. `what` continues the words "waiting for".
-pub(super) async fn wait_for<T>(what: &str, step: impl Future<Output = T>) -> T {
-    wait_with_notices(what, step, NOTICE_INTERVAL, output::write_stderr_line).await
+pub(super) fn wait_for<T>(what: &str, step: impl Future<Output = T>) -> impl Future<Output = T> {
+    // Steps are nested, so their futures would become too large for the stack.
+    Box::pin(wait_with_notices(what, step, NOTICE_INTERVAL, output::write_stderr_line))
 }
 
 async fn wait_with_notices<T>(

@@ -3,9 +3,10 @@
 use std::fmt;
 
 use askama::filters::HtmlSafe;
-use muster_proto::v1::ClusterState;
+use muster_proto::v1::{ClusterState, FleetCluster};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_text::format_duration;
+use muster_types::component::Component;
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 
@@ -152,6 +153,14 @@ impl fmt::Display for Badge {
 impl Badge {
     pub(super) const fn new(tone: Tone, text: &'static str) -> Badge {
         Badge { tone, text }
+    }
+
+    /// The component that is down says more than the state, which only tells for how long.
+    pub(super) fn of_cluster(cluster: &FleetCluster) -> Badge {
+        match Component::named(&cluster.component) {
+            Some(component) => Badge::new(Tone::Bad, component.heading()),
+            None => Badge::of_state(cluster.state()),
+        }
     }
 
     pub(super) fn of_state(state: ClusterState) -> Badge {

@@ -80,7 +80,7 @@ async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
     }
     let csv = fleet(&cli, "report -o csv");
     assert!(csv.contains("\nc,HEALTHY,,,'=1+1,true,"), "{csv}");
-    assert!(csv.ends_with("\nunheard,PENDING,,,unknown,true,,,,,,\n"), "{csv}");
+    assert!(csv.ends_with("\nunheard,PENDING,,,unknown,true,,,,,,,,\n"), "{csv}");
     assert_eq!(fleet(&cli, "report --state pending -o csv").lines().count(), 2);
 
     let mut api = FleetClient::new(client.channel.clone());

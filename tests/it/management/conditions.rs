@@ -50,11 +50,15 @@ const DAMAGES: [Damage; 8] = [
     ),
 ];
 
+/// Nobody can sign in to the clusters with a damaged OIDC client, so they count as down.
+const DOWN: [&str; 2] = ["client.secret", "client.redirect"];
+
 fn wait_unprotected(admin: &Administrator, id: &str, text: &str) {
+    let problem = if DOWN.contains(&id) { "down: OIDC client" } else { "unprotected" };
     wait::until(&format!("an incident of {id} with {text:?}"), || {
         let listed = admin.json(&format!("incident list --cluster {id}"));
         let mut incidents = listed["incidents"].as_array()?.iter();
-        incidents.find(|incident| incident["problem"] == "unprotected")?["message"]
+        incidents.find(|incident| incident["problem"] == problem)?["message"]
             .as_str()?
             .contains(text)
             .then_some(())
@@ -99,7 +103,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         });
     }
     confirmed(5);
-    assert!(admin.run("status").out.contains("8 clusters are UNPROTECTED"));
+    assert!(admin.run("status").out.contains("6 clusters are UNPROTECTED"));
     assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
     // Muster itself is healthy, and would come before `login` and `token` by its ID.
     assert_eq!(
@@ -112,7 +116,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
             admin.replicas.metrics(0).contains(&format!("{series} {count}\n")).then_some(())
         });
     };
-    open(DAMAGES.len());
+    open(DAMAGES.len() - DOWN.len());
 
     for ((pachd, _), state) in clusters.iter().zip(before) {
         *pachd.state() = state;

@@ -1,83 +1,90 @@
-//! The availability of a cluster in a period.
+//! The availability of a cluster in a period, as messages.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use muster_proto::v1::{Availability, ClusterDowntime};
+use muster_log::Downtime;
+use muster_proto::v1::{Availability, ClusterDowntime, ClusterReport, DailyTotal};
 use muster_state::LogTime;
-use muster_state::monitoring::downtime::Downtimes;
 use muster_state::monitoring::sentences::downtime_cause;
+use muster_state::monitoring::timeline::{Condition, Timeline};
 
 /// `None` if nothing is known about the period, which must not end in the future.
 pub(super) fn availability(
-    downtimes: Option<&Downtimes>,
+    timeline: &Timeline,
     registered: LogTime,
     period: &Range<LogTime>,
 ) -> Option<Availability> {
-    let known_since = downtimes.map_or(LogTime::NEVER, |it| it.known_since);
-    let since = period.start.max(registered).max(known_since);
-    let until = period.end;
-    if since >= until {
+    let since = period.start.max(registered).max(timeline.known_since);
+    if since >= period.end {
         return None;
     }
 
-    let mut down_us = 0;
-    let mut planned_us = 0;
-    let mut count = 0;
-    let mut previous_end_us = 0;
-    let mut is_counted = false;
-    for downtime in downtimes.iter().flat_map(|it| &it.periods) {
-        // A maintenance divides one silence into adjacent periods.
-        is_counted &= downtime.start_us == previous_end_us;
-        previous_end_us = downtime.end_us;
-
-        let end = if downtime.end_us == 0 { until.0 } else { downtime.end_us.min(until.0) };
-        let length = end.saturating_sub(downtime.start_us.max(since.0));
-        if downtime.is_planned {
-            planned_us += length;
-        } else if length > 0 {
-            down_us += length;
-            count += u32::from(!is_counted);
-            is_counted = true;
-        }
-    }
-
-    let expected = u128::from((until.0 - since.0).saturating_sub(planned_us));
-    let up_ppm = (expected.saturating_sub(down_us.into()) * 1_000_000).checked_div(expected);
+    let totals = timeline.totals(&(since..period.end));
     Some(Availability {
         since: since.to_proto(),
-        downtime: Duration::from_micros(down_us).try_into().ok(),
-        planned_downtime: Duration::from_micros(planned_us).try_into().ok(),
-        downtimes: count,
-        up_ppm: up_ppm.and_then(|it| it.try_into().ok()),
+        downtime: duration(totals.down_us + totals.silent_us),
+        planned_downtime: duration(totals.planned_us),
+        downtimes: totals.downtimes,
+        up_ppm: totals.up_ppm(period.end.0 - since.0),
+        confirmed_downtime: duration(totals.down_us),
+        unknown_time: duration(totals.silent_us + totals.excused_us),
     })
 }
 
-/// The downtimes that overlap the period, with their real start and end.
-pub(super) fn downtimes_in(
-    downtimes: Option<&Downtimes>,
+/// Adds the parts of the timeline that overlap the period, with their real start and end.
+pub(super) fn add_history(
+    report: &mut ClusterReport,
+    timeline: &Timeline,
     period: &Range<LogTime>,
-) -> Vec<ClusterDowntime> {
-    let mut found = Vec::new();
-    for downtime in downtimes.iter().flat_map(|it| &it.periods) {
-        let start = LogTime(downtime.start_us);
-        let end = LogTime(downtime.end_us);
-        if start < period.end && (end == LogTime::NEVER || end > period.start) {
-            found.push(ClusterDowntime {
-                start: start.to_proto(),
-                end: end.to_proto(),
-                planned: downtime.is_planned,
-                cause: downtime_cause(downtime).to_owned(),
-            });
+) {
+    for day in timeline.days_in(&(period.start.0..period.end.0)) {
+        report.daily_totals.push(DailyTotal {
+            start: LogTime(day.start_us).to_proto(),
+            end: LogTime(day.end_us).to_proto(),
+            confirmed_downtime: duration(day.down_us),
+            unknown_time: duration(day.silent_us + day.excused_us),
+            planned_downtime: duration(day.planned_us),
+        });
+    }
+
+    for part in &timeline.periods {
+        let has_ended_before = part.end_us != 0 && part.end_us <= period.start.0;
+        if has_ended_before || part.start_us >= period.end.0 {
+            continue;
+        }
+        if Condition::of(part) == Condition::Excused {
+            report.excused.push(downtime_message(part));
+        } else {
+            report.downtimes.push(downtime_message(part));
         }
     }
-    found
+}
+
+fn downtime_message(part: &Downtime) -> ClusterDowntime {
+    ClusterDowntime {
+        start: LogTime(part.start_us).to_proto(),
+        end: LogTime(part.end_us).to_proto(),
+        planned: part.is_planned,
+        cause: downtime_cause(part).to_owned(),
+        component: component_name(Condition::of(part)).to_owned(),
+    }
+}
+
+/// Empty unless the cluster is down.
+pub(super) fn component_name(condition: Condition) -> &'static str {
+    match condition {
+        Condition::Down(component) => component.name(),
+        Condition::Up | Condition::Silent | Condition::Excused => "",
+    }
+}
+
+fn duration(microseconds: u64) -> Option<prost_types::Duration> {
+    Duration::from_micros(microseconds).try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use muster_log::Downtime;
-
     use super::*;
 
     /// The start, downtime, planned downtime, number of downtimes and share; in seconds.
@@ -93,8 +100,9 @@ mod tests {
                 ..Downtime::default()
             },
         );
-        let downtimes = Downtimes { periods: periods.to_vec(), known_since: at(known_since) };
-        let it = availability(Some(&downtimes), at(registered), &(at(since)..at(until)))?;
+        let downtimes =
+            Timeline { periods: periods.to_vec(), days: Vec::new(), known_since: at(known_since) };
+        let it = availability(&downtimes, at(registered), &(at(since)..at(until)))?;
         let (down, planned) = (it.downtime?.seconds, it.planned_downtime?.seconds);
         Some((it.since?.seconds, down, planned, it.downtimes, it.up_ppm))
     }
@@ -116,9 +124,9 @@ mod tests {
                 ..Downtime::default()
             },
         );
-        let downtimes = Downtimes { periods: periods.to_vec(), ..Downtimes::default() };
+        let downtimes = Timeline { periods: periods.to_vec(), ..Timeline::default() };
         for since in [1, 25] {
-            let found = availability(Some(&downtimes), LogTime(1), &(LogTime(since)..LogTime(60)));
+            let found = availability(&downtimes, LogTime(1), &(LogTime(since)..LogTime(60)));
             assert_eq!(found.unwrap().downtimes, 2);
         }
     }

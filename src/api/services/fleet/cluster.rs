@@ -2,15 +2,17 @@
 
 use muster_proto::v1::{
     ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult,
-    IntervalSource, ProbeOutcome, ProbeResult,
+    IntervalSource, Liveness, ProbeOutcome, ProbeResult,
 };
 use muster_state::fleet::Cluster;
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_state::monitoring::status::Status as Health;
+use muster_state::monitoring::timeline::Condition;
 use muster_state::monitoring::{health, history, sentences};
 use muster_state::{LogTime, State};
 use tonic::Status;
 
+use super::availability::component_name;
 use super::events::event_message;
 use super::maintenance::window_message;
 use crate::search::Search;
@@ -42,7 +44,10 @@ pub(super) fn fleet_cluster(
     let by_windows = windows.map(|it| (LogTime(it.end_us), &it.name, &it.reason));
     let maintained = by_windows.chain(by_attributes).max().filter(|(end, ..)| *end > now);
 
+    let condition = monitoring.condition(cluster, now);
     FleetCluster {
+        liveness: liveness(cluster, condition).into(),
+        component: component_name(condition).to_owned(),
         id: id.to_owned(),
         address: cluster.address().to_owned(),
         user_address: cluster.user_address().to_owned(),
@@ -85,6 +90,14 @@ pub(super) fn fleet_cluster(
     }
 }
 
+fn liveness(cluster: &Cluster, condition: Condition) -> Liveness {
+    match condition {
+        Condition::Down(_) => Liveness::Down,
+        Condition::Up if cluster.last_heartbeat != LogTime::NEVER => Liveness::Up,
+        Condition::Up | Condition::Silent | Condition::Excused => Liveness::Unknown,
+    }
+}
+
 fn probes(state: &State, cluster: &Cluster, now: LogTime) -> Vec<ProbeResult> {
     let Some(report) = &cluster.report else { return Vec::new() };
     let is_outdated = state.fleet().monitoring().is_silent(cluster, now);
@@ -113,8 +126,10 @@ fn missed_at_least(status: Health) -> u64 {
 
 pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> ClusterUrgency {
     let health = &cluster.health;
-    let is_serious =
-        health.status == Health::Lost || health.overdue || health.unprotected().is_some();
+    let is_serious = health.status == Health::Lost
+        || health.has_confirmed_outage()
+        || health.overdue
+        || health.unprotected().is_some();
     let has_problem = is_serious
         || health.status == Health::Missing
         || health.flapping

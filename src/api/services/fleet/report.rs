@@ -9,7 +9,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::log_time;
-use super::availability::{availability, downtimes_in};
+use super::availability::{add_history, availability};
 use super::cluster::state_message;
 use super::query::{MESSAGE_BYTES_TARGET, Query, page_size};
 use super::version::Version;
@@ -45,7 +45,7 @@ pub(super) fn page(
     {
         let mut message = cluster_report(state, id, cluster, &period);
         if request.with_downtimes {
-            message.downtimes = downtimes_in(cluster.health.downtimes(), &period);
+            add_history(&mut message, cluster.health.timeline(), &period);
         }
         bytes += message.encoded_len();
         clusters.push(message);
@@ -91,7 +91,7 @@ fn cluster_report(
     cluster: &Cluster,
     period: &Range<LogTime>,
 ) -> ClusterReport {
-    let availability = availability(cluster.health.downtimes(), cluster.created_at, period);
+    let availability = availability(cluster.health.timeline(), cluster.created_at, period);
     ClusterReport {
         id: id.to_owned(),
         state: state_message(cluster.health.status).into(),
@@ -100,7 +100,7 @@ fn cluster_report(
         version: cluster.version().to_owned(),
         uses_license: own_id(state) != Some(id),
         availability: if cluster.last_heartbeat == LogTime::NEVER { None } else { availability },
-        downtimes: Vec::new(),
+        ..ClusterReport::default()
     }
 }
 

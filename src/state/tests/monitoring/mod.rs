@@ -18,6 +18,7 @@ use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::monitoring::status::Status;
 use muster_state::{State, level};
+use muster_types::component::Component;
 
 use crate::{ScriptLine, ScriptReplica};
 
@@ -108,7 +109,8 @@ impl ScriptLine<'_> {
         })
     }
 
-    /// `region=R every=SECONDS problem=P warning=W`, as from an agent.
+    /// `region=R every=SECONDS problem=P warning=W`, as from an agent. `down=COMPONENT` is a problem of
+    /// that component, and `unchecked=REASON` a probe that has not run; both have `_` for spaces.
     pub(super) fn agent_report(&self) -> Option<AgentReport> {
         let interval = self.number("every")?;
         let mut probes = Vec::new();
@@ -119,11 +121,22 @@ impl ScriptLine<'_> {
                 detail: self.text("warning"),
             });
         }
+        if !self.text("unchecked").is_empty() {
+            probes.push(muster_log::ProbeResult {
+                name: "url".to_owned(),
+                outcome: muster_types::v1::ProbeOutcome::NotChecked.into(),
+                detail: self.text("unchecked").replace('_', " "),
+            });
+        }
+        let problem = match Component::named(&self.text("down").replace('_', " ")) {
+            Some(component) => component.problem("work", &self.text("problem")),
+            None => self.text("problem"),
+        };
         Some(AgentReport {
             probes,
             region: self.text("region"),
             interval_ms: interval * 1000,
-            problem: self.text("problem"),
+            problem,
             ..AgentReport::default()
         })
     }
@@ -375,8 +388,9 @@ fn the_agent_reports_problems_of_its_cluster() {
             1    ClusterRegistered: cluster a registered
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             4    ClusterLate: cluster a is LATE: the agent runs, but reports: down
-            6    ClusterMissing: cluster a is MISSING: the agent runs, but reports: down [warning]
-            8    ClusterRecovered: cluster a is back after 5m00s: RECOVERING, was MISSING [info]
+            6    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down
+            7    ClusterMissing: cluster a is down: pachd; the agent runs, but reports: down [warning]
+            8    ClusterRecovered: cluster a is back after 5m00s: RECOVERING, was MISSING
         "#]],
     );
 }
@@ -540,8 +554,9 @@ fn pachd_and_agent_keep_each_others_fields() {
     assert_eq!(fields(new, &[&pachd(70), &pachd(80)]), r#"1 true "c" "eu" 60 """#);
     assert_eq!(fields(new, &[problem]), r#"1 true "c" "eu" 60 "tls""#);
     assert_eq!(fields(new, &[problem, &pachd(70)]), r#"1 true "c" "eu" 60 "tls""#);
-    // The agent has stopped.
-    assert_eq!(fields(new, &[problem, &pachd(120), &pachd(180)]), r#"1 true "c" "eu" 3600 """#);
+    // The agent has stopped. From level 8 on, it is expected back for a day.
+    assert_eq!(fields(7, &[problem, &pachd(120), &pachd(180)]), r#"1 true "c" "eu" 3600 """#);
+    assert_eq!(fields(new, &[problem, &pachd(120), &pachd(180)]), r#"1 true "c" "eu" 60 "tls""#);
     assert_eq!(fields(new, &[&pachd(3600), &pachd(90_000)]), r#"1 true "c" "" 3600 """#);
     assert_eq!(fields(2, &[]), r#"1 true "" "eu" 60 """#);
     assert_eq!(fields(2, &[&pachd(70)]), r#"1 true "c" "" 3600 """#);

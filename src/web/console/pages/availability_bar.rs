@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use askama::Template;
-use muster_proto::v1::{ClusterDowntime, ClusterReport, ReportResponse};
+use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, ReportResponse};
+use prost_types::{Duration, Timestamp};
 
 use crate::console::text::{Time, count, span};
 
@@ -29,12 +30,15 @@ struct Segment {
     tooltip: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A part shows the last of its states in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PartState {
-    Up,
-    Down,
-    Maintenance,
     NoData,
+    Up,
+    Maintenance,
+    /// No heartbeats arrived.
+    Unknown,
+    Down,
 }
 
 impl PartState {
@@ -42,6 +46,7 @@ impl PartState {
         match self {
             PartState::Up => "good",
             PartState::Down => "bad",
+            PartState::Unknown => "warn",
             PartState::Maintenance => "info",
             PartState::NoData => "idle",
         }
@@ -53,6 +58,7 @@ impl PartState {
         match self {
             PartState::Up => "M0 4h1v6H0z",
             PartState::Down => "M0 0h1v10H0z",
+            PartState::Unknown => "M0 0h1v6H0zM0 8h1v2H0z",
             PartState::Maintenance => "M0 0h1v2H0zM0 4h1v2H0zM0 8h1v2H0z",
             PartState::NoData => "M0 9h1v1H0z",
         }
@@ -62,6 +68,7 @@ impl PartState {
         match self {
             PartState::Up => "Up",
             PartState::Down => "Down",
+            PartState::Unknown => "Unknown",
             PartState::Maintenance => "Maintenance",
             PartState::NoData => "No data",
         }
@@ -71,11 +78,18 @@ impl PartState {
 #[derive(Template)]
 #[template(path = "console/availability_legend.html")]
 pub(super) struct Legend {
-    states: [PartState; 4],
+    states: [PartState; 5],
 }
 
-pub(super) const LEGEND: Legend =
-    Legend { states: [PartState::Up, PartState::Down, PartState::Maintenance, PartState::NoData] };
+pub(super) const LEGEND: Legend = Legend {
+    states: [
+        PartState::Up,
+        PartState::Down,
+        PartState::Unknown,
+        PartState::Maintenance,
+        PartState::NoData,
+    ],
+};
 
 impl AvailabilityBar {
     pub(super) fn new(cluster: &ClusterReport, report: &ReportResponse) -> AvailabilityBar {
@@ -110,22 +124,52 @@ fn describe_part(cluster: &ClusterReport, part: &Range<i64>) -> (PartState, Stri
         return (PartState::NoData, String::new());
     }
 
-    let overlaps = |downtime: &&ClusterDowntime| {
-        downtime.start.is_some_and(|start| start.seconds < part.end)
-            && downtime.end.is_none_or(|end| end.seconds > part.start)
+    let overlaps = |start: Option<Timestamp>, end: Option<Timestamp>| {
+        start.is_some_and(|start| start.seconds < part.end)
+            && end.is_none_or(|end| end.seconds > part.start)
     };
-    let downtimes: Vec<&ClusterDowntime> = cluster.downtimes.iter().filter(overlaps).collect();
-    if downtimes.is_empty() {
-        return (PartState::Up, String::new());
+    let mut found: Vec<(PartState, String)> = Vec::new();
+    for day in cluster.daily_totals.iter().filter(|day| overlaps(day.start, day.end)) {
+        found.push(describe_day(day));
+    }
+    for downtime in cluster.downtimes.iter().chain(&cluster.excused) {
+        if overlaps(downtime.start, downtime.end) {
+            found.push((state_of(downtime), downtime_line(downtime)));
+        }
     }
 
+    let state = found.iter().map(|(state, _)| *state).max().unwrap_or(PartState::Up);
+    let omitted = found.len().saturating_sub(DESCRIBED_MAX);
     let mut lines: Vec<String> =
-        downtimes.iter().take(DESCRIBED_MAX).map(|it| downtime_line(it)).collect();
-    if downtimes.len() > DESCRIBED_MAX {
-        lines.push(format!("and {} more", downtimes.len() - DESCRIBED_MAX));
+        found.into_iter().take(DESCRIBED_MAX).map(|(_, line)| line).collect();
+    if omitted > 0 {
+        lines.push(format!("and {omitted} more"));
     }
-    let is_planned = downtimes.iter().all(|downtime| downtime.planned);
-    (if is_planned { PartState::Maintenance } else { PartState::Down }, lines.join("\n"))
+    (state, lines.join("\n"))
+}
+
+fn state_of(downtime: &ClusterDowntime) -> PartState {
+    if downtime.planned {
+        PartState::Maintenance
+    } else if downtime.component.is_empty() {
+        PartState::Unknown
+    } else {
+        PartState::Down
+    }
+}
+
+/// The worst state of a day whose downtimes are merged, and for how long the cluster had it.
+fn describe_day(day: &DailyTotal) -> (PartState, String) {
+    let seconds = |total: Option<Duration>| total.unwrap_or_default().seconds.unsigned_abs();
+    let (state, total) = if seconds(day.confirmed_downtime) > 0 {
+        (PartState::Down, day.confirmed_downtime)
+    } else if seconds(day.unknown_time) > 0 {
+        (PartState::Unknown, day.unknown_time)
+    } else {
+        (PartState::Maintenance, day.planned_downtime)
+    };
+    let start = Time::minute(day.start);
+    (state, format!("From {}: {} in total on that day", start.text(), span(seconds(total))))
 }
 
 fn downtime_line(downtime: &ClusterDowntime) -> String {
@@ -165,6 +209,7 @@ mod tests {
             end,
             planned,
             cause: "<etcd>".to_owned(),
+            component: "etcd".to_owned(),
         };
         let cluster = ClusterReport {
             availability: Some(Availability { since: hour(50), ..Availability::default() }),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use muster_proto::v1::{ClusterFilter, ClusterReport, ReportRequest, ReportResponse};
-use muster_views::availability::{csv_header, csv_rows};
+use muster_views::availability::{confirmed_downtime, csv_header, csv_rows};
 use muster_views::fleet::rfc3339;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
@@ -52,6 +52,7 @@ struct Row {
     bar: AvailabilityBar,
     outages: u32,
     downtime: String,
+    unknown: String,
     maintenance: String,
 }
 
@@ -215,7 +216,8 @@ impl Row {
             region: or_dash(&cluster.region),
             bar: AvailabilityBar::new(cluster, report),
             outages: known.downtimes,
-            downtime: duration(known.downtime),
+            downtime: duration(confirmed_downtime(&known)),
+            unknown: duration(known.unknown_time),
             maintenance: duration(known.planned_downtime),
         }
     }

@@ -6,6 +6,8 @@ use muster_proto::v1::{
     FleetIncident, HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow,
     ProbeOutcome, ProbeResult, ReportRequest,
 };
+use muster_types::component::Component;
+use muster_views::availability::confirmed_downtime;
 use muster_views::fleet::{
     NO_PROBES, assigned_labels, flags, interval_text, marked_region, probe_outcome_name,
     reported_labels,
@@ -139,8 +141,10 @@ fn downtimes(downtimes: &[ClusterDowntime]) -> Option<Section> {
     let row = |downtime: &ClusterDowntime| {
         let badge = if downtime.planned {
             Badge::new(Tone::Info, "Maintenance")
+        } else if let Some(component) = Component::named(&downtime.component) {
+            Badge::new(Tone::Bad, component.heading())
         } else {
-            Badge::new(Tone::Bad, "Down")
+            Badge::new(Tone::Warn, "Unknown")
         };
         Row {
             name: Time::minute(downtime.start).text().to_owned(),
@@ -197,7 +201,7 @@ fn state(
     cluster: &FleetCluster,
     worst: Option<&FleetIncident>,
 ) -> StatusCard {
-    let Badge { tone, text } = Badge::of_state(cluster.state());
+    let Badge { tone, text } = Badge::of_cluster(cluster);
     if let Some(incident) = worst
         && Badge::of_severity(&incident.severity).tone > tone
     {
@@ -211,7 +215,9 @@ fn state(
     }
 
     let since = cluster.state_since.map_or(0, |time| context.seconds_until(time).unsigned_abs());
-    let headline = format!("{text} for {}", span(since));
+    // The state of a cluster that is down has changed later than its component has failed.
+    let is_down = !cluster.component.is_empty();
+    let headline = if is_down { text.to_owned() } else { format!("{text} for {}", span(since)) };
     StatusCard {
         subject: "State",
         url: String::new(),
@@ -280,15 +286,20 @@ fn available(availability: Option<&Availability>) -> StatusCard {
             detail,
         };
     };
-    let down = span(availability.downtime.map_or(0, |downtime| downtime.seconds.unsigned_abs()));
+    let down = confirmed_downtime(availability).unwrap_or_default().seconds.unsigned_abs();
+    let unknown = match availability.unknown_time.unwrap_or_default().seconds.unsigned_abs() {
+        0 => String::new(),
+        seconds => format!(" Unknown for {}.", span(seconds)),
+    };
     let since = Time::exact(availability.since);
     let since = since.text().split(' ').next().unwrap_or_default();
     let (tone, detail) = match availability.downtimes {
-        0 => (Tone::Good, format!("No downtime since {since}.")),
-        times => (
-            Tone::Late,
-            format!("Down for {down} in {} since {since}.", count(times.into(), "outage")),
-        ),
+        0 => (Tone::Good, format!("No downtime since {since}.{unknown}")),
+        _ if down == 0 => (Tone::Late, format!("No confirmed downtime since {since}.{unknown}")),
+        times => {
+            let outages = count(times.into(), "outage");
+            (Tone::Late, format!("Down for {} in {outages} since {since}.{unknown}", span(down)))
+        }
     };
     let headline = percent_text(ppm);
     StatusCard { subject, url, tone, headline, detail }

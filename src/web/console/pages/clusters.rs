@@ -221,7 +221,7 @@ impl Row {
         Row {
             id: cluster.id.clone(),
             url: cluster_url(&cluster.id),
-            state: Badge::of_state(cluster.state()),
+            state: Badge::of_cluster(cluster),
             reason: if has_problem { cluster.reason.clone() } else { String::new() },
             flags: flags(cluster)
                 .filter(|flag| !["no incident", "managed"].contains(flag))

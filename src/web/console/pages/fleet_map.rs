@@ -168,7 +168,7 @@ impl Tile {
 
 /// The state of the heartbeats, unless the cluster has a worse incident.
 fn badge_with_incidents(cluster: &FleetCluster) -> Badge {
-    let state = Badge::of_state(cluster.state());
+    let state = Badge::of_cluster(cluster);
     let tone = match cluster.urgency() {
         ClusterUrgency::Critical => Tone::Bad,
         ClusterUrgency::Warning => Tone::Warn,

@@ -158,10 +158,6 @@ impl Cluster for Link {
         .await
     }
 
-    async fn start_login(&self) -> Result<(), Status> {
-        Ok(())
-    }
-
     async fn login_config(&self) -> Result<OidcConfig, Status> {
         Ok(self
             .auth::<auth::GetConfigurationResponse>("GetConfiguration", ())

@@ -2,32 +2,23 @@
 //! became MISSING in between. The part of a downtime that lies in a maintenance is *planned*, and
 //! is a period of its own.
 
-use muster_log as log;
 use muster_log::Downtime;
 
-use crate::fleet::Fleet;
+use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
 use crate::limits;
+use crate::monitoring::Monitoring;
 use crate::monitoring::causes::Cause;
+use crate::monitoring::evaluation::Evaluation;
 use crate::monitoring::health::ClusterHealth;
 use crate::monitoring::outages::Outage;
+use crate::monitoring::silence::Silence;
 use crate::monitoring::status::Status;
+use crate::monitoring::timeline::Timeline;
 use crate::time::LogTime;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Downtimes {
-    /// Oldest first, without overlaps. Only the last one may have no end.
-    pub periods: Vec<Downtime>,
-    /// Downtimes up to this time were deleted, as there were too many.
-    pub known_since: LogTime,
-}
-
-impl Downtimes {
-    pub(super) fn load(record: &log::ClusterHealth) -> Downtimes {
-        let known_since = LogTime(record.downtimes_known_since_us);
-        Downtimes { periods: record.downtimes.clone(), known_since }
-    }
-
-    fn push(&mut self, downtime: Downtime) {
+impl Timeline {
+    fn push_and_forget_oldest(&mut self, downtime: Downtime) {
         if self.periods.len() >= limits::DOWNTIMES_MAX {
             self.known_since = LogTime(self.periods.remove(0).end_us);
         }
@@ -35,19 +26,24 @@ impl Downtimes {
     }
 }
 
+impl Monitoring {
+    /// When the first missing heartbeat was expected. An outage after it was missed does not excuse it.
+    fn down_since(&self, cluster: &Cluster) -> LogTime {
+        if !self.has(Feature::ExactDowntimes) {
+            return self.silence(cluster).expected_at(1);
+        }
+        let health = &cluster.health;
+        let mut outages = self.excusing_outages(cluster, cluster.last_seen());
+        outages.retain(|outage| health.status < Status::Late || outage.start < health.since);
+        Silence::new(cluster.last_seen(), self.interval(cluster), self.grace(), outages)
+            .unexcused_at(1)
+    }
+}
+
 impl ClusterHealth {
-    /// None if the cluster was never down.
-    pub fn downtimes(&self) -> Option<&Downtimes> {
-        self.irregular.as_ref().map(|it| &it.downtimes).filter(|it| !it.periods.is_empty())
-    }
-
-    pub(super) fn current_downtime(&self) -> Option<&Downtime> {
-        self.downtimes()?.periods.last().filter(|it| it.end_us == 0)
-    }
-
     /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
     /// the first missing heartbeat, and `planned_since` the start of the maintenance.
-    pub(super) fn update_downtime(
+    pub(in crate::monitoring) fn update_downtime(
         &mut self,
         due: LogTime,
         planned_since: LogTime,
@@ -56,7 +52,7 @@ impl ClusterHealth {
     ) {
         let is_down = self.status >= Status::Missing;
         let is_planned = self.in_maintenance;
-        let is_unchanged = match self.current_downtime() {
+        let is_unchanged = match self.timeline().current() {
             Some(current) => is_down && current.is_planned == is_planned,
             None => !is_down,
         };
@@ -64,7 +60,7 @@ impl ClusterHealth {
             return;
         }
 
-        let downtimes = &mut self.irregular.get_or_insert_default().downtimes;
+        let downtimes = &mut self.irregular.get_or_insert_default().timeline;
         let mut start_us = due.min(now).0;
         if let Some(last) = downtimes.periods.last_mut() {
             if last.end_us == 0 {
@@ -85,10 +81,10 @@ impl ClusterHealth {
         };
         // The time before the start of the maintenance stays unplanned.
         if is_planned && start_us < planned_since.0 && planned_since <= now {
-            downtimes.push(period(start_us, planned_since.0, false));
+            downtimes.push_and_forget_oldest(period(start_us, planned_since.0, false));
             start_us = planned_since.0;
         }
-        downtimes.push(period(start_us, 0, is_planned));
+        downtimes.push_and_forget_oldest(period(start_us, 0, is_planned));
     }
 }
 
@@ -104,11 +100,11 @@ fn shorten(period: &mut Downtime, outage: Outage, interval: u64, now: LogTime) -
 
 impl Fleet {
     /// A downtime that began in a declared outage begins with the first heartbeat that was due after it.
-    pub(super) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
+    pub(in crate::monitoring) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
         let is_excused =
             |period: &Downtime| (outage.start.0..outage.end.0).contains(&period.start_us);
         let affected = self.iter().filter(|(_, cluster)| {
-            cluster.health.downtimes().is_some_and(|all| all.periods.iter().any(is_excused))
+            cluster.health.timeline().periods.iter().any(is_excused)
                 && (region.is_empty() || cluster.region() == region)
         });
         let affected: Vec<_> = affected
@@ -123,8 +119,25 @@ impl Fleet {
             self.modify(&id, |cluster| {
                 cluster
                     .health
-                    .change_irregular(|stored| stored.downtimes.periods.retain_mut(excuse));
+                    .change_irregular(|stored| stored.timeline.periods.retain_mut(excuse));
             });
         }
+    }
+
+    /// Stores an evaluation, with the downtime that follows from its state.
+    pub(in crate::monitoring) fn apply_at_level_7(
+        &mut self,
+        id: &str,
+        new: Evaluation,
+        now: LogTime,
+    ) {
+        let Some(cluster) = self.get(id) else { return };
+        let due = self.monitoring.down_since(cluster);
+        let planned_since = self.monitoring.maintenance.start_for(cluster, now);
+        let cause = self.monitoring.cause(cluster, now);
+        self.modify(id, |cluster| {
+            cluster.health.apply(new, now);
+            cluster.health.update_downtime(due, planned_since, now, &cause);
+        });
     }
 }

@@ -1,0 +1,69 @@
+//! Compares the incidents and the availability of a few clusters with what has really happened to them.
+//!
+//! `world` generates the ground truth, `run` lets agents report it to the real rules, and `checks` has
+//! the guarantees of the manual. The checks read only the ground truth and the results.
+
+mod checks;
+mod run;
+mod world;
+
+use clap::Args;
+use muster_state::level;
+
+use self::world::World;
+use crate::history::TestResult;
+use crate::report;
+
+/// Simulate lasting and intermittent outages of clusters, dead agents, maintenance and outages of Muster.
+/// Fails for a missed page, a false page or a wrong availability.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct OutagesArgs {
+    /// First seed.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    from: u64,
+    /// Number of seeds.
+    #[arg(long, value_name = "COUNT", default_value_t = 40)]
+    seeds: u64,
+    /// Use the rules of this feature level.
+    #[arg(long, value_name = "N", default_value_t = level::NEWEST)]
+    level: u32,
+}
+
+/// The violated guarantees.
+fn run_seed(seed: u64, level: u32) -> Vec<String> {
+    let world = World::generate(seed);
+    checks::violations(&world, &run::run(&world, seed, level))
+}
+
+pub(crate) fn run(args: &OutagesArgs) -> TestResult {
+    let mut failed = 0;
+    for seed in args.from..args.from.saturating_add(args.seeds) {
+        let violations = run_seed(seed, args.level);
+        for violation in &violations {
+            report::print_line(format_args!("FAILED: seed {seed}: {violation}"));
+        }
+        failed += u64::from(!violations.is_empty());
+    }
+    report::print_line(format_args!("outages: {failed} of {} seeds failed", args.seeds));
+    if failed == 0 { TestResult::Passed } else { TestResult::Failed }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_and_availability_agree_with_the_ground_truth() {
+        for seed in 1..=6 {
+            assert_eq!(run_seed(seed, level::NEWEST), Vec::<String>::new(), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn the_rules_of_level_7_fail_each_kind_of_check() {
+        let found = (1..=6).flat_map(|seed| run_seed(seed, 7)).collect::<Vec<_>>().join("\n");
+        for kind in ["missed page", "false page", "wrong availability"] {
+            assert!(found.contains(kind), "{kind}: {found}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The history of a cluster: at each moment, it is up, down with a component, or unknown.
+//!
+//! Only the *periods* in which it was not up are stored, so a cluster that always works needs no
+//! memory. A period has one condition, and is either planned or not. Adjacent periods form one
+//! *downtime*.
+
+use muster_log as log;
+use muster_log::{DayTotals, Downtime, DowntimeCause};
+use muster_types::component::Component;
+
+use crate::limits;
+use crate::monitoring::health::ClusterHealth;
+use crate::monitoring::outages::Outage;
+use crate::time::LogTime;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// Heartbeats arrive, and report no problem.
+    #[default]
+    Up,
+    /// The last heartbeat reports a problem of this component.
+    Down(Component),
+    /// Heartbeats are missing, so it is unknown whether the cluster works.
+    Silent,
+    /// That is unknown too, but no heartbeat could arrive: Muster had an outage, or the cluster had not
+    /// started yet.
+    Excused,
+}
+
+impl Condition {
+    pub fn of(period: &Downtime) -> Condition {
+        match period.cause() {
+            DowntimeCause::Problem => {
+                Condition::Down(Component::of_problem(&period.problem).unwrap_or(Component::Pachd))
+            }
+            DowntimeCause::Excused | DowntimeCause::NotStarted => Condition::Excused,
+            // Without a recorded cause, nothing confirms that the cluster was down.
+            DowntimeCause::Unspecified
+            | DowntimeCause::PachdSilent
+            | DowntimeCause::AgentSilent
+            | DowntimeCause::ManagingAgentSilent => Condition::Silent,
+        }
+    }
+
+    pub fn is_unknown(self) -> bool {
+        matches!(self, Condition::Silent | Condition::Excused)
+    }
+
+    /// The component that is down, unless an operator has caused that on purpose.
+    pub(super) fn failure(self) -> Option<Component> {
+        match self {
+            Condition::Down(component) if component != Component::Paused => Some(component),
+            Condition::Up | Condition::Down(_) | Condition::Silent | Condition::Excused => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Timeline {
+    /// Oldest first, without overlaps. Only the last one may have no end.
+    pub periods: Vec<Downtime>,
+    /// The totals of earlier periods, oldest first.
+    pub days: Vec<DayTotals>,
+    /// Everything up to this time was deleted.
+    pub known_since: LogTime,
+}
+
+static ALWAYS_UP: Timeline =
+    Timeline { periods: Vec::new(), days: Vec::new(), known_since: LogTime::NEVER };
+
+impl ClusterHealth {
+    pub fn timeline(&self) -> &Timeline {
+        self.irregular.as_ref().map_or(&ALWAYS_UP, |it| &it.timeline)
+    }
+
+    pub(super) fn timeline_mut(&mut self) -> &mut Timeline {
+        &mut self.irregular.get_or_insert_default().timeline
+    }
+}
+
+impl Timeline {
+    pub(super) fn load(record: &log::ClusterHealth) -> Timeline {
+        Timeline {
+            periods: record.downtimes.clone(),
+            days: record.days.clone(),
+            known_since: LogTime(record.downtimes_known_since_us),
+        }
+    }
+
+    /// The period that has not ended; `None` while the cluster is up.
+    pub(super) fn current(&self) -> Option<&Downtime> {
+        self.periods.last().filter(|period| period.end_us == 0)
+    }
+
+    pub fn condition(&self) -> Condition {
+        self.current().map_or(Condition::Up, Condition::of)
+    }
+
+    pub(super) fn is_planned(&self) -> bool {
+        self.current().is_some_and(|period| period.is_planned)
+    }
+
+    /// Planned downtime counts as up.
+    pub(crate) fn unplanned_condition(&self) -> Condition {
+        if self.is_planned() { Condition::Up } else { self.condition() }
+    }
+
+    /// The newest period in which a component had failed.
+    pub(super) fn last_failure(&self) -> Option<&Downtime> {
+        self.periods.iter().rfind(|period| Condition::of(period).failure().is_some())
+    }
+
+    /// Ends the current period. A period without any duration is removed.
+    pub(super) fn end(&mut self, at: LogTime) {
+        let Some(mut period) = self.periods.pop_if(|period| period.end_us == 0) else { return };
+        if period.start_us < at.0 {
+            period.end_us = at.0;
+            self.periods.push(period);
+        }
+    }
+
+    /// Replaces the current period with a new one, unless both are alike. The new one starts no
+    /// earlier than the stored periods allow.
+    pub(super) fn begin(&mut self, mut period: Downtime) {
+        if let Some(current) = self.current() {
+            let is_alike = Condition::of(current) == Condition::of(&period)
+                && current.is_planned == period.is_planned;
+            if is_alike {
+                return;
+            }
+        }
+
+        if let Some(last) = self.periods.last() {
+            period.start_us = period.start_us.max(last.start_us).max(last.end_us);
+        }
+        self.end(LogTime(period.start_us));
+        self.periods.push(period);
+        self.enforce_limit();
+    }
+
+    /// Whether [`Timeline::excuse`] would change anything.
+    pub(super) fn has_silence_in(&self, outage: Outage) -> bool {
+        self.periods.iter().any(|period| is_silence_in(period, outage))
+    }
+
+    /// Excuses each silence that began in a declared outage, up to the first heartbeat that was due
+    /// after the outage.
+    pub(super) fn excuse(&mut self, outage: Outage, interval: u64, now: LogTime) {
+        for period in std::mem::take(&mut self.periods) {
+            if !is_silence_in(&period, outage) {
+                self.periods.push(period);
+                continue;
+            }
+
+            let start_us = period.start_us;
+            let due = start_us + (outage.end.0 - start_us).next_multiple_of(interval.max(1));
+            let excused = excused_period(DowntimeCause::Excused, LogTime(start_us));
+            // The heartbeat that ended the silence may be that first one, which has arrived a bit later.
+            let has_returned = period.end_us != 0 && period.end_us <= due + interval;
+            if has_returned {
+                self.periods.push(Downtime { end_us: period.end_us, ..excused });
+            } else {
+                let end_us = due.min(now.0);
+                self.periods.push(Downtime { end_us, ..excused });
+                self.periods.push(Downtime { start_us: end_us, ..period });
+            }
+        }
+        self.enforce_limit();
+    }
+
+    fn enforce_limit(&mut self) {
+        while self.periods.len() > limits::DOWNTIMES_MAX {
+            self.merge_oldest_downtime();
+        }
+    }
+}
+
+fn is_silence_in(period: &Downtime, outage: Outage) -> bool {
+    Condition::of(period) == Condition::Silent
+        && (outage.start.0..outage.end.0).contains(&period.start_us)
+}
+
+pub(super) fn excused_period(cause: DowntimeCause, start: LogTime) -> Downtime {
+    Downtime { start_us: start.0, cause: cause.into(), ..Downtime::default() }
+}

@@ -1,0 +1,121 @@
+//! Rules for outages that the simulation `muster-chaos outages` does not reach.
+
+use std::fmt::Write as _;
+
+use muster_state::incidents::IncidentExt as _;
+use muster_state::{LogTime, level};
+
+use super::ScriptReplica;
+use super::incidents::{received, timelines};
+use super::monitoring::{evaluate, monitored, monitored_at};
+
+const PRODUCTION: &str = "1 add a x secret=s\n1 attributes a tier=production";
+
+/// The agent of `a` sends each report once a minute, for the given number of minutes.
+fn reports(first_minute: u64, parts: &[(u64, &str)]) -> String {
+    let mut script = String::new();
+    let all = parts.iter().flat_map(|(minutes, report)| (0..*minutes).map(move |_| report));
+    for (minute, report) in (first_minute..).zip(all) {
+        write!(script, "\n{minute} heartbeat a/s every=60 {report}").unwrap();
+    }
+    script
+}
+
+/// Continues for some minutes, with one heartbeat in each.
+fn send(replica: &mut ScriptReplica, minutes: u64, report: &str) {
+    for _ in 0..minutes {
+        for _ in 0..4 {
+            replica.now += 15;
+            evaluate(replica, 1);
+        }
+        replica.run_line(&format!("heartbeat a/s every=60 {report}"));
+    }
+}
+
+#[test]
+fn only_a_new_component_notifies_after_an_acknowledgement() {
+    let failing = reports(1, &[(1, ""), (4, "down=database problem=first")]);
+    let script = format!("1 receiver chat kind=slack urls=u\n{PRODUCTION}{failing}\n5 ack 1");
+    let mut replica = monitored(&script, 5);
+    received(&mut replica, "chat");
+
+    send(&mut replica, 8, "down=database problem=second");
+    send(&mut replica, 4, "down=object_store_or_database");
+    send(&mut replica, 2, "down=pachd problem=restarting");
+    let incident = replica.state.incidents().get(1).unwrap();
+    assert!(incident.current_problem().reason.ends_with("restarting"));
+    assert!(incident.acknowledgement().is_some());
+    assert_eq!(incident.pending(), 0);
+
+    send(&mut replica, 4, "down=etcd");
+    let incident = replica.state.incidents().get(1).unwrap();
+    assert!(incident.acknowledgement().is_none());
+    assert!(incident.problem().reason.contains("(etcd)"));
+    assert_eq!(received(&mut replica, "chat"), ["ClusterLost a"]);
+}
+
+#[test]
+fn the_expiry_of_musters_license_is_downtime_without_a_second_incident() {
+    let expired = reports(2, &[(20, "down=license")]);
+    let script =
+        format!("{PRODUCTION}\n1 activate code=b expires=90\n1 heartbeat a/s every=60{expired}");
+    let mut replica = monitored(&script, 21);
+    let has_incident =
+        |replica: &ScriptReplica| timelines(replica).iter().any(|it| it.starts_with("a "));
+    assert!(!has_incident(&replica));
+    let timeline = replica.state.fleet().get("a").unwrap().health.timeline();
+    assert_eq!(timeline.totals(&(LogTime(0)..LogTime(21 * 60_000_000))).down_us, 19 * 60_000_000);
+
+    replica.run_line("activate code=c expires=10000000");
+    send(&mut replica, 2, "down=license");
+    assert!(!has_incident(&replica), "pachd has time to fetch the new license");
+    send(&mut replica, 2, "down=license");
+    assert!(has_incident(&replica));
+}
+
+#[test]
+fn only_a_passing_or_disabled_probe_resolves_its_warning() {
+    for end in ["", "unchecked=it_is_turned_off"] {
+        let parts = [(1, "warning=proxy"), (3, "unchecked=restarted"), (1, end)];
+        let replica = monitored(&format!("{PRODUCTION}{}", reports(1, &parts)), 5);
+        assert_eq!(timelines(&replica), ["a Warning: 1 ClusterProbeWarning, 5 IncidentResolved"]);
+    }
+}
+
+#[test]
+fn an_operator_who_removes_an_agent_sets_the_interval_of_pachd() {
+    let dead = format!("{PRODUCTION}\n1 heartbeat a/s every=60\n30 heartbeat a/s");
+    let open = "a Critical: 4 ClusterMissing, 11 ClusterLost";
+    assert_eq!(timelines(&monitored(&format!("{dead}\n90 heartbeat a/s"), 91)), [open]);
+
+    let removed = format!("{dead}\n31 attributes a interval=3600\n90 heartbeat a/s");
+    assert_eq!(timelines(&monitored(&removed, 91)), [format!("{open}, 31 IncidentResolved")]);
+}
+
+#[test]
+fn frequent_elections_do_not_hide_a_failing_issuer() {
+    let mut replica = monitored(&format!("{PRODUCTION}\n1 heartbeat a/s every=60"), 1);
+    for term in 2..12 {
+        for _ in 0..4 {
+            replica.now += 15;
+            evaluate(&mut replica, term);
+        }
+        replica.run_line("heartbeat a/s every=60 down=issuer");
+    }
+    assert_eq!(timelines(&replica).len(), 1);
+    assert!(timelines(&replica)[0].starts_with("a Critical"));
+}
+
+#[test]
+fn the_upgrade_keeps_an_open_incident_and_notifies_nobody_again() {
+    let failing = reports(1, &[(1, ""), (12, "down=database")]);
+    let mut replica = monitored_at(7, &format!("{PRODUCTION}{failing}\n13 ack 1"), 13);
+    let before = timelines(&replica);
+
+    replica.state.raise_level(level::NEWEST);
+    send(&mut replica, 5, "down=database");
+    assert_eq!(timelines(&replica), before);
+
+    send(&mut replica, 7, "");
+    assert_eq!(timelines(&replica), [format!("{}, 24 ClusterRecovered", before[0])]);
+}
