@@ -57,7 +57,13 @@ impl DryRun<'_> {
     }
 
     pub(crate) fn effects(&self) -> Effects {
-        self.effects_on(self.before.fleet().iter().map(|(id, _)| id))
+        self.effects_on(
+            self.before
+                .fleet()
+                .iter()
+                .filter(|(id, it)| !it.is_own_registration(id))
+                .map(|(id, _)| id),
+        )
     }
 
     pub(crate) fn effects_on<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Effects {

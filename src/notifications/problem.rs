@@ -30,6 +30,8 @@ const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Ch
 const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
     pachd may still be serving users. Runbooks: \"An agent is silent\" and \"A node is dead\".";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
+const REPAIR_CLIENT: &str = "Give the agent a new enrollment token, which repairs the OIDC client of \
+     the cluster. If you have enrolled the cluster by hand, repeat that.";
 const RESUME: &str = "Resume the cluster with pachctl enterprise unpause. If the pause is planned, \
     cover it with muster silence create.";
 const FETCH_LICENSE: &str = "Check the license with muster license describe. If it is valid, make pachd \
@@ -100,7 +102,7 @@ impl ProblemDescription {
             Component::Registration => REGISTER_AGAIN,
             Component::Paused => RESUME,
             Component::License => FETCH_LICENSE,
-            Component::OidcClient => conditions::remedy("client").unwrap_or(CHECK_PACHD),
+            Component::OidcClient => REPAIR_CLIENT,
             _ => CHECK_PACHD,
         };
         ProblemDescription { title: component.title(), advice, ..problem }
@@ -150,6 +152,11 @@ impl ProblemDescription {
         ProblemDescription { advice, ..problem }
     }
 
+    /// Whether the incident is only open because its cluster is not stable yet.
+    pub fn works_again(incident: &Incident) -> bool {
+        incident.is_open() && incident.is_about_cluster() && incident.calm_since_us != 0
+    }
+
     /// Describes the current problem of an incident.
     pub fn current_sentence(incident: &Incident, now: LogTime) -> String {
         ProblemDescription::sentence(incident, incident.current_problem(), now)
@@ -163,7 +170,7 @@ impl ProblemDescription {
         let is_missing_or_lost =
             [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
 
-        if incident.is_open() && incident.is_about_cluster() && incident.calm_since_us != 0 {
+        if ProblemDescription::works_again(incident) {
             let last = if problem.reason.is_empty() { "no heartbeats" } else { &problem.reason };
             format!(
                 "cluster {} works again, and the incident stays open until it is stable; the last \

@@ -3,8 +3,8 @@
 
 use muster_log::record::Kind;
 use muster_log::{
-    ClusterHealth, ClusterRecord, Downtime, Incident, MaintenanceWindow, ManagementRecords,
-    MonitoringRecord, Protection, ReceiverRecord, Record,
+    ClusterHealth, ClusterRecord, DeletedClusterRecord, Downtime, Incident, MaintenanceWindow,
+    ManagementRecords, MonitoringRecord, Protection, ReceiverRecord, Record,
 };
 
 use crate::snapshot::StateLoadError;
@@ -55,6 +55,7 @@ impl ClockReset {
                 .clone()
                 .map(|old| Protection { renewed_us: old.renewed_us.min(self.now), ..old }),
             downtimes: old.downtimes.iter().filter(is_past).cloned().collect(),
+            days: old.days.iter().filter(|day| day.end_us <= self.now).copied().collect(),
             downtimes_known_since_us: old.downtimes_known_since_us.min(self.now),
             ..ClusterHealth::default()
         };
@@ -135,7 +136,19 @@ impl ClockReset {
         cluster.health = cluster.health.take().and_then(|old| self.health(&old));
     }
 
+    fn deleted_cluster(self, deleted: &mut DeletedClusterRecord) {
+        self.adjust_past(&mut deleted.deleted_us);
+        if let Some(cluster) = &mut deleted.cluster {
+            self.cluster(cluster);
+        }
+    }
+
     fn monitoring(self, record: &mut MonitoringRecord) {
+        if let Some(own) = &mut record.own_timeline {
+            own.periods.retain(|period| period.end_us <= self.now);
+            own.days.retain(|day| day.end_us <= self.now);
+            self.adjust_past(&mut own.known_since_us);
+        }
         record.maintenance.iter_mut().for_each(|window| self.maintenance(window));
         record.available_until_us = 0;
         record.term = 0;
@@ -160,7 +173,10 @@ impl ClockReset {
 
     fn record(self, mut record: Record) -> Record {
         match &mut record.kind {
-            Some(Kind::Summary(it)) => it.time_us = self.now,
+            Some(Kind::Summary(it)) => {
+                it.time_us = self.now;
+                self.adjust_past(&mut it.clusters_forgotten_until_us);
+            }
             Some(Kind::Enterprise(it)) => self.adjust_past(&mut it.last_heartbeat_us),
             Some(Kind::Clusters(it)) => {
                 for cluster in &mut it.clusters {
@@ -189,12 +205,19 @@ impl ClockReset {
             Some(Kind::DeletedAttributes(it)) => {
                 it.clusters.iter_mut().for_each(|it| self.adjust_past(&mut it.deleted_us));
             }
+            Some(Kind::DeletedClusters(it)) => {
+                it.clusters.iter_mut().for_each(|deleted| self.deleted_cluster(deleted));
+            }
             Some(Kind::Receivers(it)) => {
                 for receiver in &mut it.receivers {
                     self.receiver(receiver);
                 }
             }
-            Some(Kind::Audit(it)) => self.adjust_past(&mut it.window_began_us),
+            Some(Kind::Audit(it)) => {
+                self.adjust_past(&mut it.window_began_us);
+                self.adjust_past(&mut it.deleted_until_us);
+                self.adjust_past(&mut it.changes_deleted_until_us);
+            }
             Some(Kind::EndedGrants(it)) => {
                 it.ended.iter_mut().for_each(|grant| self.adjust_expiry(&mut grant.until_us));
             }

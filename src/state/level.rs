@@ -119,6 +119,9 @@ pub enum Feature {
     LoginDetails,
     /// Each cluster is up, down or unknown, and its incident and its availability follow from that.
     Timelines,
+    /// Administrative changes have their own share of the audit log, and the availability of deleted
+    /// clusters and of Muster itself is kept.
+    YearOfHistory,
 }
 
 impl Feature {
@@ -167,7 +170,7 @@ impl Feature {
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
             Self::Probes | Self::ExactIdentities | Self::PlannedRestarts | Self::LoginDetails => 7,
-            Self::Timelines => 8,
+            Self::Timelines | Self::YearOfHistory => 8,
         }
     }
 }
@@ -207,6 +210,11 @@ impl State {
         }
 
         let gets_timelines = !self.has(Feature::Timelines) && level >= Feature::Timelines.level();
+
+        if !self.has(Feature::YearOfHistory) && level >= Feature::YearOfHistory.level() {
+            self.audit.start_keeping_changes();
+            self.fleet.monitoring.start_own_timeline();
+        }
 
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {

@@ -215,8 +215,8 @@ pub const AUDIT_RECORDS_MAX: u64 = 1_000_000;
 /// Default retention of audit records: about 20 MiB of memory and of each snapshot.
 pub const AUDIT_RECORDS_DEFAULT: u64 = 50_000;
 
-/// Records that are kept after other principals' records displaced them, or as many as the
-/// retention allows if that is less: about 20 MiB.
+/// Logins, reads and denials that are kept after other principals' records displaced them, or as many as
+/// the retention allows if that is less: about 20 MiB.
 pub const AUDIT_RESERVE_MAX: u64 = AUDIT_RECORDS_DEFAULT;
 
 /// Default retention time of audit records: 400 days, enough for a yearly review.
@@ -277,6 +277,12 @@ pub const REGION_TIERS_MAX: usize = 500;
 
 /// Attributes of deleted clusters: enough to register a fleet again.
 pub const DELETED_ATTRIBUTES_MAX: usize = 10_000;
+
+/// Deleted clusters that stay in reports: five deletions a day for 400 days.
+pub const DELETED_CLUSTERS_MAX: usize = 2000;
+
+/// For how long a deleted cluster stays in reports: as long as the daily totals of a registered one.
+pub const DELETED_CLUSTER_SECONDS: u64 = 400 * 24 * 60 * 60;
 
 /// Maximum expected time between two heartbeats: 30 days.
 pub const INTERVAL_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use muster_hooks::mutant;
 use muster_log::record::Kind;
 use muster_log::{
-    AnswerRecord, AnswerRecords, ClusterRecord, ClusterRecords, EnterpriseRecord, Record,
-    ServerRecord, Summary,
+    AnswerRecord, AnswerRecords, ClusterRecord, ClusterRecords, DeletedClusterRecord,
+    DeletedClusterRecords, EnterpriseRecord, Record, ServerRecord, Summary,
 };
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use crate::auth::unused_root_token::UnusedRoot;
 use crate::enterprise::{Enterprise, LicenseRegistration};
-use crate::fleet::{Cluster, Fleet, OtherSecrets, PreviousSecret, Texts};
+use crate::fleet::{Cluster, DeletedCluster, Fleet, OtherSecrets, PreviousSecret, Texts};
 use crate::idempotency::{CachedResponse, IdempotencyCache};
 use crate::license::StoredLicense;
 use crate::monitoring::attributes::{Attributes, Report};
@@ -61,6 +61,12 @@ impl State {
         let enterprise = self.enterprise.registration().map(enterprise_record);
         let clusters = RecordChunks::of(self.fleet.iter().map(|(id, it)| cluster_record(id, it)))
             .map(|clusters| Kind::Clusters(ClusterRecords { clusters }));
+        let deleted = self.fleet.deleted.iter().map(|it| DeletedClusterRecord {
+            cluster: Some(cluster_record(&it.id, &it.cluster)),
+            deleted_us: it.deleted_at.0,
+        });
+        let deleted = RecordChunks::of(deleted)
+            .map(|clusters| Kind::DeletedClusters(DeletedClusterRecords { clusters }));
         let responses = RecordChunks::of(
             self.idempotency_cache.iter().map(|(key, it)| cached_response_record(key, it)),
         )
@@ -72,6 +78,7 @@ impl State {
             .chain(std::iter::once(Kind::Server(server)))
             .chain(clusters)
             .chain(self.fleet.monitoring_records())
+            .chain(deleted)
             .chain(self.receivers.records())
             .chain(responses)
             .chain(self.auth.records())
@@ -105,6 +112,8 @@ impl State {
             ended_grants: count(self.identity.revoked_grants().len()),
             sign_ins: count(self.identity.sign_ins().len()),
             deleted_attributes: count(self.fleet.deleted_attributes.len()),
+            deleted_clusters: count(self.fleet.deleted.len()),
+            clusters_forgotten_until_us: self.fleet.deleted.forgotten_until.0,
             fleet_events: count(self.fleet.monitoring().events().len()),
             incidents: count(self.incidents().len()),
             receivers: count(self.receivers.len()),
@@ -128,6 +137,7 @@ impl State {
         let mut state =
             State { index: summary.index, time: LogTime(summary.time_us), ..State::default() };
         state.raise_level(summary.format);
+        state.fleet.deleted.forgotten_until = LogTime(summary.clusters_forgotten_until_us);
         state.fleet.start_after(state.index, state.time);
         for record in records {
             state.load(record.kind.ok_or(StateLoadError::KindUnknown)?)?;
@@ -169,6 +179,7 @@ impl State {
             summary.deleted_attributes,
             fleet.deleted_attributes.len(),
         )?;
+        check_count("deleted clusters", summary.deleted_clusters, fleet.deleted.len())?;
         check_count("fleet events", summary.fleet_events, fleet.monitoring().events().len())?;
         check_count("incidents", summary.incidents, self.incidents().len())?;
         check_count("receivers", summary.receivers, self.receivers.len())?;
@@ -196,6 +207,7 @@ impl State {
             Kind::IncidentCounters(it) => self.fleet.monitoring.incidents.load_counters(it),
             Kind::Incidents(records) => self.fleet.monitoring.incidents.load(records)?,
             Kind::DeletedAttributes(records) => self.fleet.load_deleted_attributes(records),
+            Kind::DeletedClusters(it) => load_deleted_clusters(&mut self.fleet, it.clusters)?,
             Kind::Receivers(records) => self.receivers.load(records)?,
             Kind::Management(records) => self.management.load(records)?,
             Kind::Answers(records) => {
@@ -393,6 +405,19 @@ fn load_clusters(fleet: &mut Fleet, records: Vec<ClusterRecord>) -> Result<(), S
     }
     for (id, cluster) in postponed {
         fleet.insert(id, cluster);
+    }
+    Ok(())
+}
+
+fn load_deleted_clusters(
+    fleet: &mut Fleet,
+    records: Vec<DeletedClusterRecord>,
+) -> Result<(), StateLoadError> {
+    for DeletedClusterRecord { cluster, deleted_us } in records {
+        let record = cluster.ok_or(StateLoadError::FieldDamaged("deleted clusters"))?;
+        let id = Arc::from(record.id.as_str());
+        let cluster = load_cluster(record)?;
+        fleet.deleted.push(DeletedCluster { id, cluster, deleted_at: LogTime(deleted_us) });
     }
     Ok(())
 }

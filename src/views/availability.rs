@@ -27,6 +27,24 @@ pub fn confirmed_downtime(availability: &Availability) -> Option<Duration> {
     availability.confirmed_downtime.or(availability.downtime)
 }
 
+/// The state of the cluster now, or `DELETED`.
+pub fn report_state(cluster: &ClusterReport) -> &'static str {
+    if cluster.deleted_at.is_some() { "DELETED" } else { state_name(cluster.state()) }
+}
+
+/// The end of the time that the figures of a cluster cover, in a report that ends at `until`.
+pub fn covered_until(cluster: &ClusterReport, until: Option<Timestamp>) -> Option<Timestamp> {
+    cluster.deleted_at.into_iter().chain(until).min_by_key(|time| (time.seconds, time.nanos))
+}
+
+/// Says so if the report lacks deleted clusters.
+pub fn forgotten_clusters(report: &ReportResponse) -> Option<String> {
+    let until = rfc3339(Some(report.forgotten_until?));
+    Some(format!(
+        "The report lacks clusters that were deleted up to {until}, which are no longer stored."
+    ))
+}
+
 pub fn percent(up_ppm: u32) -> f64 {
     f64::from(up_ppm) / 10_000.0
 }
@@ -56,7 +74,7 @@ pub fn csv_rows(report: &ReportResponse) -> String {
 
 fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
     let uses_license = cluster.uses_license.to_string();
-    let state = state_name(cluster.state());
+    let state = report_state(cluster);
     let facts =
         [&cluster.id, state, &cluster.region, &cluster.tier, &cluster.version, &uses_license];
 
@@ -64,7 +82,7 @@ fn csv_row(cluster: &ClusterReport, until: Option<Timestamp>) -> String {
     let figures = cluster.availability.map(|known| {
         [
             rfc3339(known.since),
-            rfc3339(until),
+            rfc3339(covered_until(cluster, until)),
             // `Debug` keeps the decimal point of `100.0`, as the JSON output does.
             known.up_ppm.map(|ppm| format!("{:?}", percent(ppm))).unwrap_or_default(),
             duration(known.downtime),

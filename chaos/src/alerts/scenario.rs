@@ -114,10 +114,12 @@ impl Scenario {
             },
             ..Receiver::new(rng, name, kind)
         });
+        let acknowledging = period(rng, 20 * MINUTE, 50 * MINUTE);
+        add_spreading_loss(seed, &mut clusters, acknowledging.start);
         Scenario {
             clusters,
             receivers: receivers.into(),
-            acknowledging: period(rng, 20 * MINUTE, 50 * MINUTE),
+            acknowledging,
             silences,
             outages: vec![period(rng, 10, 90), period(rng, MINUTE, 12 * MINUTE)],
             elections: elections(rng),
@@ -215,6 +217,19 @@ impl Receiver {
             && self.region.is_none_or(|it| it == cluster.region)
             && self.filtered.as_ref() != Some(&cluster.id)
             && self.team.is_none_or(|it| it == cluster.team)
+    }
+}
+
+/// Stops too few clusters for a disruption, one after the other, so that their incidents are grouped while
+/// operators acknowledge them.
+fn add_spreading_loss(seed: u64, clusters: &mut [Cluster], start: u64) {
+    let rng = &mut SeededRng::stream(seed, "spreading loss");
+    let end = FAULTS_END.min(start + 18 * MINUTE);
+    for cluster in clusters {
+        let stop = start + rng.below(3 * MINUTE)..end;
+        if rng.permille(200) && !stop.is_empty() {
+            cluster.stops.push(stop);
+        }
     }
 }
 

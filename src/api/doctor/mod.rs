@@ -3,6 +3,7 @@
 
 mod access;
 pub(crate) mod alerts;
+mod audit;
 mod availability;
 
 use std::collections::BTreeMap;
@@ -190,6 +191,14 @@ const CHECKS: &[Check] = &[
         goal: "All replicas see a recent backup",
         added_in: None,
         find: availability::backups,
+    },
+    Check {
+        name: "audit",
+        subject: "Audit log",
+        passed_text: "No limit shortens its retention",
+        goal: "The audit log is kept for its whole retention time",
+        added_in: Some(Release::V0_8),
+        find: audit::retention,
     },
     Check {
         name: "receivers",

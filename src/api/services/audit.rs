@@ -2,7 +2,7 @@
 
 use muster_log as log;
 use muster_proto::v1::{
-    AuditAnchor, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
+    AuditAnchor, AuditGaps, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
     ListAuditRequest, ListAuditResponse, audit_server,
 };
 use muster_state::LogTime;
@@ -93,6 +93,11 @@ fn page(search: &Search, audit: &AuditLog, request: &ListAuditRequest) -> ListAu
         next_page_token,
         total: u64::try_from(audit.len()).unwrap_or(u64::MAX),
         anchor: Some(anchor_message(audit.anchor())),
+        gaps: Some(AuditGaps {
+            deleted_until: audit.deletions().records_until.to_proto(),
+            changes_deleted_until: audit.deletions().changes_until.to_proto(),
+            unchained_until: audit.unchained_until().to_proto(),
+        }),
     }
 }
 

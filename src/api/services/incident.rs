@@ -206,6 +206,7 @@ fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIn
         subject: incident.subject.clone(),
         message: ProblemDescription::current_sentence(incident, now),
         merged: incident.merged,
+        works_again: ProblemDescription::works_again(incident),
         finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
         finding_name: finding_names(state, incident),
         next_step: problem.advice.to_owned(),

@@ -5,5 +5,5 @@ mod time_input;
 mod zone;
 
 pub use self::cron::CronExpression;
-pub use self::time_input::{Direction, TimeContext, TimeInput};
+pub use self::time_input::{Direction, Period, TimeContext, TimeInput};
 pub use self::zone::Zone;

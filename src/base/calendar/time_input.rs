@@ -208,14 +208,64 @@ impl TimeInput {
         self.start(context)
     }
 
-    /// As [`TimeInput::end`], but a period from a date to the same date is that day.
-    pub fn end_after(self, start: Option<TimeInput>, context: TimeContext) -> Timestamp {
+    /// As the end of a period in the past that starts with `since`.
+    fn end_after(self, since: TimeInput, context: TimeContext) -> Timestamp {
+        // A period from a date to the same date is that day.
         if let Form::Date(date) = self.0
-            && start == Some(self)
+            && since == self
         {
             return in_zone(date + DAY, context.date_zone);
         }
-        self.end(context)
+
+        // A time of day or a weekday is the last one, unless that precedes the start.
+        let start = since.start(context);
+        let last = self.end(context);
+        if last.seconds <= start.seconds && self.is_local() && !self.counts_from_today() {
+            return self.end(TimeContext { now: start, direction: Direction::Future, ..context });
+        }
+        last
+    }
+}
+
+/// The period of a search or a report. It may be open at either end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Period {
+    pub start: Option<Timestamp>,
+    pub end: Option<Timestamp>,
+    /// The zone in which people read it.
+    pub zone: Zone,
+}
+
+impl Period {
+    /// `local_zone` is for times of day and named days. Dates are in UTC.
+    pub fn past(
+        since: Option<TimeInput>,
+        until: Option<TimeInput>,
+        now: Timestamp,
+        local_zone: Zone,
+    ) -> Period {
+        let context =
+            TimeContext { now, direction: Direction::Past, local_zone, date_zone: Zone::default() };
+        let end = until.map(|until| match since {
+            Some(since) => until.end_after(since, context),
+            None => until.end(context),
+        });
+        Period { start: since.map(|since| since.start(context)), end, zone: local_zone }
+    }
+
+    /// Such as `from Fri 2030-02-01 12:00 (UTC) to Fri 2030-02-01 17:00 (UTC)`; `None` if it has no bounds.
+    pub fn describe(&self) -> Option<String> {
+        let time = |time: Timestamp| self.zone.describe(time.seconds);
+        match (self.start, self.end) {
+            (None, None) => None,
+            (Some(start), None) => Some(format!("since {}", time(start))),
+            (None, Some(end)) => Some(format!("until {}", time(end))),
+            (Some(start), Some(end)) => {
+                let is_inverted = end.seconds < start.seconds;
+                let remark = if is_inverted { ", which ends before it starts" } else { "" };
+                Some(format!("from {} to {}{remark}", time(start), time(end)))
+            }
+        }
     }
 }
 
@@ -305,11 +355,46 @@ mod tests {
         }
     }
 
-    #[test]
-    fn one_date_twice_is_that_day_and_files_have_only_fixed_times() {
-        let day: TimeInput = "2030-01-31".parse().unwrap();
-        assert_eq!(day.end_after(Some(day), context(Past)).to_string(), "2030-02-01T00:00:00Z");
+    fn period(since: &str, until: &str) -> Period {
+        let TimeContext { now, local_zone, .. } = context(Past);
+        Period::past(since.parse().ok(), until.parse().ok(), now, local_zone)
+    }
 
+    #[test]
+    fn the_end_of_a_period_follows_its_start() {
+        for (since, until, start, end) in [
+            ("21:00", "23:00", "03-30T20:00", "03-30T22:00"),
+            ("9:00", "17:00", "03-30T08:00", "03-30T16:00"),
+            ("23:00", "6:00", "03-29T22:00", "03-30T05:00"),
+            ("21:00", "6:00", "03-30T20:00", "03-31T04:00"),
+            ("friday", "sunday", "03-28T23:00", "03-31T22:00"),
+            ("monday", "wednesday", "03-24T23:00", "03-27T23:00"),
+            ("today", "23:00", "03-29T23:00", "03-30T22:00"),
+            ("1w", "17:00", "03-23T21:00", "03-30T16:00"),
+            ("2h", "1h", "03-30T19:00", "03-30T20:00"),
+            ("2030-01-31", "2030-01-31", "01-31T00:00", "02-01T00:00"),
+        ] {
+            let found = period(since, until);
+            assert_eq!(
+                [found.start, found.end].map(|it| it.unwrap().to_string()),
+                [start, end].map(|it| format!("2030-{it}:00Z")),
+                "{since} to {until}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_period_is_described_with_its_zone() {
+        assert_eq!(period("", "").describe(), None);
+        assert_eq!(
+            period("1h", "2h").describe().unwrap(),
+            "from Sat 2030-03-30 21:00 (Europe/Berlin) to Sat 2030-03-30 20:00 (Europe/Berlin), \
+             which ends before it starts"
+        );
+    }
+
+    #[test]
+    fn files_have_only_fixed_times() {
         let berlin = context(Past).local_zone;
         let fixed = TimeInput::parse_fixed("2030-07-01", berlin).unwrap();
         assert_eq!(berlin.describe(fixed.seconds), "Mon 2030-07-01 00:00 (Europe/Berlin)");

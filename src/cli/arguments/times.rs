@@ -1,6 +1,6 @@
 //! Resolves times in arguments, and tells people what they mean by their own clock.
 
-use muster_base::calendar::{Direction, TimeContext, TimeInput, Zone};
+use muster_base::calendar::{Direction, Period, TimeContext, TimeInput, Zone};
 use muster_base::runtime::clock::{self, Clock as _, SystemClock};
 use prost_types::Timestamp;
 
@@ -15,20 +15,24 @@ pub(crate) fn future(now: Timestamp, environment: &Environment) -> TimeContext {
     TimeContext { now, direction: Direction::Future, local_zone, date_zone: Zone::default() }
 }
 
-/// The start and the end of a period in the past, by this machine's clock.
+/// A period in the past, by this machine's clock.
 pub(crate) fn past_period(
     since: Option<TimeInput>,
     until: Option<TimeInput>,
     environment: &Environment,
-) -> (Option<Timestamp>, Option<Timestamp>) {
+) -> Period {
     if until.is_some_and(TimeInput::is_date) && since != until {
         output::write_stderr_line(&format!("note: in --until, {DATE_EXCLUDES_ITS_DAY}"));
     }
-    let context = TimeContext {
-        direction: Direction::Past,
-        ..future(clock::to_message(SystemClock.now()), environment)
-    };
-    (since.map(|it| it.start(context)), until.map(|it| it.end_after(since, context)))
+    let now = clock::to_message(SystemClock.now());
+    Period::past(since, until, now, environment.time_zone().unwrap_or_default())
+}
+
+/// Names the period of a search that has found nothing, because people may have meant another one.
+pub(crate) fn note_empty_period(what: &str, period: Period) {
+    if let Some(period) = period.describe() {
+        output::write_stderr_line(&format!("note: no {what} matches {period}"));
+    }
 }
 
 /// Such as `ends on Fri 2030-02-01 18:00 (Europe/Berlin)`. `typed` is none if a duration was given.

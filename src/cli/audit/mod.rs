@@ -4,17 +4,17 @@ mod export_stream;
 mod verify;
 
 use clap::{Args, Subcommand, ValueEnum};
-use muster_base::calendar::TimeInput;
+use muster_base::calendar::{Period, TimeInput};
 use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
 use muster_replica::audit::AuditLine;
-use muster_views::audit::{csv_header, csv_line};
+use muster_views::audit::{csv_header, csv_line, gap_of_list, kept_changes, next_minute};
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use self::export_stream::ExportStream;
 use super::output::{self, Failure};
-use crate::arguments::times::past_period;
+use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Remote, request_failure};
 use crate::fleet::review::ReviewFormat;
@@ -108,14 +108,15 @@ impl List {
         let server = self.connection.connect(invocation).await?;
         let limit = if self.limit == 0 { usize::MAX } else { self.limit };
 
-        let mut request = self.request(invocation);
+        let period = past_period(self.since, self.until, &invocation.environment);
+        let mut request = self.request(period);
         let mut records = Vec::new();
         let mut last;
         loop {
             let remaining = limit - records.len();
             request.page_size = u32::try_from(remaining).unwrap_or(0);
             last = fetch_page(&server, request.clone()).await?;
-            records.append(&mut last.records);
+            records.extend(last.records.iter().cloned());
             if last.next_page_token == 0 || records.len() >= limit {
                 break;
             }
@@ -128,11 +129,19 @@ impl List {
             ReviewFormat::Table => format_records(&records, last.total),
             ReviewFormat::Json => format!("{:#}\n", records_json(&records, &last)),
             ReviewFormat::Csv => csv_header() + &records.iter().map(csv_line).collect::<String>(),
-        })
+        })?;
+
+        if records.is_empty() {
+            note_empty_period("record", period);
+        }
+        if let Some(gap) = gap_of_list(&last, period.start, &|it| period.zone.describe(it.seconds))
+        {
+            output::write_stderr_line(&format!("warning: {gap}"));
+        }
+        Ok(())
     }
 
-    fn request(&self, invocation: &Invocation) -> ListAuditRequest {
-        let (since, until) = past_period(self.since, self.until, &invocation.environment);
+    fn request(&self, period: Period) -> ListAuditRequest {
         let outcome = match self.outcome {
             None => AuditOutcome::Unspecified,
             Some(OutcomeFilter::Ok) => AuditOutcome::Ok,
@@ -150,8 +159,8 @@ impl List {
             resource: self.resource.clone(),
             request_id: self.request_id.clone(),
             outcome: outcome.into(),
-            since,
-            until,
+            since: period.start,
+            until: period.end,
             page_token: self.before.unwrap_or(0),
             ..ListAuditRequest::default()
         }
@@ -170,7 +179,8 @@ impl Export {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let mut after = self.after;
-        if let (Some(since), _) = past_period(self.since, None, &invocation.environment) {
+        let period = past_period(self.since, None, &invocation.environment);
+        if let Some(since) = period.start {
             let until = Some(Timestamp { nanos: since.nanos - 1, ..since }.normalized());
             let request = ListAuditRequest { until, page_size: 1, ..ListAuditRequest::default() };
             let earlier = fetch_page(&server, request).await?.records;
@@ -178,11 +188,52 @@ impl Export {
         }
 
         let mut export = ExportStream::start(&server, after).await?;
+        let first = export.last.sequence;
         while let Some(lines) = export.next(&server).await? {
             output::data(&lines.iter().map(AuditLine::text).collect::<String>())?;
         }
+
+        if export.last.sequence == first {
+            note_empty_period("record", period);
+        }
+        if after < first {
+            warn_of_incomplete_export(&server, period, first).await?;
+        }
         Ok(())
     }
+}
+
+/// An export has only the hash chain, which starts after the record `anchor`.
+async fn warn_of_incomplete_export(
+    server: &Server,
+    period: Period,
+    anchor: u64,
+) -> Result<(), Failure> {
+    let request = ListAuditRequest { page_size: 1, ..ListAuditRequest::default() };
+    let gaps = fetch_page(server, request).await?.gaps.unwrap_or_default();
+    let format = |time: Timestamp| period.zone.describe(time.seconds);
+
+    let first = anchor + 1;
+    let mut text = format!(
+        "warning: The export starts with record {first}, because the retention has removed earlier \
+         records from the hash chain."
+    );
+    if let Some(until) = gaps.unchained_until {
+        if period
+            .start
+            .is_some_and(|start| (start.seconds, start.nanos) > (until.seconds, until.nanos))
+        {
+            return Ok(());
+        }
+        text = format!(
+            "{text} It is complete from {}. {}\n\
+             hint: list what is kept from before: muster audit list --before {first} --limit 0",
+            format(next_minute(until)),
+            kept_changes(&gaps, &format)
+        );
+    }
+    output::write_stderr(&format!("{text}\n"));
+    Ok(())
 }
 
 fn format_records(records: &[AuditRecord], total: u64) -> String {
@@ -232,7 +283,14 @@ fn records_json(records: &[AuditRecord], response: &ListAuditResponse) -> Value 
     };
     let next = (response.next_page_token > 0).then_some(response.next_page_token);
     let records: Vec<Value> = records.iter().map(record).collect();
-    json!({ "records": records, "total": response.total, "next": next })
+    let gaps = response.gaps.unwrap_or_default();
+    json!({
+        "records": records,
+        "total": response.total,
+        "next": next,
+        "deleted_until": gaps.deleted_until.map(|time| time.to_string()),
+        "changes_deleted_until": gaps.changes_deleted_until.map(|time| time.to_string()),
+    })
 }
 
 #[cfg(test)]

@@ -33,13 +33,39 @@ pub(crate) struct Verify {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Expected(ChainLink);
 
+impl Expected {
+    /// Whether the chain starts after this record.
+    fn precedes(&self, chain: &audit::VerifiedChain) -> bool {
+        self.0.sequence < chain.anchor.sequence
+    }
+}
+
 impl Verify {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let found = match &self.file {
             Some(path) => self.verify_file(path)?,
             None => self.verify_server(invocation).await?,
         };
-        self.remote.output.print(|| format_result(&found), || result_json(&found))
+        self.remote.output.print(|| format_result(&found), || result_json(&found))?;
+
+        // It is no success either: somebody who rewrites the log could claim that it starts later.
+        let Some(Expected(early)) = self.expect.iter().find(|it| it.precedes(&found)) else {
+            return Ok(());
+        };
+        let first = found.anchor.sequence + 1;
+        let (cause, hint) = match self.file {
+            Some(_) => (
+                format!("the file starts later, with record {first}"),
+                "if the file should have that record, its beginning was cut off; otherwise verify the earlier file",
+            ),
+            None => (
+                format!("the retention has removed the records before {first} from the hash chain"),
+                "verify more often, raise --audit-records, or verify an export that has this record",
+            ),
+        };
+        let what =
+            format!("the hash chain is intact, but record {} cannot be checked", early.sequence);
+        Err(Failure::new(what).cause(cause).hint(hint).exit(Exit::Degraded))
     }
 
     fn verify_file(&self, path: &Path) -> Result<audit::VerifiedChain, Failure> {
@@ -61,7 +87,7 @@ impl Verify {
             seen = links.filter(|link| self.is_expected(link.sequence)).collect();
         }
         seen.push(found.anchor);
-        self.check_expected(&what, &seen)?;
+        self.check_expected(&what, &found, &seen)?;
         Ok(found)
     }
 
@@ -86,7 +112,7 @@ impl Verify {
                 }
             }
         }
-        self.check_expected(&what, &seen)?;
+        self.check_expected(&what, &found, &seen)?;
         Ok(found)
     }
 
@@ -94,8 +120,13 @@ impl Verify {
         self.expect.iter().any(|expected| expected.0.sequence == sequence)
     }
 
-    fn check_expected(&self, what: &str, seen: &[ChainLink]) -> Result<(), Failure> {
-        for Expected(expected) in &self.expect {
+    fn check_expected(
+        &self,
+        what: &str,
+        chain: &audit::VerifiedChain,
+        seen: &[ChainLink],
+    ) -> Result<(), Failure> {
+        for Expected(expected) in self.expect.iter().filter(|it| !it.precedes(chain)) {
             let sequence = expected.sequence;
             let text = match seen.iter().find(|link| link.sequence == sequence) {
                 Some(link) if link == expected => continue,

@@ -65,8 +65,17 @@ impl Access {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
         let filter = Some(self.cluster_filter(&server).await?);
+        // `--managed` only leaves out clusters that have no rows, so the review stays complete.
+        let with_muster = self.cluster.is_empty()
+            && self.filter.to_message() == ClusterFilter::default()
+            && self.selection.admits_all_managed();
+        if !with_muster && self.cluster.is_empty() && self.principal.is_none() {
+            output::write_stderr_line("note: the filter leaves out the roles at Muster itself");
+        }
+
         let request = ListAccessRequest {
             filter,
+            with_muster,
             principals: Vec::from_iter(self.principal.clone()),
             roles: self.role,
             findings_only: self.findings,

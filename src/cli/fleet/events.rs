@@ -13,7 +13,7 @@ use super::event::{self, event_json};
 use super::fleet_failure;
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
-use crate::arguments::times::past_period;
+use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::table::GrowingTable;
@@ -69,15 +69,17 @@ impl Events {
         while let Some(response) = stream.message().await.map_err(failed)? {
             events.extend(response.events);
         }
+        if events.is_empty() {
+            note_empty_period("event", past_period(self.since, None, &invocation.environment));
+        }
         output::data(&format_events(&events, self.output)?)
     }
 
     fn request(&self, invocation: &Invocation) -> EventsRequest {
-        let (since, _) = past_period(self.since, None, &invocation.environment);
         EventsRequest {
             before_id: String::new(),
             after_id: String::new(),
-            since,
+            since: past_period(self.since, None, &invocation.environment).start,
             types: self.types.clone(),
             cluster: self.cluster.clone(),
             follow: self.follow,

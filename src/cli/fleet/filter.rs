@@ -84,6 +84,15 @@ impl Selection {
         self.silent || self.license_pending || self.muted.is_some() || self.managed.is_some()
     }
 
+    /// Whether it leaves out nothing but clusters without an agent.
+    pub(super) fn admits_all_managed(&self) -> bool {
+        self.prefix.is_empty()
+            && !self.silent
+            && !self.license_pending
+            && self.muted.is_none()
+            && self.managed != Some(false)
+    }
+
     pub(super) fn admits(&self, cluster: &FleetCluster) -> bool {
         cluster.id.starts_with(&self.prefix)
             && (!self.silent || cluster.last_heartbeat.is_none())

@@ -30,8 +30,8 @@ pub(crate) struct Outage {
 
 impl Outage {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let (start, end) = past_period(Some(self.from), Some(self.until), &invocation.environment);
-        let (start, end) = start.zip(end).unwrap_or_default();
+        let period = past_period(Some(self.from), Some(self.until), &invocation.environment);
+        let (start, end) = period.start.zip(period.end).unwrap_or_default();
         let outage =
             OutageMessage { start: Some(start), end: Some(end), region: self.region.clone() };
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 use clap::{Args, ValueEnum};
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{ClusterFilter, ListRequest, ReportRequest, ReportResponse};
-use muster_views::availability::{csv_header, csv_rows, parse_month};
+use muster_views::availability::{csv_header, csv_rows, forgotten_clusters, parse_month};
 use prost_types::Timestamp;
 use tonic::Code;
 
@@ -59,14 +59,13 @@ enum ReportFormat {
 impl Report {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.connection.connect(invocation).await?;
-        self.require_known_ids(&server).await?;
-
-        let (since, until) = past_period(self.since, self.until, &invocation.environment);
+        let period = past_period(self.since, self.until, &invocation.environment);
         let mut request = ReportRequest {
             filter: Some(ClusterFilter { ids: self.ids.clone(), ..self.filter.to_message() }),
             id_prefix: self.selection.prefix.clone(),
-            since,
-            until,
+            since: period.start,
+            until: period.end,
+            with_deleted: true,
             older_than: self.older_than.clone(),
             with_downtimes: !self.ids.is_empty() || self.output == ReportFormat::Json,
             ..ReportRequest::default()
@@ -84,6 +83,10 @@ impl Report {
             report.clusters.extend(page.clusters);
             report.next_page_token = page.next_page_token;
         }
+        self.require_known_ids(&server, &report).await?;
+        if let Some(forgotten) = forgotten_clusters(&report) {
+            output::write_stderr_line(&format!("warning: {forgotten}"));
+        }
         if self.selection.needs_details() {
             let selected = list_ids(&server, request.filter, &self.selection).await?;
             report.clusters.retain(|cluster| selected.contains(&cluster.id));
@@ -97,17 +100,22 @@ impl Report {
     }
 
     /// A mistyped ID must not look like a cluster without downtimes.
-    async fn require_known_ids(&self, server: &Server) -> Result<(), Failure> {
+    async fn require_known_ids(
+        &self,
+        server: &Server,
+        report: &ReportResponse,
+    ) -> Result<(), Failure> {
         if self.ids.is_empty() {
             return Ok(());
         }
         let filter = ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() };
-        let known = list_ids(server, Some(filter), &Selection::default()).await?;
-        match self.ids.iter().find(|id| !known.contains(*id)) {
-            Some(id) => Err(Failure::new(format!("no cluster is registered as {id:?}"))
-                .hint("muster cluster list")),
-            None => Ok(()),
-        }
+        let mut known = list_ids(server, Some(filter), &Selection::default()).await?;
+        known.extend(report.clusters.iter().map(|cluster| cluster.id.clone()));
+
+        let Some(id) = self.ids.iter().find(|id| !known.contains(*id)) else { return Ok(()) };
+        Err(Failure::new(format!("no cluster is registered as {id:?}"))
+            .hint("muster cluster list")
+            .hint("for a deleted cluster, give a period in which it existed"))
     }
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, LicenseUse, ReportResponse};
 use muster_text::format_duration;
-use muster_views::availability::{confirmed_downtime, milliseconds, percent};
-use muster_views::fleet::state_name;
+use muster_views::availability::{
+    confirmed_downtime, covered_until, milliseconds, percent, report_state,
+};
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
@@ -30,7 +31,8 @@ pub(super) fn report_table(report: &ReportResponse) -> String {
     let [since, until] = [&report.since, &report.until].map(|it| whole_seconds(it.as_ref()));
     let summary = properties(&[
         ("period", format!("{since} to {until}")),
-        ("clusters", format!("{} of {}", report.clusters.len(), report.total)),
+        ("clusters", count_text(report)),
+        ("muster", or_dash(&report.muster.as_ref().and_then(muster_text).unwrap_or_default())),
         ("license", or_dash(&report.license.as_ref().map(license_text).unwrap_or_default())),
     ]);
     let clusters: Vec<_> = report.clusters.iter().map(row).collect();
@@ -39,12 +41,36 @@ pub(super) fn report_table(report: &ReportResponse) -> String {
     [table(COLUMNS, &clusters), table(["VERSION", "CLUSTERS"], &versions), summary].join("\n")
 }
 
+/// The registered clusters of the fleet, without Muster's own registration.
+fn fleet(report: &ReportResponse) -> impl Iterator<Item = &ClusterReport> {
+    report.clusters.iter().filter(|cluster| !cluster.is_muster && cluster.deleted_at.is_none())
+}
+
+fn count_text(report: &ReportResponse) -> String {
+    let total = report.total.saturating_sub(report.has_own_registration.into());
+    let text = format!("{} of {total}", fleet(report).count());
+    match report.clusters.iter().filter(|cluster| cluster.deleted_at.is_some()).count() {
+        0 => text,
+        deleted => format!("{text}, and {deleted} deleted"),
+    }
+}
+
+fn muster_text(muster: &ClusterReport) -> Option<String> {
+    let known = muster.availability?;
+    let since = whole_seconds(known.since.as_ref());
+    let percent = percent_text(known.up_ppm?);
+    Some(format!("{percent} available since {since}, down for {}", duration(known.downtime)))
+}
+
+/// Rounded down, so that only a cluster without a downtime has 100 %.
+fn percent_text(ppm: u32) -> String {
+    format!("{}.{:03}%", ppm / 10_000, ppm % 10_000 / 10)
+}
+
 fn row(cluster: &ClusterReport) -> [String; 11] {
     let figures = cluster.availability.map(|it| {
-        // Rounded down, so that only a cluster without a downtime has 100 %.
-        let percent = it.up_ppm.map(|ppm| format!("{}.{:03}%", ppm / 10_000, ppm % 10_000 / 10));
         [
-            percent.unwrap_or_default(),
+            it.up_ppm.map(percent_text).unwrap_or_default(),
             duration(confirmed_downtime(&it)),
             duration(it.unknown_time),
             it.downtimes.to_string(),
@@ -54,7 +80,7 @@ fn row(cluster: &ClusterReport) -> [String; 11] {
     });
     let [percent, down, unknown, times, planned, since] = figures.unwrap_or_default();
     let id = cluster.id.as_str();
-    let state = state_name(cluster.state());
+    let state = report_state(cluster);
     let region = &cluster.region;
     let tier = &cluster.tier;
     let version = &cluster.version;
@@ -81,7 +107,7 @@ fn license_text(license: &LicenseUse) -> String {
 /// The number of clusters with each version, the oldest first.
 fn versions(report: &ReportResponse) -> Vec<(&str, usize)> {
     let mut counts = BTreeMap::new();
-    for cluster in &report.clusters {
+    for cluster in fleet(report) {
         *counts.entry(cluster.version.as_str()).or_default() += 1;
     }
     let mut counts: Vec<(&str, usize)> = counts.into_iter().collect();
@@ -112,6 +138,7 @@ pub(super) fn report_json(report: &ReportResponse) -> Value {
         "clusters": clusters.collect::<Value>(),
         "versions": versions.collect::<Value>(),
         "license": license,
+        "muster": report.muster.as_ref().map(|muster| cluster_json(muster, report)),
     })
 }
 
@@ -119,13 +146,14 @@ fn cluster_json(cluster: &ClusterReport, report: &ReportResponse) -> Value {
     let known = cluster.availability;
     json!({
         "id": cluster.id,
-        "state": state_name(cluster.state()),
+        "state": report_state(cluster),
         "region": cluster.region,
         "tier": cluster.tier,
         "version": cluster.version,
         "uses_license": cluster.uses_license,
         "since": known.and_then(|it| time_json(it.since.as_ref())),
-        "until": known.and(time_json(report.until.as_ref())),
+        "until": known.and(time_json(covered_until(cluster, report.until).as_ref())),
+        "deleted_at": time_json(cluster.deleted_at.as_ref()),
         "availability_percent": known.and_then(|it| it.up_ppm).map(percent),
         "downtime_ms": known.and_then(|it| milliseconds(it.downtime)),
         "downtimes": known.map(|it| it.downtimes),

@@ -38,7 +38,9 @@ fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
     let times = incident.opened_at.zip(incident.resolved_at);
     let lasted = times.map(|(start, end)| format_duration(milliseconds_between(&start, &end)));
     // The title of an incident about Muster names its subject. An earlier release sends no title.
-    let (problem, subject) = if is_about_cluster(incident) || incident.title.is_empty() {
+    let (problem, subject) = if incident.works_again {
+        (format!("works again (was {})", incident.problem), shorten(&incident.subject))
+    } else if is_about_cluster(incident) || incident.title.is_empty() {
         (incident.problem.clone(), shorten(&incident.subject))
     } else {
         (incident.title.clone(), String::new())
@@ -116,7 +118,7 @@ fn property_lines(
         ("problem", incident.message.clone()),
         ("alert", incident.alert.clone()),
         ("since", with_age(incident.opened_at.as_ref())),
-        ("last seen", with_age(incident.last_seen.as_ref())),
+        ("last seen", with_age(incident.last_seen.as_ref().filter(|_| !incident.works_again))),
         (
             "acknowledged",
             format!("{}{by}{}", with_age(acknowledgement.time.as_ref()), acknowledgement.principal),

@@ -39,10 +39,19 @@ fn problem(
     let with_age = |text: &str, incident: &FleetIncident| {
         let times = incident.opened_at.zip(response.time);
         let age = times.map_or(0, |(opened, now)| milliseconds_between(&opened, &now));
-        let remark = if incident.acknowledgement.is_some() { ", acknowledged" } else { "" };
-        format!("{} ({}{remark})", escape_line(text), format_duration(age))
+        let mut remarks = vec![format_duration(age)];
+        remarks.extend(failed_component(incident).map(|it| escape_line(it).to_string()));
+        if incident.works_again {
+            remarks.push("works again, not yet stable".to_owned());
+        }
+        if incident.acknowledgement.is_some() {
+            remarks.push("acknowledged".to_owned());
+        }
+        format!("{} ({})", escape_line(text), remarks.join(", "))
     };
     let text = if let Some(state) = alert.strip_prefix(CLUSTER_ALERT) {
+        let is_down = !shown.is_empty() && shown.iter().all(|it| failed_component(it).is_some());
+        let state = if is_down { "Down" } else { state };
         let names: Vec<_> = shown.iter().map(|it| with_age(&it.subject, it)).chain(more).collect();
         format!("{severity}: {}: {}", clusters_text(*total, state), names.join(", "))
     } else {
@@ -63,6 +72,11 @@ fn problem(
         _ => "muster incident list".to_owned(),
     };
     StatusProblem { text, command }
+}
+
+/// Such as `object store`, from the problem `down: object store`.
+fn failed_component(incident: &FleetIncident) -> Option<&str> {
+    incident.problem.strip_prefix("down: ")
 }
 
 /// Such as `2 clusters are LOST`, in the words of `muster incident list`.

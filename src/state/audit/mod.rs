@@ -6,14 +6,16 @@
 //!
 //! Each successful change has its own record. Rejected calls, commands that change nothing and
 //! repeated reads of a secret are recorded at first and then counted, see `aggregation` and
-//! `command_records`. A record that other principals' records displace from the chain is kept in
-//! the `reserve`. So no caller can delete the records of others by repetition.
+//! `command_records`. A change that leaves the chain is kept in the `reserve`, and so is any record
+//! that other principals' records displace. So no caller can delete the records of others by repetition.
 
 mod aggregation;
 pub mod chain;
+mod class;
 pub(super) mod command_records;
 mod records;
 mod reserve;
+mod shares;
 
 use std::sync::Arc;
 
@@ -27,6 +29,7 @@ use muster_log::{
 use self::aggregation::AggregationWindow;
 pub use self::aggregation::{AggregationKey, FreeSlots, host};
 use self::chain::ChainLink;
+use self::class::is_read;
 use self::command_records::RecordPolicy;
 use self::reserve::Reserve;
 use crate::access::AccessRule;
@@ -53,6 +56,7 @@ pub struct AuditLog {
     anchor: ChainLink,
     reserve: Reserve,
     retention: Retention,
+    deleted: Deletions,
     window: AggregationWindow,
 }
 
@@ -66,6 +70,20 @@ impl Default for Retention {
     fn default() -> Retention {
         Retention { records: limits::AUDIT_RECORDS_DEFAULT, seconds: limits::AUDIT_SECONDS_DEFAULT }
     }
+}
+
+impl Retention {
+    fn has_expired(self, record: &AuditRecord, now: LogTime) -> bool {
+        LogTime(record.time_us).plus_seconds(self.seconds) < now
+    }
+}
+
+/// The times of the newest records that are neither in the chain nor in the reserve; `NEVER` if none is
+/// missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deletions {
+    pub records_until: LogTime,
+    pub changes_until: LogTime,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +116,38 @@ impl AuditLog {
 
     pub fn retention(&self) -> Retention {
         self.retention
+    }
+
+    pub fn deletions(&self) -> Deletions {
+        if self.reserve.separates_changes() {
+            return self.deleted;
+        }
+
+        // Earlier feature levels do not note what they delete, so only the chain is known to be complete.
+        let reserved = u64::try_from(self.reserve.len()).unwrap_or(u64::MAX);
+        match self.records.front() {
+            Some(oldest) if self.anchor.sequence > reserved => {
+                let time = LogTime(oldest.time_us);
+                Deletions { records_until: time, changes_until: time }
+            }
+            Some(_) | None => Deletions::default(),
+        }
+    }
+
+    /// The time of the newest record that has left the hash chain.
+    pub fn unchained_until(&self) -> LogTime {
+        let reserved = self.reserve.before(u64::MAX).next_back().map_or(0, |it| it.time_us);
+        self.deletions().records_until.max(LogTime(reserved))
+    }
+
+    /// Whether each new record displaces one from the chain.
+    pub fn is_full(&self) -> bool {
+        u64::try_from(self.records.len()).is_ok_and(|len| len >= self.retention.records)
+    }
+
+    pub(crate) fn start_keeping_changes(&mut self) {
+        self.deleted = self.deletions();
+        self.reserve.separate_changes();
     }
 
     pub fn get(&self, sequence: u64) -> Option<&Arc<AuditRecord>> {
@@ -205,28 +255,43 @@ impl AuditLog {
     /// Deletes the oldest records beyond the retention, a limited number per entry. `writer` is the
     /// principal of the newest record.
     fn trim(&mut self, at: AppliedEntry, writer: &str) {
-        let Retention { records: records_max, seconds } = self.retention;
-        let is_expired =
-            |record: &AuditRecord| LogTime(record.time_us).plus_seconds(seconds) < at.time;
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
-            let Some(oldest) = self.records.front() else { break };
+            let Some(oldest) = self.records.front().cloned() else { break };
             let len = u64::try_from(self.records.len()).unwrap_or(u64::MAX);
-            if len <= records_max && !is_expired(oldest) {
+            if len <= self.retention.records && !self.retention.has_expired(&oldest, at.time) {
                 break;
             }
-            self.anchor = ChainLink::of(oldest);
+
+            self.records.pop_front();
+            self.anchor = ChainLink::of(&oldest);
             let own = self.counts.remove(&oldest.principal).unwrap_or_default();
             if own > 1 {
                 self.counts.insert(oldest.principal.clone(), own - 1);
             }
+
             let is_displaced_by_own = oldest.principal == writer && own > len / 2;
-            if at.has_reserve && !is_displaced_by_own {
-                self.reserve.insert(Arc::clone(oldest));
+            if self.reserve.is_change(&oldest) || (at.has_reserve && !is_displaced_by_own) {
+                self.reserve.insert(oldest);
+            } else {
+                self.note_deletion(&oldest);
             }
-            self.records.pop_front();
         }
-        let reserve_max = usize::try_from(records_max.min(limits::AUDIT_RESERVE_MAX));
-        self.reserve.trim(reserve_max.unwrap_or(usize::MAX), is_expired);
+
+        for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
+            let Some(deleted) = self.reserve.remove_excess(self.retention, at.time) else { break };
+            self.note_deletion(&deleted);
+        }
+    }
+
+    fn note_deletion(&mut self, record: &AuditRecord) {
+        if !self.reserve.separates_changes() {
+            return;
+        }
+        let time = LogTime(record.time_us);
+        self.deleted.records_until = self.deleted.records_until.max(time);
+        if self.reserve.is_change(record) {
+            self.deleted.changes_until = self.deleted.changes_until.max(time);
+        }
     }
 
     /// Whether the records have no gaps and the hash chain of the newest ones is valid.
@@ -250,8 +315,7 @@ impl AuditLog {
 
     pub fn is_bounded(&self) -> bool {
         let max = usize::try_from(limits::AUDIT_RECORDS_MAX).unwrap_or(usize::MAX);
-        let reserve_max = usize::try_from(limits::AUDIT_RESERVE_MAX).unwrap_or(usize::MAX);
-        self.records.len() <= max && self.reserve.len() <= reserve_max && self.window.is_bounded()
+        self.records.len() <= max && self.reserve.is_bounded() && self.window.is_bounded()
     }
 }
 
@@ -296,13 +360,6 @@ pub fn sanitized(call: &ServedCall) -> ServedCall {
         refusal: command_records::sanitized(&call.refusal, limits::AUDIT_REFUSAL_BYTES_MAX),
         count: call.count,
     }
-}
-
-/// Whether a method that sends no command only reads. This is a replicated rule, so it cannot use the
-/// table of RPCs, which differs between releases.
-fn is_read(rpc: &str) -> bool {
-    let method = rpc.rsplit('/').next().unwrap_or_default();
-    ["Get", "List", "Extract", "Diagnostics"].iter().any(|verb| method.starts_with(verb))
 }
 
 /// Records calls that have no log entry of their own. Repeated reads, and repeated successful calls of

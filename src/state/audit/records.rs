@@ -5,7 +5,7 @@ use muster_log::{AuditRecord, AuditRecords, AuditState};
 
 use super::aggregation::AggregationWindow;
 use super::chain::ChainLink;
-use super::{AuditLog, Retention};
+use super::{AuditLog, Deletions, Retention};
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
 use crate::time::LogTime;
 
@@ -18,6 +18,8 @@ impl AuditLog {
             retention_seconds: self.retention.seconds,
             window_began_us: self.window.started.0,
             tallies: self.window.records(),
+            deleted_until_us: self.deleted.records_until.0,
+            changes_deleted_until_us: self.deleted.changes_until.0,
         };
         let records = RecordChunks::of(self.records.iter().map(|record| record.as_ref().clone()))
             .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: false }));
@@ -33,6 +35,10 @@ impl AuditLog {
         };
         self.retention =
             Retention { records: stored.retention_records, seconds: stored.retention_seconds };
+        self.deleted = Deletions {
+            records_until: LogTime(stored.deleted_until_us),
+            changes_until: LogTime(stored.changes_deleted_until_us),
+        };
         self.window = AggregationWindow::load(LogTime(stored.window_began_us), stored.tallies);
         Ok(())
     }

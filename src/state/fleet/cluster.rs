@@ -62,6 +62,11 @@ impl Cluster {
         }
     }
 
+    /// Whether it is the entry with which Muster has registered itself, and not a cluster of the fleet.
+    pub fn is_own_registration(&self, id: &str) -> bool {
+        self.enterprise_server && id == super::OWN_ID
+    }
+
     /// Address for the server; any text, never connected to.
     pub fn address(&self) -> &str {
         self.texts.unpack().address

@@ -1,6 +1,7 @@
 //! The registered clusters.
 
 mod cluster;
+mod deleted;
 mod heartbeats;
 mod registration;
 mod secrets;
@@ -12,6 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use cluster::Cluster;
+pub use deleted::{DeletedCluster, DeletedClusters};
 pub use heartbeats::check_heartbeat;
 pub use heartbeats::record_heartbeat;
 use imbl::OrdMap;
@@ -23,6 +25,7 @@ pub(super) use texts::Texts;
 
 pub use self::registration::OWN_ID;
 use crate::auth::principal::Principal;
+use crate::level::Feature;
 use crate::limits;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::changes::ChangeLog;
@@ -40,6 +43,7 @@ pub struct Fleet {
     changes: ChangeLog,
     transitions: Transitions,
     pub(super) deleted_attributes: DeletedAttributes,
+    pub(super) deleted: DeletedClusters,
     /// The group's feature level includes `AgentBesidePachd`.
     pub(super) has_agent_secrets: bool,
 }
@@ -88,6 +92,10 @@ impl Fleet {
 
     pub fn monitoring(&self) -> &Monitoring {
         &self.monitoring
+    }
+
+    pub fn deleted(&self) -> &DeletedClusters {
+        &self.deleted
     }
 
     pub fn counts(&self) -> &ClusterCounts {
@@ -148,6 +156,7 @@ impl Fleet {
         self.recount(&id, Some(cluster.counted_by()), None);
         self.clusters.remove(&id);
         self.keep_attributes([(&id, &cluster)], now);
+        self.keep_history([(&id, &cluster)], now);
         let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
         self.monitoring.record_deletion(FleetEvent {
             principal: principal.name().to_owned(),
@@ -162,6 +171,7 @@ impl Fleet {
         }
         let clusters = std::mem::take(&mut self.clusters);
         self.keep_attributes(&clusters, now);
+        self.keep_history(&clusters, now);
         self.counts = ClusterCounts::default();
         self.monitoring.resolve_all_clusters(principal.name());
         self.all_changed();
@@ -171,6 +181,24 @@ impl Fleet {
             principal: principal.name().to_owned(),
             ..FleetEvent::default()
         });
+    }
+
+    fn keep_history<'a>(
+        &mut self,
+        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
+        now: LogTime,
+    ) {
+        if !self.monitoring.has(Feature::YearOfHistory) {
+            return;
+        }
+        // Deleting a very large fleet must not copy all of it.
+        let mut clusters = clusters.into_iter();
+        for (id, cluster) in clusters.by_ref().take(limits::DELETED_CLUSTERS_MAX) {
+            self.deleted.keep(id, cluster, now);
+        }
+        if clusters.next().is_some() {
+            self.deleted.forgotten_until = now;
+        }
     }
 
     /// Keeps the attributes for a later registration with the same ID. There is a limit; the oldest

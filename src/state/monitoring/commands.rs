@@ -45,6 +45,7 @@ impl ReplicatedCommand for EvaluateFleet {
             state.repeat_undeliverable_mail();
         }
         state.fleet.report_available(self.term, now);
+        state.fleet.deleted.trim(now);
         state.fleet.monitoring.excuse_disconnected_regions(now);
         if !self.members.is_empty() {
             state.fleet.monitoring.report_members(&self.members, now);
@@ -77,6 +78,9 @@ impl Fleet {
         let Some(outage) = self.monitoring.outages.report_available(term, now) else { return };
         if is_first {
             self.all_changed();
+            if self.monitoring.has(Feature::YearOfHistory) {
+                self.monitoring.start_own_timeline();
+            }
         } else {
             self.monitoring.record_outage(outage, &self.counts);
         }
@@ -100,6 +104,7 @@ impl Monitoring {
             return;
         }
 
+        self.record_own_downtime(Outage { start, end });
         let duration_us = end.0.saturating_sub(start.0);
         let (kind, severity) = if duration_us >= self.grace() {
             (FleetEventKind::ServerUnavailable, Severity::Info)

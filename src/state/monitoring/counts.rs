@@ -21,6 +21,13 @@ pub(crate) struct CountedBy {
     pub(crate) condition: Condition,
 }
 
+impl CountedBy {
+    /// See [`GroupCounts::watched`].
+    pub(super) fn is_watched(&self) -> bool {
+        self.status != Status::Pending && !self.in_maintenance && !self.muted
+    }
+}
+
 /// The clusters of one region and tier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupCounts {
@@ -116,7 +123,8 @@ impl ClusterCounts {
     }
 
     fn change(&mut self, id: &Arc<str>, cluster: CountedBy, counting: Counting) {
-        let CountedBy { region, tier, status, in_maintenance, muted, condition } = cluster;
+        let is_watched = cluster.is_watched();
+        let CountedBy { region, tier, status, in_maintenance, condition, .. } = cluster;
 
         let key = (region, tier);
         let group = self.groups.entry(key.clone()).or_default();
@@ -126,7 +134,7 @@ impl ClusterCounts {
         if status >= Status::Late && !in_maintenance {
             counting.apply(&mut group.problems);
         }
-        if status != Status::Pending && !in_maintenance && !muted {
+        if is_watched {
             counting.apply(&mut group.watched);
             if status >= Status::Late {
                 counting.apply(&mut group.watched_problems);

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 use muster_types::component::Component;
 
-use crate::fleet::{Cluster, Fleet};
+use crate::fleet::{Cluster, Fleet, OWN_ID};
 use crate::level::Feature;
-use crate::monitoring::counts::GroupCounts;
+use crate::monitoring::counts::{CountedBy, GroupCounts};
 use crate::monitoring::disconnection::region_event;
+use crate::monitoring::timeline::Condition;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;
@@ -40,6 +41,15 @@ impl Share {
             self.failing += group.watched_failing;
         } else {
             self.silent += group.watched_problems;
+        }
+    }
+
+    /// Removes a cluster that was added with its group.
+    fn remove(&mut self, cluster: &CountedBy) {
+        if cluster.is_watched() {
+            self.clusters -= 1;
+            self.silent -= u64::from(cluster.condition == Condition::Silent);
+            self.failing -= u64::from(cluster.condition.failure().is_some());
         }
     }
 
@@ -71,6 +81,12 @@ impl Fleet {
             share.has_confirmation = confirmed_region == Some(region);
             share.add(group, has_timelines);
             all.add(group, has_timelines);
+        }
+
+        let own = self.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
+        if has_timelines && let Some(own) = own.map(Cluster::counted_by) {
+            all.remove(&own);
+            regions.entry(own.region.as_ref().to_owned()).or_default().remove(&own);
         }
 
         let worst = regions.values().max_by_key(|it| it.problems()).copied().unwrap_or_default();

@@ -194,7 +194,9 @@ impl Monitoring {
         let is_known = cluster.health.alarm().is_some_and(|it| it.trouble.may_be(component));
         let was_ignored = cluster.health.irregular.as_ref().is_some_and(|it| it.has_ignored_report);
         let since = LogTime(self.last_report(cluster).max(cluster.created_at).0 + 1);
-        !is_known && !was_ignored && !self.outages.is_available(cluster.region(), since, now)
+        let had_outage = !self.outages.is_available(cluster.region(), since, now)
+            || self.outages.has_unreported_gap(since);
+        !is_known && !was_ignored && had_outage
     }
 }
 

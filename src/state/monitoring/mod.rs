@@ -36,6 +36,7 @@ pub mod maintenance;
 mod maintenance_by_id;
 mod occurrences;
 pub mod outages;
+mod own_timeline;
 pub(crate) mod protection;
 mod replica_problems;
 pub mod selector;
@@ -80,6 +81,8 @@ pub struct Monitoring {
     /// The grace period in microseconds; 0 = the default.
     grace: u64,
     outages: Outages,
+    /// Shared, because the state is copied often.
+    own_timeline: Option<Arc<timeline::Timeline>>,
     maintenance: MaintenanceWindows,
     events: EventLog,
     pub(crate) incidents: Incidents,
@@ -179,6 +182,7 @@ impl Monitoring {
             last_event: self.events.last(),
             event_limits: self.event_windows.records(),
             longest_gap: self.outages.longest_gap_record(),
+            own_timeline: self.own_timeline().map(own_timeline::to_record),
             quarantined: self.quarantined,
             members: self.members.clone(),
             disconnected_regions: self.disconnected_regions.clone(),
@@ -205,6 +209,7 @@ impl Monitoring {
             disruptions: Disruptions::load(&record),
             events: EventLog::load(record.last_event),
             event_windows: EventWindows::load(record.event_limits),
+            own_timeline: record.own_timeline.map(own_timeline::load),
             quarantined: record.quarantined,
             members: record.members,
             disconnected_regions: record.disconnected_regions,

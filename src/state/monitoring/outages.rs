@@ -12,7 +12,10 @@ use crate::time::LogTime;
 
 /// The longest time between two reports of one leader without an outage, in microseconds. The leader
 /// reports every five seconds.
-const GAP_MAX: u64 = 15_000_000;
+pub(super) const GAP_MAX: u64 = 15_000_000;
+
+/// A gap of this length shows that a report of the leader is missing.
+const MISSED_REPORT_US: u64 = 6_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
@@ -152,6 +155,12 @@ impl Outages {
             outage.is_some_and(|(_, outage_start)| *outage_start <= end)
         };
         !overlaps("") && (region.is_empty() || !overlaps(region))
+    }
+
+    /// Whether a gap has ended since `time` that the next report of a new leader would record as an outage.
+    /// Heartbeats can be applied before that report.
+    pub(super) fn has_unreported_gap(&self, time: LogTime) -> bool {
+        self.longest_gap.is_some_and(|gap| gap.end >= time && gap.duration() >= MISSED_REPORT_US)
     }
 
     /// All outages with their regions, ordered by region, then by end.

@@ -11,6 +11,7 @@ use muster_types::component::Component;
 use crate::limits;
 use crate::monitoring::health::ClusterHealth;
 use crate::monitoring::outages::Outage;
+use crate::monitoring::status::Status;
 use crate::time::LogTime;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,6 +70,16 @@ static ALWAYS_UP: Timeline =
     Timeline { periods: Vec::new(), days: Vec::new(), known_since: LogTime::NEVER };
 
 impl ClusterHealth {
+    /// The health of a cluster that is no longer evaluated.
+    pub(crate) fn with_timeline(status: Status, timeline: Timeline) -> ClusterHealth {
+        let mut health = ClusterHealth::default();
+        health.status = status;
+        if timeline != ALWAYS_UP {
+            *health.timeline_mut() = timeline;
+        }
+        health
+    }
+
     pub fn timeline(&self) -> &Timeline {
         self.irregular.as_ref().map_or(&ALWAYS_UP, |it| &it.timeline)
     }
@@ -111,7 +122,7 @@ impl Timeline {
     }
 
     /// Ends the current period. A period without any duration is removed.
-    pub(super) fn end(&mut self, at: LogTime) {
+    pub(crate) fn end(&mut self, at: LogTime) {
         let Some(mut period) = self.periods.pop_if(|period| period.end_us == 0) else { return };
         if period.start_us < at.0 {
             period.end_us = at.0;

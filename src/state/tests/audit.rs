@@ -439,7 +439,7 @@ fn stored_records() -> Vec<muster_log::Record> {
 fn audit_log_survives_a_snapshot() {
     let mut state = State::from_records(stored_records()).unwrap();
     assert_eq!((state.audit().anchor().sequence, state.audit().iter().count()), (2, 3));
-    assert_eq!(state.audit().len(), 4, "with a displaced record");
+    assert_eq!(state.audit().len(), 5, "with the displaced records");
     assert_eq!(verified(&state), Ok(state.audit().last()));
     state.apply(&super::command("heartbeat c1/s"), 9, super::LogTime(400_000_000));
     let counted = state.audit().iter().next_back().unwrap();

@@ -77,7 +77,7 @@ impl Company {
         self.apply_at(command, self.state.time().max(LogTime(1)));
     }
 
-    fn apply_at(&mut self, command: &Command, time: LogTime) {
+    pub(super) fn apply_at(&mut self, command: &Command, time: LogTime) {
         let reply = self.state.apply(command, self.state.index() + 1, time);
         assert!(!matches!(reply.kind, Some(reply::Kind::Rejected(_))), "{command:?}: {reply:?}");
     }

@@ -32,6 +32,7 @@ mod replica_problems;
 mod revocations;
 mod sign_ins;
 mod snapshot;
+mod years;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

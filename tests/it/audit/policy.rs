@@ -87,6 +87,31 @@ async fn no_role_displaces_the_records_of_others() {
 }
 
 #[tokio::test]
+async fn answers_that_reach_into_deleted_records_say_so() {
+    let (_replicas, client, cli, _key) = start(&["--audit-records=10"]).await;
+    let verified = cli.ok(&["audit", "verify"]);
+    let expected = verified.split_whitespace().last().unwrap();
+    for number in 0..30 {
+        let (id, address) = (format!("c{number}"), "grpc://member:1".to_owned());
+        let request = AddClusterRequest { id, address, ..AddClusterRequest::default() };
+        client.license.clone().add_cluster(with_token(request, ROOT_TOKEN)).await.unwrap();
+    }
+
+    for (line, code, text) in [
+        ("audit list --since 365d", 0, "The audit log is complete only from "),
+        ("audit list --since 365d", 0, "Administrative changes up to "),
+        ("audit export --since 365d", 0, "hint: list what is kept from before"),
+        (&format!("audit verify --expect {expected}"), 7, "the retention has removed"),
+        ("audit list --since 2020-01-01 --until 2020-01-01", 0, "no record matches from "),
+    ] {
+        let ran = cli.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(ran.code == code && ran.err.contains(text), "{line}: {ran:?}");
+    }
+    assert_eq!(cli.run(&["audit", "list", "--limit", "1"]).err, "");
+    assert!(cli.run(&["doctor"]).out.contains("because it is limited to 10 records"));
+}
+
+#[tokio::test]
 async fn records_and_events_say_what_was_changed() {
     let (_replicas, _, cli, _key) = start(&[]).await;
     cli.ok(&["license", "add-cluster", "--id", "payroll", "--address", "grpc://member:1"]);
@@ -95,7 +120,10 @@ async fn records_and_events_say_what_was_changed() {
     cli.ok(&["fleet", "set", "payroll", "--region", "eu", "--interval", "1m"]);
     let changes = resources(&cli, "SetAttributes");
     assert_eq!(changes[0], "cluster:payroll: interval 60000ms, region eu");
-    assert!(changes[1].starts_with("2 clusters: label team=data, no label old; "), "{changes:?}");
+    assert!(
+        changes[1].starts_with("cluster:payroll: label team=data, no label old"),
+        "{changes:?}"
+    );
     assert_eq!(changes[2], "2 clusters: muted; IDs: localhost, payroll");
     let events = cli.ok(&["fleet", "events", "--cluster", "payroll"]);
     assert!(events.contains("cluster payroll updated: muted"), "{events}");

@@ -69,6 +69,30 @@ async fn a_report_separates_downtime_from_planned_downtime() {
 }
 
 #[tokio::test]
+async fn a_report_has_deleted_clusters_and_muster_itself() {
+    let (_replicas, cli, client) = start().await;
+    fleet(&cli, "delete a --yes");
+    fleet(&cli, "delete b --yes");
+    client.add("a", "grpc://a:30650").await.unwrap();
+
+    let report = wait::until("the first report of the leader", || {
+        Some(fleet_json(&cli, "report")).filter(|it| it["muster"]["availability_percent"].is_f64())
+    });
+    let rows = report["clusters"].as_array().unwrap().iter();
+    let rows: Vec<String> = rows.map(|it| format!("{} {}", it["id"], it["state"])).collect();
+    assert_eq!(rows[..3], [r#""a" "DELETED""#, r#""a" "PENDING""#, r#""b" "DELETED""#]);
+    assert_eq!(report["clusters"][0]["until"], report["clusters"][0]["deleted_at"]);
+    assert!(fleet(&cli, "report b").contains("0 of 3, and 1 deleted"));
+
+    let mut api = FleetClient::new(client.channel.clone());
+    for (with_deleted, entries) in [(false, 1), (true, 2)] {
+        let request = ReportRequest { page_size: 1, with_deleted, ..ReportRequest::default() };
+        let page = api.report(request).await.unwrap().into_inner();
+        assert_eq!((page.clusters.len(), page.next_page_token.as_str()), (entries, "a"));
+    }
+}
+
+#[tokio::test]
 async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
     let (_replicas, cli, client) = start().await;
     let older = fleet_json(&cli, "report --older-than 2.11");

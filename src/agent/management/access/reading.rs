@@ -30,7 +30,8 @@ pub(super) async fn read(
 
     // Before version 2.5, pachd has no projects, so nothing is missing.
     let mut projects = if_implemented(pfs::projects(pachd).await, "projects", &mut String::new())?;
-    let mut repos = if_implemented(pfs::repos(pachd).await, "repos", &mut facts.omission)?;
+    // Every version has repos. A pachd that cannot list them is paused, and keeps its previous report.
+    let mut repos = pfs::repos(pachd).await?;
     projects.sort();
     repos.sort();
 

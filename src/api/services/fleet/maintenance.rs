@@ -85,7 +85,8 @@ pub(crate) fn rehearse_start(
     let parsed = run.after.fleet().monitoring().maintenance().get(&window.name);
     let parsed = parsed.ok_or_else(|| Status::internal("the maintenance was not stored"))?;
     let all = run.search.scan(run.after.fleet().iter());
-    let clusters = all.filter(|(id, cluster)| parsed.selects(id, cluster)).count();
+    let fleet = all.filter(|(id, cluster)| !cluster.is_own_registration(id));
+    let clusters = fleet.filter(|(id, cluster)| parsed.selects(id, cluster)).count();
     let stored = &parsed.window;
     let starts = successors(upcoming_start(stored, now), |last| {
         next_start(&log::MaintenanceWindow { start_us: last.0, ..stored.clone() }, now)

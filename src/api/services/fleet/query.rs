@@ -108,6 +108,12 @@ impl Query {
             && self.is_silent(cluster, now)
     }
 
+    /// Muster's own registration is no cluster of the fleet, so a change must name it by its ID.
+    pub(super) fn selects_for_change(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
+        self.matches(id, cluster, now)
+            && (!cluster.is_own_registration(id) || self.ids.contains(id))
+    }
+
     fn matches_version(&self, version: &str) -> bool {
         self.version.is_empty()
             || version
@@ -364,6 +370,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let windows = monitoring.maintenance().iter();
     let in_maintenance: u64 = search
         .scan(fleet.iter())
+        .filter(|(id, cluster)| !cluster.is_own_registration(id))
         .map(|(_, cluster)| u64::from(monitoring.maintenance_end(cluster, now).is_some()))
         .sum();
 

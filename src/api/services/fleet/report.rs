@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use muster_proto::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
-use muster_state::fleet::{Cluster, count_licensed_clusters};
+use muster_state::fleet::{Cluster, DeletedCluster, OWN_ID, count_licensed_clusters};
+use muster_state::level::Feature;
+use muster_state::monitoring::timeline::Timeline;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
@@ -33,33 +35,72 @@ pub(super) fn page(
             |limit: &Version| Version::parse(cluster.version()).is_some_and(|it| it < *limit);
         older_than.as_ref().is_none_or(is_before)
     };
-    let after = search.scan(state.fleet().iter_after(&request.page_token, &request.id_prefix));
-    let mut matching =
-        after.filter(|(id, cluster)| query.matches(id, cluster, now) && is_older(cluster));
+    let matches =
+        |entry: &Entry<'_>| query.matches(entry.id, entry.cluster, now) && is_older(entry.cluster);
+    let mut matching = search.scan(entries(state, request, &period)).filter(matches).peekable();
 
-    let mut clusters = Vec::new();
+    let mut clusters: Vec<ClusterReport> = Vec::new();
     let mut bytes = 0;
-    while clusters.len() < page_size(request.page_size)
-        && bytes < MESSAGE_BYTES_TARGET
-        && let Some((id, cluster)) = matching.next()
-    {
-        let mut message = cluster_report(state, id, cluster, &period);
-        if request.with_downtimes {
-            add_history(&mut message, cluster.health.timeline(), &period);
-        }
+    loop {
+        // The page token is an ID, so all entries of one ID are on the same page.
+        let has_room =
+            clusters.len() < page_size(request.page_size) && bytes < MESSAGE_BYTES_TARGET;
+        let fits =
+            |next: &Entry<'_>| has_room || clusters.last().is_some_and(|it| it.id == next.id);
+        let Some(entry) = matching.next_if(fits) else { break };
+
+        let message = cluster_report(state, &entry, &period, request.with_downtimes);
         bytes += message.encoded_len();
         clusters.push(message);
     }
 
     let last = matching.next().and(clusters.last());
-    let total = u64::try_from(state.fleet().len()).unwrap_or(u64::MAX);
+    let fleet = state.fleet();
+    let forgotten_until = fleet.deleted().forgotten_until();
+    let is_incomplete = request.with_deleted && forgotten_until > period.start;
     Ok(ReportResponse {
         next_page_token: last.map(|it| it.id.clone()).unwrap_or_default(),
         clusters,
         since: period.start.to_proto(),
         until: period.end.to_proto(),
-        total,
+        total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
         license: Some(license_use(state, now)),
+        muster: Some(muster_report(state, &period, request.with_downtimes)),
+        forgotten_until: forgotten_until.to_proto().filter(|_| is_incomplete),
+        has_own_registration: fleet.get(OWN_ID).is_some_and(|it| it.is_own_registration(OWN_ID)),
+    })
+}
+
+/// A registered or a deleted cluster.
+struct Entry<'a> {
+    id: &'a str,
+    cluster: &'a Cluster,
+    deleted_at: Option<LogTime>,
+}
+
+/// The entries after the page token, ordered by ID and then by age.
+fn entries<'a>(
+    state: &'a State,
+    request: &'a ReportRequest,
+    period: &Range<LogTime>,
+) -> impl Iterator<Item = Entry<'a>> + use<'a> {
+    let mut deleted = Vec::new();
+    for DeletedCluster { id, cluster, deleted_at } in state.fleet().deleted().iter() {
+        let has_existed = cluster.created_at < period.end && *deleted_at > period.start;
+        if request.with_deleted && has_existed && id.as_ref() > request.page_token.as_str() {
+            deleted.push(Entry { id, cluster, deleted_at: Some(*deleted_at) });
+        }
+    }
+    deleted.sort_by_key(|entry| entry.id);
+
+    let mut deleted = deleted.into_iter().peekable();
+    let registered = state.fleet().iter_after(&request.page_token, &request.id_prefix);
+    let mut registered =
+        registered.map(|(id, cluster)| Entry { id, cluster, deleted_at: None }).peekable();
+    std::iter::from_fn(move || {
+        let next_id = registered.peek().map(|entry| entry.id);
+        let earlier = deleted.next_if(|entry| next_id.is_none_or(|next_id| entry.id <= next_id));
+        earlier.or_else(|| registered.next())
     })
 }
 
@@ -87,21 +128,63 @@ fn period(request: &ReportRequest, now: LogTime) -> Result<Range<LogTime>, Statu
 
 fn cluster_report(
     state: &State,
-    id: &str,
-    cluster: &Cluster,
+    &Entry { id, cluster, deleted_at }: &Entry<'_>,
     period: &Range<LogTime>,
+    with_downtimes: bool,
 ) -> ClusterReport {
-    let availability = availability(cluster.health.timeline(), cluster.created_at, period);
-    ClusterReport {
+    let is_muster = cluster.is_own_registration(id);
+    let figures = if is_muster && state.has(Feature::YearOfHistory) {
+        muster_report(state, period, with_downtimes)
+    } else {
+        let period = period.start..deleted_at.map_or(period.end, |time| time.min(period.end));
+        let mut figures =
+            timeline_report(cluster.health.timeline(), cluster.created_at, &period, with_downtimes);
+        if cluster.last_heartbeat == LogTime::NEVER {
+            figures.availability = None;
+        }
+        figures
+    };
+
+    let mut report = ClusterReport {
         id: id.to_owned(),
-        state: state_message(cluster.health.status).into(),
         region: cluster.region().to_owned(),
         tier: cluster.tier().to_owned(),
         version: cluster.version().to_owned(),
-        uses_license: own_id(state) != Some(id),
-        availability: if cluster.last_heartbeat == LogTime::NEVER { None } else { availability },
-        ..ClusterReport::default()
+        deleted_at: deleted_at.and_then(LogTime::to_proto),
+        is_muster,
+        ..figures
+    };
+    if deleted_at.is_none() {
+        report.set_state(state_message(cluster.health.status));
+        report.uses_license = own_id(state) != Some(id);
     }
+    report
+}
+
+fn muster_report(state: &State, period: &Range<LogTime>, with_downtimes: bool) -> ClusterReport {
+    let Some(timeline) = state.fleet().monitoring().own_timeline() else {
+        return ClusterReport::default();
+    };
+    let mut report = timeline_report(timeline, LogTime::NEVER, period, with_downtimes);
+    // Components are those of a cluster.
+    for downtime in &mut report.downtimes {
+        downtime.component.clear();
+    }
+    report
+}
+
+fn timeline_report(
+    timeline: &Timeline,
+    registered: LogTime,
+    period: &Range<LogTime>,
+    with_downtimes: bool,
+) -> ClusterReport {
+    let availability = availability(timeline, registered, period);
+    let mut report = ClusterReport { availability, ..ClusterReport::default() };
+    if with_downtimes {
+        add_history(&mut report, timeline, period);
+    }
+    report
 }
 
 fn license_use(state: &State, now: LogTime) -> LicenseUse {

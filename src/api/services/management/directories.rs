@@ -242,7 +242,7 @@ pub(super) async fn decide(
         let named = Reason::named(&request.reason);
         reason = Some(named.ok_or_else(|| Status::invalid_argument("unknown removal reason"))?);
     }
-    wait_for_due_removals(service, &call, state, &request.connector).await?;
+    Box::pin(wait_for_due_removals(service, &call, state, &request.connector)).await?;
 
     let command = DecideRemovals {
         reason: reason.as_ref().map(Reason::to_message),

@@ -2,10 +2,10 @@
 
 use askama::Template;
 use futures::{StreamExt as _, stream};
-use muster_base::calendar::Zone;
+use muster_base::calendar::{Period, TimeInput, Zone};
 use muster_proto::v1::audit_client::AuditClient;
 use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest};
-use muster_views::audit::{csv_header, csv_line, sentence};
+use muster_views::audit::{csv_header, csv_line, gap_of_list, sentence};
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 use tonic::Status;
@@ -19,12 +19,15 @@ use crate::console::text::{Badge, Time, Tone, count, number};
 use crate::console::{Outcome, download, wording};
 
 const PATH: &str = "/console/audit";
+const EXAMPLE_TIME: &str = "2030-01-31T14:05";
 
 #[derive(Template)]
 #[template(path = "console/audit.html")]
 struct Audit<'a> {
     frame: Frame<'a>,
     tabs: Vec<Tab>,
+    /// What the retention has deleted from the period.
+    gap: Option<String>,
     records: Section,
     export_url: String,
 }
@@ -37,15 +40,20 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let listed = AuditClient::new(context.channel()).list(request).await?.into_inner();
 
     let page_url = |sequence: &str| context.url_with(PATH, &[("before", sequence)]);
-    let empty = match listed.total {
-        0 => "Nothing is recorded yet. Changes, reads of secrets and refused requests appear here.",
-        _ => "No record matches.",
+    let period = period(context)?;
+    let empty = if listed.total == 0 {
+        "Nothing is recorded yet. Changes, reads of secrets and refused requests appear here."
+            .to_owned()
+    } else if let Some(period) = period.describe() {
+        format!("No record matches {period}.")
+    } else {
+        "No record matches.".to_owned()
     };
     let records = Section {
         title: "Records",
         columns: vec![column("Time"), column("What happened"), column("Outcome")],
         rows: listed.records.iter().map(row).collect(),
-        empty: empty.to_owned(),
+        empty,
         first_step: "",
         summary: format!(
             "Newest first; the log has {}. Click a sentence to see the stored record.",
@@ -60,6 +68,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         // Updates would move the record that is being read.
         frame: context.frame("Audit log", command).without_updates(),
         tabs: tabs(context),
+        gap: gap_of_list(&listed, period.start, &|time| period.zone.describe(time.seconds)),
         records,
         export_url: context.url_with("/console/audit.csv", &[("before", "")]),
     }))
@@ -146,26 +155,40 @@ fn filter(context: &RequestContext) -> Result<ListAuditRequest, Status> {
             .parse()
             .map_err(|_| Status::invalid_argument("the parameter before must be a number"))?,
     };
+    let period = period(context)?;
     Ok(ListAuditRequest {
         principal: context.get("principal").trim().to_owned(),
         rpc: context.get("rpc").trim().to_owned(),
         resource: context.get("resource").trim().to_owned(),
         outcome: outcome.into(),
         match_parts: true,
-        since: minute(context.get("since"), "00")?,
-        until: minute(context.get("until"), "59.999999")?,
+        since: period.start,
+        until: period.end,
         page_token,
         ..ListAuditRequest::default()
     })
 }
 
-/// The value of a field for date and time, with these `seconds`.
-fn minute(text: &str, seconds: &str) -> Result<Option<Timestamp>, Status> {
+fn period(context: &RequestContext) -> Result<Period, Status> {
+    let [since, until] = ["since", "until"].map(|name| context.get(name).trim());
+    let now = context.server.now().to_proto().unwrap_or_default();
+    let mut period = Period::past(time_input(since)?, time_input(until)?, now, Zone::default());
+
+    // The field has no seconds, so it includes its whole minute.
+    if let Some(end) = &mut period.end
+        && until.len() == EXAMPLE_TIME.len()
+    {
+        *end = Timestamp { seconds: end.seconds + 59, nanos: 999_999_000 };
+    }
+    Ok(period)
+}
+
+fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
-    let time = format!("{text}:{seconds}Z").parse::<Timestamp>().or_else(|_| text.parse());
-    time.map(Some).map_err(|_| Status::invalid_argument("a time must be like 2030-01-31T14:05"))
+    let invalid = |_| Status::invalid_argument(format!("a time must be like {EXAMPLE_TIME}"));
+    text.parse().map(Some).map_err(invalid)
 }
 
 #[cfg(test)]

@@ -120,7 +120,8 @@ impl AvailabilityBar {
 /// The worst state within these seconds, and the downtimes there as text.
 fn describe_part(cluster: &ClusterReport, part: &Range<i64>) -> (PartState, String) {
     let known_since = cluster.availability.and_then(|known| known.since);
-    if known_since.is_none_or(|since| since.seconds >= part.end) {
+    let is_deleted = cluster.deleted_at.is_some_and(|time| time.seconds < part.start);
+    if is_deleted || known_since.is_none_or(|since| since.seconds >= part.end) {
         return (PartState::NoData, String::new());
     }
 

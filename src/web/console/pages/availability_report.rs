@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use muster_proto::v1::{ClusterFilter, ClusterReport, ReportRequest, ReportResponse};
-use muster_views::availability::{confirmed_downtime, csv_header, csv_rows};
+use muster_views::availability::{confirmed_downtime, csv_header, csv_rows, forgotten_clusters};
 use muster_views::fleet::rfc3339;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
@@ -34,6 +34,7 @@ struct AvailabilityReport<'a> {
     until: Time,
     is_filtered: bool,
     is_incomplete: bool,
+    forgotten: Option<String>,
     groups: Vec<Group>,
     legend: Legend,
     export_url: String,
@@ -47,6 +48,7 @@ struct Group {
 
 struct Row {
     id: String,
+    /// Empty for a deleted cluster.
     url: String,
     region: String,
     bar: AvailabilityBar,
@@ -77,6 +79,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         until: Time::minute(report.until),
         is_filtered: asked.filter.unwrap_or_default() != ClusterFilter::default(),
         is_incomplete: !report.next_page_token.is_empty(),
+        forgotten: forgotten_clusters(&report),
         groups: groups(&report, context.get("group") == "region"),
         legend: LEGEND,
         export_url: context.url_with("/console/clusters/report.csv", &[]),
@@ -94,6 +97,7 @@ fn request(context: &RequestContext) -> Result<ReportRequest, Status> {
         filter: Some(clusters::filter(context)?),
         since: parse_day(context.get("from"))?,
         until: parse_day(context.get("to"))?.map(end_of),
+        with_deleted: true,
         ..ReportRequest::default()
     })
 }
@@ -137,7 +141,7 @@ async fn fetch(context: &RequestContext) -> Result<ReportResponse, Status> {
         report.next_page_token = page.next_page_token;
     }
     // The console does not show Muster's own registration as a cluster.
-    report.clusters.retain(|cluster| cluster.uses_license);
+    report.clusters.retain(|cluster| !cluster.is_muster);
     Ok(report)
 }
 
@@ -181,6 +185,15 @@ fn groups(report: &ReportResponse, by_region: bool) -> Vec<Group> {
         let rows = clusters.iter().map(|cluster| Row::new(cluster, report)).collect();
         groups.push(Group { title, summary: summary(&clusters), rows });
     }
+
+    if let Some(muster) = report.muster.as_ref().filter(|it| it.availability.is_some()) {
+        let url = "/console/replicas".to_owned();
+        groups.push(Group {
+            title: "Muster itself".to_owned(),
+            summary: "Its outages do not count against any cluster".to_owned(),
+            rows: vec![Row { id: "Muster".to_owned(), url, ..Row::new(muster, report) }],
+        });
+    }
     groups
 }
 
@@ -212,7 +225,11 @@ impl Row {
         };
         Row {
             id: cluster.id.clone(),
-            url: cluster_url(&cluster.id),
+            url: if cluster.deleted_at.is_some() {
+                String::new()
+            } else {
+                cluster_url(&cluster.id)
+            },
             region: or_dash(&cluster.region),
             bar: AvailabilityBar::new(cluster, report),
             outages: known.downtimes,

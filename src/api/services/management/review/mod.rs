@@ -78,7 +78,9 @@ pub(super) fn list(
     }
 
     let mut scopes = Vec::new();
-    if request.filter.as_ref().is_none_or(|it| *it == ClusterFilter::default()) {
+    if request.with_muster
+        || request.filter.as_ref().is_none_or(|it| *it == ClusterFilter::default())
+    {
         scopes.push(RoleScope::Muster);
     }
     scopes.extend(clusters().map(|(id, _)| RoleScope::Cluster(id)));

@@ -1,0 +1,110 @@
+//! Tells administrative changes from the far more frequent other records.
+//!
+//! This is a replicated rule. It looks only at the record, so it also applies to the records of earlier
+//! releases, and it cannot use the table of RPCs, which differs between releases. An unknown method counts
+//! as a change, because losing one is the greater harm.
+
+use muster_log::AuditRecord;
+
+/// Methods that sign somebody in, or that only try or repeat something. Without a request, a record has
+/// the name of its command instead.
+const ROUTINE_METHODS: [&str; 25] = [
+    "Authenticate",
+    "Check",
+    "CheckConnector",
+    "CreateLink",
+    "DeleteExpiredAuthTokens",
+    "DeleteExpiredTokens",
+    "EndConsoleSession",
+    "EndGrant",
+    "FetchSnapshot",
+    "Heartbeat",
+    "HeartbeatEnterprise",
+    "IssueCode",
+    "IssueUserToken",
+    "RecordRefusal",
+    "RedeemCode",
+    "RefreshAccess",
+    "RefreshGrant",
+    "Retry",
+    "RetryDeliveries",
+    "SaveSnapshot",
+    "StartConsoleSession",
+    "StartLogin",
+    "TakeLicenseServerAnswer",
+    "Test",
+    "WhoAmI",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RecordClass {
+    /// A successful change of the configuration or of somebody's access.
+    Change,
+    /// A login, a logout, a read or a denial.
+    Activity,
+}
+
+impl RecordClass {
+    pub(super) fn of(record: &AuditRecord) -> RecordClass {
+        if record.refusal.is_empty() && !is_routine(record) {
+            RecordClass::Change
+        } else {
+            RecordClass::Activity
+        }
+    }
+}
+
+fn is_routine(record: &AuditRecord) -> bool {
+    // Routes such as `POST /token` sign in and out. The console and the JSON API make their changes
+    // through gRPC.
+    if record.rpc.starts_with("GET /") || record.rpc.starts_with("POST /") {
+        return true;
+    }
+
+    match method(&record.rpc) {
+        // Despite its name, it creates a token.
+        "GetRobotToken" => false,
+        "RevokeAuthToken" => record.resource.strip_prefix("token of ") == Some(&record.principal),
+        other => is_read(other) || ROUTINE_METHODS.contains(&other),
+    }
+}
+
+/// Whether a method that sends no command only reads.
+pub(super) fn is_read(rpc: &str) -> bool {
+    ["Get", "List", "Extract", "Diagnostics"].iter().any(|verb| method(rpc).starts_with(verb))
+}
+
+fn method(rpc: &str) -> &str {
+    rpc.rsplit('/').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RecordClass::{Activity, Change};
+    use super::*;
+
+    #[test]
+    fn logins_logouts_reads_and_denials_are_not_changes() {
+        for (rpc, resource, refusal, class) in [
+            ("/auth_v2.API/ModifyRoleBinding", "", "", Change),
+            ("/auth_v2.API/ModifyRoleBinding", "", "NOT_AUTHORIZED", Activity),
+            ("/auth_v2.API/GetRobotToken", "robot:ci", "", Change),
+            ("/auth_v2.API/GetConfiguration", "", "", Activity),
+            ("/auth_v2.API/Authenticate", "token of user:ann", "", Activity),
+            ("/auth_v2.API/RevokeAuthToken", "token of user:ann", "", Activity),
+            ("/auth_v2.API/RevokeAuthToken", "token of user:bo", "", Change),
+            ("POST /dex/token", "", "", Activity),
+            ("RemoveAccess", "user:bo", "", Change),
+            ("membership change", "", "", Change),
+        ] {
+            let record = AuditRecord {
+                principal: "user:ann".to_owned(),
+                rpc: rpc.to_owned(),
+                resource: resource.to_owned(),
+                refusal: refusal.to_owned(),
+                ..AuditRecord::default()
+            };
+            assert_eq!(RecordClass::of(&record), class, "{rpc} {resource} {refusal}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Deleted clusters, which stay in the reports of the periods in which they existed.
+
+use std::sync::Arc;
+
+use imbl::Vector;
+
+use super::Cluster;
+use crate::limits;
+use crate::monitoring::health::ClusterHealth;
+use crate::secret::Digest;
+use crate::time::LogTime;
+
+#[derive(Clone, Debug)]
+pub struct DeletedCluster {
+    pub id: Arc<str>,
+    /// Without its secrets. Its health has only the timeline.
+    pub cluster: Cluster,
+    pub deleted_at: LogTime,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct DeletedClusters {
+    /// In the order of their deletion.
+    clusters: Vector<Arc<DeletedCluster>>,
+    /// The latest deletion of a cluster that is no longer stored.
+    pub(crate) forgotten_until: LogTime,
+}
+
+impl DeletedClusters {
+    /// In the order of their deletion.
+    pub fn iter(&self) -> impl Iterator<Item = &DeletedCluster> {
+        self.clusters.iter().map(AsRef::as_ref)
+    }
+
+    pub fn forgotten_until(&self) -> LogTime {
+        self.forgotten_until
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.clusters.len()
+    }
+
+    /// Keeps what reports need of a cluster that is deleted now.
+    pub(super) fn keep(&mut self, id: &Arc<str>, cluster: &Cluster, now: LogTime) {
+        if cluster.last_heartbeat == LogTime::NEVER || cluster.is_own_registration(id) {
+            return;
+        }
+
+        let mut timeline = cluster.health.timeline().clone();
+        timeline.end(now);
+        let cluster = Cluster {
+            health: ClusterHealth::with_timeline(cluster.derived_status(), timeline),
+            secret: Digest::default(),
+            other_secrets: None,
+            ..cluster.clone()
+        };
+        self.push(DeletedCluster { id: Arc::clone(id), cluster, deleted_at: now });
+        self.trim(now);
+    }
+
+    pub(crate) fn push(&mut self, deleted: DeletedCluster) {
+        self.clusters.push_back(Arc::new(deleted));
+    }
+
+    pub(crate) fn trim(&mut self, now: LogTime) {
+        while let Some(oldest) = self.clusters.front() {
+            let has_expired = oldest.deleted_at.plus_seconds(limits::DELETED_CLUSTER_SECONDS) < now;
+            if !has_expired && self.clusters.len() <= limits::DELETED_CLUSTERS_MAX {
+                return;
+            }
+            self.forgotten_until = self.forgotten_until.max(oldest.deleted_at);
+            self.clusters.pop_front();
+        }
+    }
+}
