@@ -92,8 +92,11 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     for (id, _, text, locks_hold) in DAMAGES {
         wait_unprotected(&admin, id, text);
         admin.wait_json(&format!("fleet describe {id}"), "/management/locks_applied", locks_hold);
-        let remedy =
-            muster_state::management::conditions::remedy(id.split('.').next().unwrap()).unwrap();
+        let remedy = if DOWN.contains(&id) {
+            "which repairs the OIDC client"
+        } else {
+            muster_state::management::conditions::remedy(id.split('.').next().unwrap()).unwrap()
+        };
         wait::until(&format!("the message about {id}"), || {
             receiver
                 .requests(Some(200))
