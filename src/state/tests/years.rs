@@ -124,7 +124,7 @@ fn every_grant_and_the_first_month_are_known_after_400_days() {
 #[test]
 #[ignore = "takes minutes; prints the figures of docs/reference/limits.md"]
 fn size_after_400_days() {
-    for (percent, audit_records) in [(100, limits::AUDIT_RECORDS_DEFAULT), (1000, 100_000)] {
+    for (percent, audit_records) in [(100, limits::AUDIT_RECORDS_DEFAULT), (1000, 150_000)] {
         let state = Years::new(percent, audit_records).play();
         let bytes: usize = state.records().map(|record| record.encoded_len()).sum();
         let complete = state.time().0 - state.audit().deletions().records_until.0;
