@@ -14,8 +14,13 @@ pub struct CommittedCommand<'a> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("cannot load the stored state: {0}")]
-pub struct LoadError(pub String);
+pub enum LoadError {
+    #[error("cannot load the stored state: {0}")]
+    Damaged(String),
+    /// A later release has written the state.
+    #[error("cannot load the stored state: {0}")]
+    NewerFormat(String),
+}
 
 /// The replicated application. Every method is deterministic and pure: no clock, randomness or IO.
 pub trait StateMachine: Sized + Send + 'static {
@@ -31,6 +36,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Applies a command and returns the response. Never fails: an invalid command gets a rejection
     /// as its response. The same commands give the same responses and state on every replica.
     fn apply(&mut self, entry: CommittedCommand<'_>) -> Bytes;
+
+    /// The format of the current state.
+    fn format(&self) -> u32 {
+        1
+    }
 
     /// The group uses this format from here on. Called at the same log entry on every replica.
     fn set_format(&mut self, _format: u32) {}

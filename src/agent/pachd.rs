@@ -116,7 +116,9 @@ impl Pachd {
 
         let version = match VersionClient::new(channel.clone()).get_version(()).await {
             Ok(version) => version,
-            Err(_) if is_paused(channel.clone()).await => return Err(PAUSED.to_owned()),
+            Err(status) if is_paused(channel.clone(), &status).await => {
+                return Err(PAUSED.to_owned());
+            }
             Err(status) => return Err(no_response_problem(reason(&status))),
         };
         let version = limit_text(&format_version(version.get_ref()), VERSION_BYTES_MAX);
@@ -196,10 +198,11 @@ fn read_token(path: &Path) -> Result<MetadataValue<Ascii>, String> {
     text.trim().parse().map_err(|_| "it has invalid characters".to_owned())
 }
 
-/// A paused pachd has no version service, but its admin service still responds.
-async fn is_paused(channel: Channel) -> bool {
+/// A paused pachd has no version service, but its admin service still responds. That service
+/// reports the pause only from version 2.8 on.
+async fn is_paused(channel: Channel, version_error: &Status) -> bool {
     let info = AdminClient::new(channel).inspect_cluster(InspectClusterRequest::default()).await;
-    info.is_ok_and(|info| info.get_ref().paused)
+    info.is_ok_and(|info| info.get_ref().paused || is_unsupported(version_error))
 }
 
 /// Returns `None` if the state is unknown. From 2.12 on, pachd has no enterprise service, which

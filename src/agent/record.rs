@@ -5,7 +5,6 @@
 //! its management record.
 //!
 //! The checksum covers the stored text, and unknown fields are ignored, so an agent can be rolled back.
-//! Release 0.6.0 rejects unknown fields: add none while it is the previous release.
 
 use std::fs;
 use std::io::{self, Write};

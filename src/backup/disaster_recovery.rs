@@ -69,6 +69,46 @@ impl RecoveryError {
     }
 }
 
+/// A snapshot that was verified as far as this release can.
+#[derive(Debug)]
+pub enum CheckedSnapshot {
+    Restorable(Box<RestorableSnapshot>),
+    /// It has a later feature level, so only its checksums were verified.
+    Newer {
+        meta: SnapshotMeta,
+        reason: String,
+    },
+}
+
+impl CheckedSnapshot {
+    /// Accepts the result of a verification that has failed only because of the feature level.
+    pub fn of(
+        verified: Result<RestorableSnapshot, RecoveryError>,
+    ) -> Result<CheckedSnapshot, RecoveryError> {
+        match verified {
+            Ok(snapshot) => Ok(CheckedSnapshot::Restorable(Box::new(snapshot))),
+            Err(RecoveryError::Data(OfflineError::NewerSnapshot { meta, reason })) => {
+                Ok(CheckedSnapshot::Newer { meta: *meta, reason })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn meta(&self) -> &SnapshotMeta {
+        match self {
+            CheckedSnapshot::Restorable(snapshot) => &snapshot.meta,
+            CheckedSnapshot::Newer { meta, .. } => meta,
+        }
+    }
+
+    pub fn state(&self) -> Option<&State> {
+        match self {
+            CheckedSnapshot::Restorable(snapshot) => Some(&snapshot.state),
+            CheckedSnapshot::Newer { .. } => None,
+        }
+    }
+}
+
 /// Verifies a snapshot file: checksums, state and invariants.
 pub fn verify(file: &Path) -> Result<RestorableSnapshot, RecoveryError> {
     check_invariants(offline::read_snapshot(file)?)

@@ -11,7 +11,7 @@
 //! | 3 | a digest of the name of the restored backup |
 //! | 3 | random |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::secrets::entropy;
 use muster_cluster::types::GroupId;
@@ -80,6 +80,11 @@ fn succeeds(group: u64, other: u64) -> bool {
         && (1..128).contains(&generation(group).wrapping_sub(generation(other)))
 }
 
+/// Whether `group` was restored from the group of this backup, or from a successor of it.
+pub fn precedes(name: BackupName, group: GroupId) -> bool {
+    succeeds(Predecessor::group(group).group, name.group)
+}
+
 pub fn is_related(one: BackupName, other: BackupName) -> bool {
     family(one.group) == family(other.group)
 }
@@ -98,28 +103,101 @@ fn order(backup: &StoredBackup) -> (i64, BackupKind, i64) {
     (seconds(backup), backup.name.kind, backup.name.seconds)
 }
 
-/// The newest backup of each group that no other one has replaced, oldest first. Only if there is
-/// exactly one is there a latest backup, which [`most_advanced`] then finds.
-pub fn latest(backups: &[StoredBackup]) -> Vec<BackupName> {
-    let mut sorted: Vec<&StoredBackup> = backups.iter().collect();
-    sorted.sort_by_key(|it| order(it));
-    let mut spans: BTreeMap<u64, (&StoredBackup, &StoredBackup)> = BTreeMap::new();
-    for backup in sorted {
-        spans.entry(backup.name.group).or_insert((backup, backup)).1 = backup;
+/// The first and the last backup of a group.
+#[derive(Clone, Copy)]
+struct Span<'a> {
+    first: &'a StoredBackup,
+    last: &'a StoredBackup,
+}
+
+impl Span<'_> {
+    fn group(self) -> u64 {
+        self.first.name.group
     }
 
-    // A group that wrote backups after the start of its successor was copied, not replaced. The
-    // first backup of a schedule is dated back, so its name alone does not show that.
-    let is_replaced = |last: &StoredBackup| {
-        spans.values().any(|(first, _)| {
-            succeeds(first.name.group, last.name.group)
-                && (seconds(last) <= seconds(first) || last.written <= first.written)
-        })
-    };
-    let mut newest: Vec<&StoredBackup> = spans.values().map(|(_, last)| *last).collect();
-    newest.retain(|last| !is_replaced(last));
+    /// A group that wrote backups after the start of its successor was copied, not replaced. The
+    /// first backup of a schedule is dated back, so its name alone does not show that.
+    fn replaces(self, other: Span<'_>) -> bool {
+        let has_ended =
+            seconds(other.last) <= seconds(self.first) || other.last.written <= self.first.written;
+        succeeds(self.group(), other.group()) && has_ended
+    }
+
+    fn was_restored_beside(self, other: Span<'_>) -> bool {
+        succeeds(self.group(), other.group()) && !self.replaces(other)
+    }
+}
+
+/// The groups in the order of their first backups.
+fn spans(backups: &[StoredBackup]) -> Vec<Span<'_>> {
+    let mut sorted: Vec<&StoredBackup> = backups.iter().collect();
+    sorted.sort_by_key(|it| order(it));
+
+    let mut by_group = BTreeMap::new();
+    for backup in sorted {
+        let span =
+            by_group.entry(backup.name.group).or_insert(Span { first: backup, last: backup });
+        span.last = backup;
+    }
+    let mut spans: Vec<Span<'_>> = by_group.into_values().collect();
+    spans.sort_by_key(|span| (seconds(span.first), span.first.written));
+    spans
+}
+
+/// The newest backup of each group that no other one has replaced, oldest first. Only if there is
+/// exactly one is there a latest backup, which [`most_advanced`] then finds. A restore first applies
+/// [`without_copies`].
+pub fn latest(backups: &[StoredBackup]) -> Vec<BackupName> {
+    let spans = spans(backups);
+    let is_replaced = |span: &&Span<'_>| spans.iter().any(|other| other.replaces(**span));
+    let mut newest: Vec<&StoredBackup> =
+        spans.iter().filter(|span| !is_replaced(span)).map(|span| span.last).collect();
     newest.sort_by_key(|it| order(it));
     newest.into_iter().map(|it| it.name).collect()
+}
+
+/// Leaves out the backups of test copies: groups that ran beside a related group, and whose newest
+/// backup shows that they were neither confirmed nor reached by a cluster. `may_be_copy` reads that
+/// from a backup, and is called only for groups that ran at the same time.
+pub async fn without_copies<F: Future<Output = bool>>(
+    backups: &[StoredBackup],
+    may_be_copy: impl Fn(BackupName) -> F,
+) -> Vec<StoredBackup> {
+    let mut kept = backups.to_vec();
+    let mut checked = BTreeSet::new();
+    // Without one copy, the group beside it may no longer be suspect.
+    while let Some(newest) = suspects(&kept).into_iter().find(|it| !checked.contains(&it.group)) {
+        checked.insert(newest.group);
+        if may_be_copy(newest).await {
+            kept.retain(|backup| backup.name.group != newest.group);
+        }
+    }
+    kept
+}
+
+/// The newest backups of the groups that ran beside a related one. The restored sides come first,
+/// because they are the copies if neither side was confirmed.
+fn suspects(backups: &[StoredBackup]) -> Vec<BackupName> {
+    let spans = spans(backups);
+    let mut restored = Vec::new();
+    let mut originals = Vec::new();
+    for span in &spans {
+        for other in spans.iter().filter(|other| span.was_restored_beside(**other)) {
+            restored.push(span.last.name);
+            originals.push(other.last.name);
+        }
+    }
+    [restored, originals].concat()
+}
+
+/// The groups that seem to have replaced `group`, which a backup at `now` would disprove.
+pub fn apparent_successors(group: GroupId, backups: &[StoredBackup], now: i64) -> Vec<u64> {
+    let spans = spans(backups);
+    let Some(own) = spans.iter().find(|span| span.first.name.belongs_to(group)) else {
+        return Vec::new();
+    };
+    let successors = spans.iter().filter(|span| span.replaces(*own) && seconds(span.first) < now);
+    successors.map(|span| span.group()).collect()
 }
 
 /// The backup with the highest log index in the group of `newest`. Times only choose the candidates:
@@ -211,6 +289,43 @@ mod tests {
         assert_eq!(latest(&continued), [continued[1].name, continued[2].name]);
         let twice = [stored(FIRST, 1, 1), stored(copy(), 2, 2), stored(copy(), 3, 3)];
         assert_eq!(latest(&twice), [twice[1].name, twice[2].name]);
+    }
+
+    /// The latest backups if the groups in `unconfirmed` were never confirmed or reached.
+    async fn latest_without(unconfirmed: &[GroupId], backups: &[StoredBackup]) -> Vec<BackupName> {
+        let may_be_copy = |name: BackupName| {
+            std::future::ready(unconfirmed.iter().any(|it| name.belongs_to(*it)))
+        };
+        latest(&without_copies(backups, may_be_copy).await)
+    }
+
+    #[tokio::test]
+    async fn an_unconfirmed_copy_counts_only_until_its_original_writes_again() {
+        let mut backups = vec![stored(FIRST, 1, 1)];
+        let copy = restored_from(0, &backups);
+        backups.push(stored(copy, 1, 2));
+        assert_eq!(latest_without(&[copy], &backups).await, [backups[1].name]);
+        assert_eq!(apparent_successors(FIRST, &backups, 2 * HOUR), [backups[1].name.group]);
+
+        backups.extend([stored(FIRST, 3, 3), stored(copy, 4, 4)]);
+        assert_eq!(apparent_successors(FIRST, &backups, 5 * HOUR), [0; 0]);
+        assert_eq!(latest_without(&[copy], &backups).await, [backups[2].name]);
+        assert_eq!(latest_without(&[], &backups).await, [backups[2].name, backups[3].name]);
+
+        // Production is lost and restored, while the copy goes on writing.
+        let real = restored_from(2, &backups);
+        backups.extend([stored(real, 5, 5), stored(copy, 6, 6)]);
+        assert_eq!(latest_without(&[copy, real], &backups).await, [backups[4].name]);
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_restore_yields_to_the_one_that_clusters_reach() {
+        let mut backups = vec![stored(FIRST, 1, 1)];
+        let abandoned = restored_from(0, &backups);
+        backups.push(stored(abandoned, 2, 2));
+        let real = restored_from(1, &backups);
+        backups.extend([stored(real, 3, 3), stored(abandoned, 4, 4)]);
+        assert_eq!(latest_without(&[abandoned], &backups).await, [backups[2].name]);
     }
 
     #[test]

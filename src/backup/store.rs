@@ -20,7 +20,7 @@ use tokio::io::AsyncReadExt as _;
 use super::cloud::errors;
 use super::cloud::transport::Progress;
 use super::destination::Destination;
-use super::disaster_recovery::{self, RecoveryError, RestorableSnapshot};
+use super::disaster_recovery::{self, CheckedSnapshot, RecoveryError, RestorableSnapshot};
 use super::encryption::{BackupKeys, CipherError};
 use super::name::BackupName;
 
@@ -184,6 +184,16 @@ impl BackupStore {
     /// Reads and decrypts a backup, and verifies its checksums, state and invariants.
     pub async fn load(&self, name: BackupName) -> Result<RestorableSnapshot, BackupError> {
         Ok(self.load_with_size(name).await?.0)
+    }
+
+    /// Like [`BackupStore::load`], and also accepts a backup of a later feature level.
+    pub async fn check(&self, name: BackupName) -> Result<CheckedSnapshot, BackupError> {
+        let verified = match self.load(name).await {
+            Ok(snapshot) => Ok(snapshot),
+            Err(BackupError::Verification(error)) => Err(error),
+            Err(error) => return Err(error),
+        };
+        Ok(CheckedSnapshot::of(verified)?)
     }
 
     /// Like [`BackupStore::load`], with the bytes of the stored file.

@@ -48,10 +48,16 @@ pub struct Failure {
     exit: u8,
     message: String,
     causes: Vec<String>,
-    hint: Option<String>,
-    is_hint_for_scripts: bool,
+    hints: Vec<Hint>,
     is_pachctl_format: bool,
     no_response: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Hint {
+    text: String,
+    /// It is also printed if standard error is no terminal.
+    is_for_scripts: bool,
 }
 
 impl Failure {
@@ -61,8 +67,7 @@ impl Failure {
             exit: Exit::Failed.code(),
             message: what.into(),
             causes: Vec::new(),
-            hint: None,
-            is_hint_for_scripts: true,
+            hints: Vec::new(),
             is_pachctl_format: false,
             no_response: false,
         }
@@ -70,7 +75,7 @@ impl Failure {
 
     /// A failure in pachctl's format, which scripts match: the text without a prefix.
     pub fn pachctl(what: impl Into<String>) -> Self {
-        Failure { is_pachctl_format: true, is_hint_for_scripts: false, ..Failure::new(what) }
+        Failure { is_pachctl_format: true, ..Failure::new(what) }
     }
 
     /// Adds an error and its sources as causes.
@@ -101,16 +106,24 @@ impl Failure {
         self
     }
 
+    /// Adds advice after the earlier hints. The safest way belongs first.
     #[must_use]
-    pub fn hint(mut self, text: impl Into<String>) -> Self {
-        self.hint = Some(text.into());
-        self
+    pub fn hint(self, text: impl Into<String>) -> Self {
+        let is_for_scripts = !self.is_pachctl_format;
+        self.with_hint(Hint { text: text.into(), is_for_scripts })
     }
 
     /// A hint that also follows a failure in pachctl's format if standard error is no terminal.
     #[must_use]
     pub fn next_step(self, text: impl Into<String>) -> Self {
-        Failure { is_hint_for_scripts: true, ..self.hint(text) }
+        self.with_hint(Hint { text: text.into(), is_for_scripts: true })
+    }
+
+    fn with_hint(mut self, hint: Hint) -> Self {
+        if !self.hints.contains(&hint) {
+            self.hints.push(hint);
+        }
+        self
     }
 
     #[must_use]
@@ -140,7 +153,7 @@ impl Failure {
         self
     }
 
-    /// What failed, without causes and hint.
+    /// What failed, without causes and hints.
     pub fn text(&self) -> &str {
         self.message.trim()
     }
@@ -151,7 +164,7 @@ impl Failure {
         std::iter::once(self.text()).chain(causes).collect::<Vec<_>>().join(": ")
     }
 
-    /// The text for standard error. In pachctl's format the hint is printed only to a terminal,
+    /// The text for standard error. In pachctl's format the hints are printed only to a terminal,
     /// because scripts match the text.
     fn render(&self, to_terminal: bool) -> String {
         let mut text = if self.is_pachctl_format {
@@ -166,10 +179,10 @@ impl Failure {
             text
         };
 
-        if let Some(hint) = &self.hint
-            && (to_terminal || self.is_hint_for_scripts)
-        {
-            let _ = writeln!(text, "  try:   {hint}");
+        for hint in &self.hints {
+            if to_terminal || hint.is_for_scripts {
+                let _ = writeln!(text, "  try:   {}", hint.text);
+            }
         }
         text
     }
@@ -260,14 +273,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn musters_format_has_causes_and_a_hint() {
+    fn musters_format_has_causes_and_all_hints() {
         let failure = Failure::new("cannot read the license")
             .caused_by(&io::Error::other("input/output error"))
-            .hint("use another disk");
+            .hint("use another disk")
+            .hint("read it from standard input");
         expect![[r#"
             error: cannot read the license
               cause: input/output error
               try:   use another disk
+              try:   read it from standard input
         "#]]
         .assert_eq(&failure.render(false));
     }

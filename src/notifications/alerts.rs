@@ -15,7 +15,8 @@ use muster_state::{LogTime, State};
 use muster_types::component::Component;
 use serde_json::{Value, json};
 
-use super::links::{self, Links};
+use super::links;
+use super::origin::Origin;
 use super::problem::{ProblemDescription, failed_component};
 
 pub(crate) const ALERTS_PATH: &str = "/api/v2/alerts";
@@ -35,11 +36,13 @@ pub(crate) fn of(
     incident: &Incident,
     receiver_bit: u64,
     state: &State,
-    links: &Links,
+    origin: &Origin,
     now: LogTime,
 ) -> Vec<Value> {
     let is_stored = incident.id != 0;
-    let gets_resolution = is_stored || incident.kind() == IncidentKind::Quorum;
+    // Nobody resolves the alerts of a copy that is deleted, or that gets other labels when it is confirmed.
+    let gets_resolution =
+        (is_stored || incident.kind() == IncidentKind::Quorum) && !origin.may_be_copy;
     let starts = incident.updates.iter().filter(|update| {
         // An incident of feature level 2 is not stored, and so is addressed to no receiver.
         let is_addressed = update.addressed & receiver_bit != 0 || !is_stored;
@@ -48,7 +51,7 @@ pub(crate) fn of(
 
     let alert = |update: &IncidentUpdate| {
         let event = update.event();
-        let mut labels = incident_labels(incident, event, state);
+        let mut labels = incident_labels(incident, event, origin);
         // Alertmanager notifies only about an alert with new labels.
         if update.has_new_trouble {
             let trouble = failed_component(event).map_or("silence", Component::name);
@@ -65,34 +68,38 @@ pub(crate) fn of(
         };
         let alert = json!({
             "labels": labels,
-            "annotations": annotations(incident, event, state.time().max(now)),
+            "annotations": annotations(incident, event, origin, state.time().max(now)),
             "startsAt": clock::rfc3339(start.0),
             "endsAt": clock::rfc3339(end.0),
         });
-        links::add(alert, "generatorURL", links.incident(incident))
+        links::add(alert, "generatorURL", origin.links.incident(incident))
     };
     starts.map(alert).collect()
 }
 
 /// The alert that `muster receiver test` sends.
-pub(crate) fn sample(state: &State, links: &Links, now: LogTime) -> Value {
+pub(crate) fn sample(origin: &Origin, now: LogTime) -> Value {
     let alert = json!({
-        "labels": labels("MusterTest", Severity::Info, state),
+        "labels": labels("MusterTest", Severity::Info, origin),
         "annotations": {"summary": "this is a test of the notifications of Muster"},
         "startsAt": clock::rfc3339(now.0),
         "endsAt": clock::rfc3339(now.plus_seconds(SHORT_VALID_SECONDS).0),
     });
-    links::add(alert, "generatorURL", links.list())
+    links::add(alert, "generatorURL", origin.links.list())
 }
 
-fn labels(name: &str, severity: Severity, state: &State) -> Labels {
-    let group = state.server().cluster_id.as_str();
-    let labels = [("alertname", name), ("severity", severity_name(severity)), ("muster", group)];
+fn labels(name: &str, severity: Severity, origin: &Origin) -> Labels {
+    let mut labels =
+        vec![("alertname", name), ("severity", severity_name(severity)), ("muster", &origin.id)];
+    // With the labels of its original, a copy would resolve or hide the alerts of that one.
+    if origin.may_be_copy {
+        labels.push(("restore", "unconfirmed"));
+    }
     labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-fn incident_labels(incident: &Incident, event: &FleetEvent, state: &State) -> Labels {
-    let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity(), state);
+fn incident_labels(incident: &Incident, event: &FleetEvent, origin: &Origin) -> Labels {
+    let mut labels = labels(ProblemDescription::of(event.kind()).alert, event.severity(), origin);
     let is_region = [IncidentKind::RegionDisrupted, IncidentKind::RegionDisconnected]
         .contains(&incident.kind());
     if !is_region {
@@ -118,6 +125,7 @@ fn incident_labels(incident: &Incident, event: &FleetEvent, state: &State) -> La
 fn annotations(
     incident: &Incident,
     event: &FleetEvent,
+    origin: &Origin,
     now: LogTime,
 ) -> BTreeMap<&'static str, String> {
     let end = incident.resolution();
@@ -128,7 +136,7 @@ fn annotations(
     let agent_label_keys = incident.reported_labels.join(",");
 
     let annotations = [
-        ("summary", Some(event_sentence(event))),
+        ("summary", Some(origin.headline(&event_sentence(event)))),
         ("description", Some(ProblemDescription::next_step(incident))),
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
         ("address", non_empty(incident.address.clone())),

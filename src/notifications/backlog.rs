@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_log::{ReceiverRecord, Severity};
-use muster_state::State;
 use muster_state::incidents::{IncidentExt as _, Recipient};
 use muster_state::notifications::plain_events;
+use muster_state::{LogTime, State};
 
 use super::message::Notice;
 
@@ -104,6 +104,10 @@ pub(super) fn chains(state: &State, recipient: Recipient, events: Vec<Notice>) -
             .map(|(position, _)| Notice::Update(Arc::clone(incident), position))
     });
 
+    let restored_at = state.quarantine().since().filter(|_| state.may_be_copy());
+    let updates =
+        updates.filter(|notice| restored_at.is_none_or(|at| !ends_alert_from(notice, at)));
+
     let mut by_subject = BTreeMap::<String, Vec<Notice>>::new();
     for notice in updates.chain(events) {
         let subject = notice.incident().map_or(&notice.event().subject, |it| &it.subject);
@@ -116,4 +120,11 @@ pub(super) fn chains(state: &State, recipient: Recipient, events: Vec<Notice>) -
         Chain { subject, notices, severity }
     };
     by_subject.into_iter().map(chain).collect()
+}
+
+/// Whether a notice would acknowledge or resolve an alert from before the restore. A copy holds these
+/// back, because the problem may last at its original.
+fn ends_alert_from(notice: &Notice, restored_at: LogTime) -> bool {
+    let Some(incident) = notice.incident() else { return false };
+    incident.opened() < restored_at && (!notice.is_start() || !incident.is_open())
 }

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use muster_base::runtime::clock;
 use muster_log::{FleetEvent, Incident, IncidentChange};
+use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::{event_id, kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
-use muster_state::{LogTime, State};
 use muster_types::component::Component;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::links::{self, Links};
+use super::links;
 use super::message::Notice;
+use super::origin::Origin;
 use super::problem::{ProblemDescription, failed_component};
 use super::summary::Summary;
 
@@ -34,7 +35,7 @@ pub(crate) struct CloudEvent {
 impl CloudEvent {
     /// The event of a single notice. Several notices, which must have the same type, become one
     /// *combined* event that lists them in `clusters`.
-    pub(crate) fn of(notices: &[Notice], state: &State, links: &Links) -> Option<CloudEvent> {
+    pub(crate) fn of(notices: &[Notice], origin: &Origin) -> Option<CloudEvent> {
         let first = notices.first()?;
         let event = first.event();
         let kind = format!("muster.{}", kind_name(event.kind()));
@@ -44,8 +45,8 @@ impl CloudEvent {
                 &kind,
                 &event.subject,
                 event.time_us,
-                &data(first, links),
-                state,
+                &data(first, origin),
+                origin,
             ));
         }
 
@@ -63,10 +64,10 @@ impl CloudEvent {
             "current": shared(|it| &it.current),
             "reason": shared(|it| &it.reason),
             "count": notices.len(),
-            "clusters": entries(notices, links),
+            "clusters": entries(notices, origin),
         });
-        let data = links::add(data, LINK_KEY, links.notices(notices));
-        Some(CloudEvent::new(combined_id(notices), &kind, "", event.time_us, &data, state))
+        let data = links::add(data, LINK_KEY, origin.links.notices(notices));
+        Some(CloudEvent::new(combined_id(notices), &kind, "", event.time_us, &data, origin))
     }
 
     /// `previous` is the time of the previous reminder, which makes the ID unique.
@@ -75,22 +76,21 @@ impl CloudEvent {
         omitted: usize,
         previous: LogTime,
         now: LogTime,
-        state: &State,
-        links: &Links,
+        origin: &Origin,
     ) -> CloudEvent {
         let count = notices.len() + omitted;
         let data = json!({
             "severity": "critical",
             "message": format!("critical incidents that nobody has acknowledged: {count}"),
             "count": count,
-            "incidents": entries(notices, links),
+            "incidents": entries(notices, origin),
         });
-        let data = links::add(data, LINK_KEY, links.notices(notices));
+        let data = links::add(data, LINK_KEY, origin.links.notices(notices));
         let id = format!("reminder-{}-{}", previous.0, combined_id(notices));
-        CloudEvent::new(id, REMINDER_TYPE, "", now.0, &data, state)
+        CloudEvent::new(id, REMINDER_TYPE, "", now.0, &data, origin)
     }
 
-    pub(crate) fn sample(id: String, time_us: u64, state: &State, links: &Links) -> CloudEvent {
+    pub(crate) fn sample(id: String, time_us: u64, origin: &Origin) -> CloudEvent {
         let data = json!({
             "severity": "info",
             "message": "this is a test of the notifications of Muster",
@@ -100,8 +100,8 @@ impl CloudEvent {
             TEST_TYPE,
             "",
             time_us,
-            &links::add(data, LINK_KEY, links.list()),
-            state,
+            &links::add(data, LINK_KEY, origin.links.list()),
+            origin,
         )
     }
 
@@ -111,12 +111,21 @@ impl CloudEvent {
         subject: &str,
         time_us: u64,
         data: &Value,
-        state: &State,
+        origin: &Origin,
     ) -> CloudEvent {
+        let mut data = data.clone();
+        if let Some(fields) = data.as_object_mut()
+            && origin.is_unconfirmed_restore
+        {
+            let message = fields.get("message").and_then(Value::as_str).unwrap_or_default();
+            fields.insert("message".to_owned(), origin.headline(message).into());
+            fields.insert("unconfirmed_restore".to_owned(), true.into());
+        }
+
         let mut event = json!({
             "specversion": "1.0",
             "id": id,
-            "source": format!("/muster/{}", state.server().cluster_id),
+            "source": format!("/muster/{}", origin.id),
             "type": kind,
             "time": clock::rfc3339(time_us),
             "datacontenttype": "application/json",
@@ -133,7 +142,7 @@ impl CloudEvent {
     }
 }
 
-fn data(notice: &Notice, links: &Links) -> Value {
+fn data(notice: &Notice, origin: &Origin) -> Value {
     let event = notice.event();
     let message = match notice.incident() {
         Some(incident) => ProblemDescription::update_sentence(incident, event),
@@ -152,7 +161,7 @@ fn data(notice: &Notice, links: &Links) -> Value {
         "duration_seconds": event.duration_us / 1_000_000,
         "incident": notice.incident().map(|it| incident(it, notice.change())),
     });
-    links::add(data, LINK_KEY, notice.incident().and_then(|it| links.incident(it)))
+    links::add(data, LINK_KEY, notice.incident().and_then(|it| origin.links.incident(it)))
 }
 
 fn incident(incident: &Incident, change: IncidentChange) -> Value {
@@ -184,8 +193,8 @@ pub fn change_name(change: IncidentChange) -> &'static str {
 }
 
 /// Each entry has the ID, subject and data that the event has when it is sent alone.
-fn entries(notices: &[Notice], links: &Links) -> Vec<Value> {
-    let entry = |notice: &Notice| json!({"id": event_id(notice.event()), "subject": notice.event().subject, "data": data(notice, links)});
+fn entries(notices: &[Notice], origin: &Origin) -> Vec<Value> {
+    let entry = |notice: &Notice| json!({"id": event_id(notice.event()), "subject": notice.event().subject, "data": data(notice, origin)});
     notices.iter().map(entry).collect()
 }
 
@@ -218,8 +227,8 @@ mod tests {
             severity: Severity::Critical.into(),
             ..FleetEvent::default()
         };
-        let (state, links) = (State::default(), Links::default());
-        let sent = CloudEvent::of(&[Notice::Event(event.clone().into())], &state, &links).unwrap();
+        let origin = Origin::default();
+        let sent = CloudEvent::of(&[Notice::Event(event.clone().into())], &origin).unwrap();
         assert_eq!(sent.id, event_id(&event));
         let body: Value = serde_json::from_str(&sent.body).unwrap();
         for (name, value) in [
@@ -233,7 +242,7 @@ mod tests {
             assert_eq!(body[name], value, "{body}");
         }
         assert_eq!(body["data"]["severity"], "critical");
-        let sample = CloudEvent::sample("a".to_owned(), 1, &state, &links);
+        let sample = CloudEvent::sample("a".to_owned(), 1, &origin);
         assert!(!sample.body.contains("subject"), "{}", sample.body);
     }
 }

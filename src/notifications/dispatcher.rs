@@ -537,8 +537,13 @@ fn has_elapsed(start_us: u64, duration_us: u64, now: LogTime) -> bool {
 }
 
 /// A watchdog gets no sign of life while the leader's reports are stale or a critical incident
-/// has reached nobody. The watchdog then raises its own alarm.
+/// has reached nobody. The watchdog then raises its own alarm. A copy sends none, because that would
+/// hide the death of its original.
 fn sign_of_life(state: &State, now: LogTime) -> Option<Delivery> {
+    if state.may_be_copy() {
+        return None;
+    }
+
     let reported = state.fleet().monitoring().outages().available_until();
     if has_elapsed(reported.0, REPORT_AGE_MAX, now) || has_unreported_critical_incident(state) {
         return None;

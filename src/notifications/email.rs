@@ -46,7 +46,7 @@ fn body(text: &Text) -> String {
 mod tests {
     use super::*;
     use crate::message::Message;
-    use crate::samples::{full_messages, long_links};
+    use crate::samples::{full_messages, long_origin};
     use crate::text::DETAILS_MAX;
 
     #[test]
@@ -57,7 +57,7 @@ mod tests {
             ..ReceiverSettings::default()
         };
         for notices in full_messages() {
-            let text = Text::of(&Message::Digest(notices), DETAILS_MAX, &long_links()).unwrap();
+            let text = Text::of(&Message::Digest(notices), DETAILS_MAX, &long_origin()).unwrap();
             let email = compose(&text, &settings).unwrap();
             assert_eq!(email.envelope().to().len(), 2);
             let sent = String::from_utf8(email.formatted()).unwrap();

@@ -14,6 +14,7 @@ pub mod dispatcher;
 mod email;
 mod links;
 pub mod message;
+mod origin;
 mod pace;
 mod packing;
 mod pagerduty;

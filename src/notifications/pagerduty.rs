@@ -6,8 +6,9 @@ use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::severity_name;
 use serde_json::{Value, json};
 
-use super::links::{self, Links};
+use super::links;
 use super::message::{Message, Notice, PageAction};
+use super::origin::Origin;
 use super::problem::ProblemDescription;
 use super::summary::Summary;
 use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
@@ -17,13 +18,8 @@ const SOURCE_BYTES_MAX: usize = 255;
 /// The most lines that list the subjects of a page, so that the event stays below 512 KB.
 const LISTS_MAX: usize = 100;
 
-/// The requests for a message, in order. `group` is the ID of the group of replicas.
-pub(super) fn events(
-    message: &Message,
-    routing_key: &str,
-    group: &str,
-    links: &Links,
-) -> Vec<Value> {
+/// The requests for a message, in order.
+pub(super) fn events(message: &Message, routing_key: &str, origin: &Origin) -> Vec<Value> {
     let change = |action: &str, key: &str| json!({"routing_key": routing_key, "event_action": action, "dedup_key": key});
     let trigger = |key: &str, payload: Value| {
         let event = json!({
@@ -33,14 +29,14 @@ pub(super) fn events(
             "client": "Muster",
             "payload": payload,
         });
-        links::add(event, "client_url", links.message(message))
+        links::add(event, "client_url", origin.links.message(message))
     };
 
-    let group_name = format!("muster/{group}");
+    let group_name = format!("muster/{}", origin.id);
     match message {
-        Message::Page { action: PageAction::Trigger, key, notices } => {
-            Vec::from_iter(payload(notices, &group_name).map(|payload| trigger(key, payload)))
-        }
+        Message::Page { action: PageAction::Trigger, key, notices } => Vec::from_iter(
+            payload(notices, &group_name, origin).map(|payload| trigger(key, payload)),
+        ),
         Message::Page { action: PageAction::Acknowledge, key, .. } => {
             vec![change("acknowledge", key)]
         }
@@ -67,7 +63,7 @@ pub(super) fn reason(response: &str) -> Option<&'static str> {
 
 /// Describes the incidents of a page, which is one alert at the pager. The source is the subject
 /// of a single incident, such as a cluster, or else the group of replicas.
-fn payload(notices: &[Notice], group_name: &str) -> Option<Value> {
+fn payload(notices: &[Notice], group_name: &str, origin: &Origin) -> Option<Value> {
     let (first, others) = notices.split_first()?;
     let event = first.event();
     let summary = match first.incident() {
@@ -87,7 +83,7 @@ fn payload(notices: &[Notice], group_name: &str) -> Option<Value> {
     lists.truncate(LISTS_MAX);
 
     Some(json!({
-        "summary": text::clip(&summary, SUMMARY_BYTES_MAX),
+        "summary": text::clip(&origin.headline(&summary), SUMMARY_BYTES_MAX),
         "source": text::clip(source, SOURCE_BYTES_MAX),
         "severity": severity_name(severity),
         "timestamp": clock::rfc3339(event.time_us),
@@ -104,8 +100,12 @@ mod tests {
 
     fn page(action: PageAction, notices: &[Notice]) -> Value {
         let message = Message::Page { action, key: "k".to_owned(), notices: notices.to_vec() };
-        let [event] = events(&message, "r", "g", &Links::default()).try_into().unwrap();
+        let [event] = events(&message, "r", &origin()).try_into().unwrap();
         event
+    }
+
+    fn origin() -> Origin {
+        Origin { id: "g".to_owned(), ..Origin::default() }
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
             let fields = ["routing_key", "event_action", "dedup_key"].map(|it| &event[it]);
             assert_eq!(fields, ["r", name, "k"]);
         }
-        let test = events(&Message::Test("t".to_owned()), "r", "g", &Links::default());
+        let test = events(&Message::Test("t".to_owned()), "r", &origin());
         assert_eq!(test[0]["event_action"], "trigger");
         assert_eq!(
             test[1],

@@ -76,7 +76,10 @@ impl QuorumAlarm {
             ReceiverKind::Pagerduty => {
                 let action = if last == 0 { PageAction::Trigger } else { PageAction::Resolve };
                 // All replicas use this key, so the pager joins their messages.
-                let key = format!("quorum-{}", state.server().cluster_id);
+                let mut key = format!("quorum-{}", state.server().cluster_id);
+                if state.may_be_copy() {
+                    key.push_str("-unconfirmed-restore");
+                }
                 Some(Message::Page { action, key, notices })
             }
             ReceiverKind::Watchdog | ReceiverKind::Unspecified => None,

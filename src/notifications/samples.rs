@@ -9,14 +9,16 @@ use muster_log::{
 
 use super::links::Links;
 use super::message::{NOTICES_MAX, Notice, SUBJECTS_BYTES_MAX, subject_bytes};
+use super::origin::Origin;
 
 /// Mentions, markup and line breaks of all formats.
 pub(super) const HOSTILE: &str =
     "<!channel> <at>all</at> [a](http://b) {{{DATE(x)}} &\"\\\r\nBcc: a@b\u{202e}";
 
-/// With an origin of maximum length.
-pub(super) fn long_links() -> Links {
-    Links(Some(format!("https://{}", "h".repeat(292))))
+/// Adds as much text to a message as possible.
+pub(super) fn long_origin() -> Origin {
+    let links = Links(Some(format!("https://{}", "h".repeat(292))));
+    Origin { links, is_unconfirmed_restore: true, ..Origin::default() }
 }
 
 pub(super) fn lost(id: u64, subject: &str) -> Notice {

@@ -24,8 +24,9 @@ use serde_json::{Value, json};
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
 use super::credentials::{self, Credentials};
-use super::links::{ConsoleSettings, Links};
+use super::links::ConsoleSettings;
 use super::message::{Message, SendError};
+use super::origin::Origin;
 use super::smtp::{self, Recipients, SmtpClient};
 use super::text::{self, DETAILS_MAX, Text};
 use super::{email, pagerduty, slack, teams, webhook_secret};
@@ -69,7 +70,7 @@ struct Target<'a> {
     kind: ReceiverKind,
     url: Url,
     credentials: Credentials,
-    links: Links,
+    origin: Origin,
 }
 
 impl NotificationSender {
@@ -161,7 +162,7 @@ impl NotificationSender {
             url: Url::parse(&url).map_err(SendError::unavailable)?,
             credentials: credentials::decrypt(receiver, self.data_key())
                 .map_err(SendError::unavailable)?,
-            links: Links::new(&self.console, state),
+            origin: Origin::new(&self.console, state),
         })
     }
 
@@ -172,18 +173,17 @@ impl NotificationSender {
         state: &State,
         is_still_leader: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
-        let group = state.server().cluster_id.as_str();
-        let links = &target.links;
+        let origin = &target.origin;
         let bodies = match target.kind {
             ReceiverKind::Webhook => return self.send_event(target, message, state).await,
             ReceiverKind::Alertmanager => return self.send_alerts(target, message, state).await,
             ReceiverKind::Email => return self.send_email(target, message, is_still_leader).await,
-            ReceiverKind::Slack => Vec::from_iter(slack::body(message, links)),
-            ReceiverKind::Teams => Vec::from_iter(teams::body(message, links)),
+            ReceiverKind::Slack => Vec::from_iter(slack::body(message, origin)),
+            ReceiverKind::Teams => Vec::from_iter(teams::body(message, origin)),
             ReceiverKind::Pagerduty => {
-                pagerduty::events(message, &target.credentials.routing_key, group, links)
+                pagerduty::events(message, &target.credentials.routing_key, origin)
             }
-            ReceiverKind::Watchdog => Vec::from_iter(sign_of_life(message, group)),
+            ReceiverKind::Watchdog => Vec::from_iter(sign_of_life(message, &origin.id)),
             ReceiverKind::Unspecified => Vec::new(),
         };
         if bodies.is_empty() {
@@ -205,13 +205,13 @@ impl NotificationSender {
         state: &State,
     ) -> Result<(), SendError> {
         let now = wall_clock();
-        let links = &target.links;
+        let origin = &target.origin;
         let event = match message {
-            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, state, links)),
-            Message::Events(notices) => CloudEvent::of(notices, state, links),
+            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, origin)),
+            Message::Events(notices) => CloudEvent::of(notices, origin),
             Message::Reminder { notices, omitted, .. } => {
                 let previous = LogTime(target.receiver.repeated_us);
-                Some(CloudEvent::reminder(notices, *omitted, previous, now, state, links))
+                Some(CloudEvent::reminder(notices, *omitted, previous, now, origin))
             }
             Message::Digest(_)
             | Message::Page { .. }
@@ -247,9 +247,12 @@ impl NotificationSender {
         let bit = bit_of(target.receiver);
         let now = wall_clock();
         let alerts: Value = if let Message::Alerts(incidents) = message {
-            incidents.iter().flat_map(|it| alerts::of(it, bit, state, &target.links, now)).collect()
+            incidents
+                .iter()
+                .flat_map(|it| alerts::of(it, bit, state, &target.origin, now))
+                .collect()
         } else if matches!(message, Message::Test(_)) {
-            json!([alerts::sample(state, &target.links, now)])
+            json!([alerts::sample(&target.origin, now)])
         } else {
             return Err(no_format());
         };
@@ -282,7 +285,7 @@ impl NotificationSender {
         message: &Message,
         is_still_leader: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
-        let text = Text::of(message, DETAILS_MAX, &target.links).ok_or_else(no_format)?;
+        let text = Text::of(message, DETAILS_MAX, &target.origin).ok_or_else(no_format)?;
         let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
         let email = email::compose(&text, settings)?;
         let send = |required| {

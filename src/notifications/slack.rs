@@ -3,8 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::links::{self, Links};
+use super::links;
 use super::message::Message;
+use super::origin::Origin;
 use super::text::{self, PARAGRAPH_BYTES_MAX, Text};
 
 /// Slack's error codes. Only these responses are quoted, because others could repeat the secret URL.
@@ -24,8 +25,8 @@ const ERRORS: [&str; 13] = [
     "team_disabled",
 ];
 
-pub(super) fn body(message: &Message, links: &Links) -> Option<Value> {
-    text::fit(message, links, blocks)
+pub(super) fn body(message: &Message, origin: &Origin) -> Option<Value> {
+    text::fit(message, origin, blocks)
 }
 
 /// The reason of a failure in the body of its response.
@@ -57,15 +58,15 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples::{full_messages, long_links, marker};
+    use crate::samples::{full_messages, long_origin, marker};
 
     #[test]
     fn full_messages_name_all_clusters_within_the_limits_and_without_markup() {
         for notices in full_messages() {
-            let mut body = body(&Message::Digest(notices.clone()), &long_links()).unwrap();
+            let mut body = body(&Message::Digest(notices.clone()), &long_origin()).unwrap();
             assert!(body.to_string().len() <= text::BODY_BYTES_MAX);
             let link = body["blocks"].as_array_mut().unwrap().pop().unwrap();
-            let expected = format!("<{}|Open in the console>", long_links().list().unwrap());
+            let expected = format!("<{}|Open in the console>", long_origin().links.list().unwrap());
             assert_eq!(link["text"]["text"], expected);
             let blocks = body["blocks"].as_array().unwrap();
             assert!(blocks.len() < 50);

@@ -157,7 +157,7 @@ mod tests {
             assert!(remedy.ends_with('.') && !remedy.contains("the remedy"), "{title}: {remedy}");
 
             let digest = Message::Digest(vec![Notice::Update(incident.into(), 0)]);
-            let heading = Text::of(&digest, 1, &crate::links::Links::default()).unwrap().title;
+            let heading = Text::of(&digest, 1, &crate::origin::Origin::default()).unwrap().title;
             for text in [&title, remedy, &heading] {
                 let is_constant =
                     text.contains('_') || text.contains("REPLICA") || text.contains("NAME");

@@ -4,12 +4,13 @@
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 
-use super::links::{self, Links};
+use super::links;
 use super::message::Message;
+use super::origin::Origin;
 use super::text::{self, Text};
 
-pub(super) fn body(message: &Message, links: &Links) -> Option<Value> {
-    text::fit(message, links, card)
+pub(super) fn body(message: &Message, origin: &Origin) -> Option<Value> {
+    text::fit(message, origin, card)
 }
 
 /// The status of a failure that Teams reports only in the body of a response with the status 200.
@@ -66,22 +67,22 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples::{full_messages, long_links, marker};
+    use crate::samples::{full_messages, long_origin, marker};
 
     #[test]
     fn full_messages_name_all_clusters_within_the_limit_and_without_markup() {
         for notices in full_messages() {
-            let links = long_links();
-            let few = body(&Message::Digest(notices[..2].to_vec()), &links).unwrap().to_string();
+            let origin = long_origin();
+            let few = body(&Message::Digest(notices[..2].to_vec()), &origin).unwrap().to_string();
             assert!(few.contains("Next step") && few.len() <= text::BODY_BYTES_MAX);
-            let body = body(&Message::Digest(notices.clone()), &links).unwrap();
+            let body = body(&Message::Digest(notices.clone()), &origin).unwrap();
             let sent = body.to_string();
             assert!(sent.len() <= text::BODY_BYTES_MAX, "{}", sent.len());
             assert!(!["<at>", "{{", "\"TextBlock\""].iter().any(|it| sent.contains(it)));
             let card = &body["attachments"][0]["content"];
             assert_eq!(card["type"], "AdaptiveCard");
             let last = card["body"].as_array().unwrap().last().unwrap();
-            assert_eq!(last["actions"][0]["url"], links.list().unwrap());
+            assert_eq!(last["actions"][0]["url"], origin.links.list().unwrap());
             let blocks = json!(card["body"].as_array().unwrap()[1..]).to_string();
             assert!(notices.iter().all(|it| blocks.contains(&marker(it))));
         }

@@ -14,8 +14,8 @@ use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
 
-use super::links::Links;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
+use super::origin::Origin;
 use super::problem::ProblemDescription;
 use super::summary::Summary;
 
@@ -51,12 +51,14 @@ pub(super) struct Text {
 
 impl Text {
     /// Shows the first `details_max` notices in full. None if the message is not for people.
-    pub(super) fn of(message: &Message, details_max: usize, links: &Links) -> Option<Text> {
+    pub(super) fn of(message: &Message, details_max: usize, origin: &Origin) -> Option<Text> {
         let text = match message {
-            Message::Digest(notices) => Text::about("Muster", notices, details_max, None),
+            Message::Digest(notices) => {
+                Text::about(&origin.headline("Muster"), notices, details_max, None)
+            }
             Message::Reminder { notices, omitted, now } => {
                 let count = notices.len() + omitted;
-                let prefix = format!("Muster reminder, {count} not acknowledged");
+                let prefix = origin.headline(&format!("Muster reminder, {count} not acknowledged"));
                 let mut text = Text::about(&prefix, notices, details_max, Some(*now));
                 if *omitted > 0 {
                     text.lists.push(format!("And {omitted} more: muster incident list"));
@@ -65,7 +67,7 @@ impl Text {
                 text
             }
             Message::Test(_) => Text {
-                title: "Muster: test".to_owned(),
+                title: origin.headline("Muster: test"),
                 details: vec![vec![format!("[info] {TEST_SENTENCE}")]],
                 lists: Vec::new(),
                 link: None,
@@ -75,7 +77,7 @@ impl Text {
             | Message::Alerts(_)
             | Message::SignOfLife => return None,
         };
-        Some(Text { link: links.message(message), ..text })
+        Some(Text { link: origin.links.message(message), ..text })
     }
 
     fn about(prefix: &str, notices: &[Notice], details_max: usize, now: Option<LogTime>) -> Text {
@@ -90,14 +92,14 @@ impl Text {
 }
 
 /// Formats a message with as many details as fit into [`BODY_BYTES_MAX`]. Lists name the others.
-pub(super) fn fit(message: &Message, links: &Links, format: fn(&Text) -> Value) -> Option<Value> {
+pub(super) fn fit(message: &Message, origin: &Origin, format: fn(&Text) -> Value) -> Option<Value> {
     for details_max in (1..=DETAILS_MAX).rev() {
-        let body = format(&Text::of(message, details_max, links)?);
+        let body = format(&Text::of(message, details_max, origin)?);
         if body.to_string().len() <= BODY_BYTES_MAX {
             return Some(body);
         }
     }
-    Some(format(&Text::of(message, 0, links)?))
+    Some(format(&Text::of(message, 0, origin)?))
 }
 
 /// Summarizes the notices in one line, such as `[critical] lost: c; [resolved] lost (2): a, b`.
@@ -468,7 +470,7 @@ mod tests {
         let long = "x".repeat(200);
         let notices = vec![lost(1, "payroll"), lost(2, "a\nb"), lost(3, &long)];
         let reminder = Message::Reminder { notices, omitted: 4, now: LogTime(7_260_000_000) };
-        let text = Text::of(&reminder, 1, &Links::default()).unwrap();
+        let text = Text::of(&reminder, 1, &Origin::default()).unwrap();
         let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
         expect![[r#"
             Muster reminder, 7 not acknowledged: [critical] lost (3): payroll, a b, X…

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use muster_cluster::state_machine::{CommittedCommand, LoadError, StateMachine};
 use muster_log::{Command, Record, RejectionKind, Reply, reply};
+use muster_state::snapshot::StateLoadError;
 use muster_state::{LogTime, State, level, rejection};
 use prost::Message as _;
 
@@ -15,7 +16,11 @@ impl StateMachine for Machine {
     const FORMAT: u32 = level::NEWEST;
 
     fn empty() -> Machine {
-        Machine::default()
+        let mut machine = Machine::default();
+        if let Some(level) = level_for_tests() {
+            machine.set_format(level);
+        }
+        machine
     }
 
     fn apply(&mut self, entry: CommittedCommand<'_>) -> Bytes {
@@ -28,6 +33,10 @@ impl StateMachine for Machine {
             },
         };
         reply.encode_to_vec().into()
+    }
+
+    fn format(&self) -> u32 {
+        self.0.level()
     }
 
     fn set_format(&mut self, format: u32) {
@@ -49,10 +58,28 @@ impl StateMachine for Machine {
             .map_while(|bytes| Record::decode(bytes).map_err(|it| undecodable = Some(it)).ok());
         let state = State::from_records(decoded);
         match undecodable {
-            Some(error) => Err(LoadError(error.to_string())),
-            None => state.map(Machine).map_err(|error| LoadError(error.to_string())),
+            Some(error) => Err(LoadError::Damaged(error.to_string())),
+            None => state.map(Machine).map_err(|error| load_error(&error)),
         }
     }
+}
+
+fn load_error(error: &StateLoadError) -> LoadError {
+    if matches!(error, StateLoadError::FormatUnknown(found) if *found > level::NEWEST) {
+        LoadError::NewerFormat(error.to_string())
+    } else {
+        LoadError::Damaged(error.to_string())
+    }
+}
+
+/// Lets tests with real processes create a group at an earlier feature level, at which it stays while
+/// finalization is deferred. Release builds ignore the variable.
+#[expect(clippy::disallowed_methods, reason = "only for tests")]
+fn level_for_tests() -> Option<u32> {
+    if !cfg!(debug_assertions) {
+        return None;
+    }
+    std::env::var("MUSTER_TEST_FEATURE_LEVEL").ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -90,7 +117,7 @@ mod tests {
     fn records_are_loaded_one_at_a_time_and_must_all_be_decodable() {
         let view = Machine::empty().view();
         let mut damaged = Machine::save(&view).chain([Bytes::from_static(b"\xff")]);
-        assert!(Machine::load(&mut damaged).unwrap_err().0.contains("decode"));
+        assert!(Machine::load(&mut damaged).unwrap_err().to_string().contains("decode"));
         // Without the summary, the first record is the last one that is read.
         let mut rest = Machine::save(&view).skip(1);
         Machine::load(&mut rest).unwrap_err();

@@ -101,8 +101,9 @@ impl ServeError {
         );
         let is_own_data = !matches!(self, ServeError::Restore(_));
         (has_lost_disk || (is_own_data && self.exit_code() == 71)).then_some(
-            "muster replica token at another replica, then start this one with an empty --data \
-             directory, --join ADDRESS and --join-token-file FILE",
+            "keep this data directory until the group is healthy again; if the other replicas have a \
+             quorum, run muster replica token at one of them, then start this one with an empty \
+             --data directory, --join ADDRESS and --join-token-file FILE",
         )
     }
 

@@ -201,7 +201,7 @@ async fn start(
         Box::pin(outdated_data::admission(&config, first.empty_replica().ok(), exclusion));
     let starting =
         Box::pin(startup::start_group(&config, folder, &joined, peer, peer_tls, on_excluded));
-    let (group, mut group_end) = tokio::select! {
+    let (group, group_end) = tokio::select! {
         started = starting => started?,
         admission = readmission => {
             outdated_data::replace(&config, &admission?)?;
@@ -228,12 +228,6 @@ async fn start(
         is_pod: config.pod_uid.is_some(),
     });
     replica.set_status_response(muster_api::report);
-    tokio::select! {
-        () = outdated_data::wait_until_replaced(&config, &replica, &ops, systemd) => {}
-        end = &mut group_end => {
-            return Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason });
-        }
-    }
     ops.joined_group(replica.clone(), reader.clone());
 
     let login_address = clients.login.as_ref().map(TcpListener::local_addr).transpose()?;

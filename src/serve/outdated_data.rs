@@ -4,17 +4,12 @@
 //! were reverted, no group admits it, and that data is the best there is.
 
 use muster_cluster::folder::DataFolder;
-use muster_cluster::members::GroupRecord;
 use muster_cluster::net::Exclusion;
 use muster_cluster::offline::{EmptyReplica, outdated};
-use muster_cluster::types::ReplicaId;
 use muster_config::Config;
 use muster_proto::v1::JoinResponse;
-use muster_replica::Replica;
-use muster_web::ops::Ops;
 use tokio::sync::watch;
 
-use super::systemd::{Phase, SystemdNotifier};
 use super::{ServeError, auto_join, join};
 
 /// Asks to join for as long as the start check rejects the data as outdated. Never returns otherwise,
@@ -40,32 +35,4 @@ pub(super) fn replace(config: &Config, admission: &JoinResponse) -> Result<(), S
     let kept_in = outdated::set_aside(&config.data)?;
     tracing::warn!(kept_in = %kept_in.display(), "outdated data set aside, joining the group with a new ID");
     join::initialize_folder(&mut DataFolder::open(&config.data)?, admission).map(drop)
-}
-
-/// Keeps the replica unready until its former ID is removed. Operators revert the next machine when
-/// this one looks ready, which would cost the quorum before that.
-pub(super) async fn wait_until_replaced(
-    config: &Config,
-    replica: &Replica,
-    ops: &Ops,
-    systemd: &SystemdNotifier,
-) {
-    let me = replica.group().status().me;
-    if !outdated::was_set_aside(&config.data) || !is_replacing(&replica.group().record(), me) {
-        return;
-    }
-
-    let status = "replacing the outdated replica: do not stop or revert another replica yet";
-    tracing::info!("{status}");
-    ops.set_start_status(status.to_owned());
-    systemd.enter(Phase::WaitingForPeers(ops.clone()));
-    drop(replica.group().watch_record().wait_for(|record| !is_replacing(record, me)).await);
-}
-
-fn is_replacing(record: &GroupRecord, me: ReplicaId) -> bool {
-    let Some(own) = record.members.get(&me) else { return true };
-    record
-        .members
-        .values()
-        .any(|other| other.member.name == own.member.name && other.member.id != me)
 }

@@ -167,10 +167,19 @@ pub(super) async fn load(
         store.with_keys(config.backup_keys.clone()).load(name).await.map_err(failed)
     };
 
-    let mut name = select(&backups, wanted, source)?;
+    let may_be_copy = |name| async move { read(name).await.is_ok_and(|it| it.state.may_be_copy()) };
+    let real = lineage::without_copies(&backups, may_be_copy).await;
+    if real.len() < backups.len() {
+        tracing::info!(
+            count = backups.len() - real.len(),
+            "ignoring the backups of an unconfirmed restore that ran beside another group"
+        );
+    }
+
+    let mut name = select(&real, wanted, source)?;
     if wanted.is_none() {
         let read_index = |name| async move { Some(read(name).await.ok()?.meta.index) };
-        name = lineage::most_advanced(name, &backups, read_index).await;
+        name = lineage::most_advanced(name, &real, read_index).await;
     }
     // A backup that no location has must fail before it is announced.
     location_of(name)?;

@@ -131,7 +131,7 @@ impl ServiceState {
             Phase::Loading => ("loading the data directory".to_owned(), false),
             Phase::WaitingForPeers(ops) => (first_start_text(&ops.start_status()), has_waited),
             Phase::Excluded(reason) => (format!("out of service: {reason}"), has_waited),
-            Phase::Serving(replica) => match replica.unready_reason() {
+            Phase::Serving(replica) => match replica.readiness_failure() {
                 None => (role_text(replica), true),
                 Some(problem) => (format!("not ready: {problem}"), has_waited),
             },

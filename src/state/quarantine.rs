@@ -176,6 +176,17 @@ impl Quarantine {
     }
 }
 
+impl State {
+    /// Whether this group may be a test copy beside a production that still runs: its restore is not
+    /// confirmed, and no cluster has reached it. Such a group must leave production's watchdog, alerts
+    /// and latest backup alone.
+    pub fn may_be_copy(&self) -> bool {
+        let Some(since) = self.quarantine.since() else { return false };
+        let mut clusters = self.fleet.iter().filter(|(id, it)| !it.is_own_registration(id));
+        clusters.all(|(_, cluster)| cluster.last_heartbeat < since)
+    }
+}
+
 /// Ends the quarantine: from now on, heartbeats with an unknown ID or secret are rejected.
 impl ReplicatedCommand for ConfirmRestore {
     const ACCESS: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterEnterprisePause);

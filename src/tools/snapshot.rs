@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use muster_backup::disaster_recovery::{RestorableSnapshot, RestoreChanges};
+use muster_backup::disaster_recovery::{
+    CheckedSnapshot, RecoveryError, RestorableSnapshot, RestoreChanges,
+};
 use muster_backup::lineage::Predecessor;
 use muster_backup::{BackupKeys, CipherError, disaster_recovery};
 use muster_base::runtime::clock;
@@ -18,7 +20,7 @@ use muster_cli::key_files::{BackupKeyFiles, DataKeyFiles};
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
-use muster_cluster::snapshot::{self, SnapshotError, SnapshotInfo};
+use muster_cluster::snapshot::{self, SnapshotError, SnapshotInfo, SnapshotMeta};
 use muster_log::LicenseState;
 use muster_proto::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
 use muster_state::State;
@@ -103,7 +105,7 @@ pub(crate) async fn run(command: Snapshot, invocation: &Invocation) -> Result<()
         Snapshot::Inspect(command) => command.run(),
         Snapshot::Verify(command) => command.verify(),
         Snapshot::Restore(command) => {
-            let verified = verify(&command.file, &command.keys)?;
+            let verified = verify(&command.file, &command.keys, |verified| verified)?;
             let predecessor = Predecessor::group(verified.meta.group);
             command.target.restore(verified, predecessor)
         }
@@ -147,7 +149,8 @@ impl Save {
         }
 
         // The draft is verified before it gets its name, so that no incomplete file has that name.
-        let verified = verify(draft.path(), &BackupKeyFiles::default())?;
+        let verified = verify(draft.path(), &BackupKeyFiles::default(), CheckedSnapshot::of)?;
+        warn_if_newer("the snapshot", &verified);
         if is_stdout {
             let mut out = io::stdout().lock();
             let written = draft.rewind().and_then(|()| io::copy(draft.as_file_mut(), &mut out));
@@ -177,7 +180,8 @@ impl Inspect {
     }
 
     fn verify(self) -> Result<(), Failure> {
-        let verified = verify(&self.file, &self.keys)?;
+        let verified = verify(&self.file, &self.keys, CheckedSnapshot::of)?;
+        warn_if_newer("the snapshot", &verified);
         output::data(&format_verified(&verified, self.output))
     }
 }
@@ -211,14 +215,28 @@ fn inspect_decrypted(file: &Path, content: &Bytes) -> Result<SnapshotInfo, Snaps
     Ok(found)
 }
 
-fn verify(file: &Path, keys: &BackupKeyFiles) -> Result<RestorableSnapshot, Failure> {
+/// `accept` decides which results of the verification are enough for the command.
+fn verify<T>(
+    file: &Path,
+    keys: &BackupKeyFiles,
+    accept: fn(Result<RestorableSnapshot, RecoveryError>) -> Result<T, RecoveryError>,
+) -> Result<T, Failure> {
     let _progress = Progress::start("verifying the snapshot");
     let verified = match decrypt(file, keys)? {
         Some(content) => disaster_recovery::verify_bytes(&file.display().to_string(), &content),
         None => disaster_recovery::verify(file),
     };
     let what = format!("cannot verify {}", file.display());
-    verified.map_err(|error| recover::recovery_failure(&what, &error))
+    accept(verified).map_err(|error| recover::recovery_failure(&what, &error))
+}
+
+/// A nightly backup must not fail because the server was upgraded before the command line.
+pub(crate) fn warn_if_newer(name: &str, checked: &CheckedSnapshot) {
+    if let CheckedSnapshot::Newer { reason, .. } = checked {
+        output::write_stderr_line(&format!(
+            "warning: only the checksums of {name} were verified, because {reason}"
+        ));
+    }
 }
 
 impl RestoreTarget {
@@ -283,10 +301,10 @@ impl RestoreTarget {
     }
 }
 
-fn format_verified(verified: &RestorableSnapshot, format: Format) -> String {
-    let meta = &verified.meta;
-    let state = &verified.state;
+fn format_verified(verified: &CheckedSnapshot, format: Format) -> String {
+    let meta = verified.meta();
     let time = go_format::rfc3339_or_nil(Some(&clock::to_message(meta.time)));
+    let Some(state) = verified.state() else { return format_checksums_only(meta, time, format) };
     let hash = hex::encode(state.digest());
     let content = hex::encode(state.content_digest());
     let quarantined = state.quarantine().is_active();
@@ -320,6 +338,29 @@ fn format_verified(verified: &RestorableSnapshot, format: Format) -> String {
                 "tokens": state.auth().tokens().len(),
                 "role_bindings": state.auth().bindings().size(),
                 "quarantined": quarantined,
+            });
+            format!("{value:#}\n")
+        }
+    }
+}
+
+fn format_checksums_only(meta: &SnapshotMeta, time: String, format: Format) -> String {
+    match format {
+        Format::Table => properties(&[
+            ("verified", "yes, only the checksums".to_owned()),
+            ("group", meta.group.to_string()),
+            ("index", meta.index.to_string()),
+            ("term", meta.term.to_string()),
+            ("time", time),
+        ]),
+        Format::Json => {
+            let value = json!({
+                "verified": true,
+                "checksums_only": true,
+                "group": meta.group.to_string(),
+                "index": meta.index,
+                "term": meta.term,
+                "time": time,
             });
             format!("{value:#}\n")
         }
@@ -383,7 +424,7 @@ fn format_saved(saved: &SaveSnapshotResponse, format: Format) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_cluster::snapshot::{FileSnapshots, SnapshotMeta, SnapshotStore};
+    use muster_cluster::snapshot::{FileSnapshots, SnapshotStore};
     use muster_cluster::types::{GroupId, Timestamp};
 
     use super::*;

@@ -127,7 +127,7 @@ fn route<B>(request: &Request<B>) -> Route {
 
 /// The response omits the reason, because anyone can ask.
 fn readiness(server: &ServerContext, request: &Request<Body>) -> Response<Body> {
-    match server.replica.unready_reason() {
+    match server.replica.readiness_failure() {
         None => text(request, StatusCode::OK, "ok\n"),
         Some(_) => text(request, StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     }

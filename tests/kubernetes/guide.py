@@ -34,9 +34,10 @@ def run(release, command):
 
 
 def write_files(release, provider):
-    """Writes the files of "Install". Only the address of the provider is the test's."""
+    """Writes the files of "Install". The test has its own provider, and only one node."""
     values, connectors = blocks("## Install", "yaml")
     release.values = load(values)
+    assert release.values.pop("nodeSpread") == "required"
     release.write("muster.yaml", yaml.dump(release.values))
     release.write("connectors.yaml", connectors.replace(load(connectors)[0]["config"]["issuer"], provider.issuer))
     (release.folder / "deploy").symlink_to(ROOT / "deploy")
@@ -107,3 +108,18 @@ def read_root_token(release):
     run(release, step)
     server = ["--address", f"grpcs://{release.service_address()}:31650", "--server-cert", release.certificate]
     assert "pach:root" in release.run("muster", "auth", "whoami", "--token-file", "root-token", *server)
+
+
+def leave_pending_rollback(release):
+    """Follows "Helm is stuck in pending-rollback", which must restart no pod."""
+    history = json.loads(release.run("helm", "history", "muster", "--output=json", "--namespace", release.namespace))
+    assert history[-1]["status"] == "pending-rollback", history
+    running = max(it["revision"] for it in history if it["status"] in ("deployed", "superseded"))
+
+    pods = [release.uid(pod) for pod in PODS]
+    (step,) = commands("### Helm is stuck in pending-rollback")
+    run(release, f"{step.replace('REVISION', str(running))} --namespace {release.namespace}")
+    assert release.field("statefulset/muster", ".status.updateRevision") == release.field(
+        "statefulset/muster", ".status.currentRevision"
+    )
+    assert [release.uid(pod) for pod in PODS] == pods

@@ -8,7 +8,7 @@ import guide
 import pytest
 from cluster import until
 from members import Members
-from release import PODS, SERVERS, TIMEOUT
+from release import CHECK, PODS, SERVERS, TIMEOUT
 from rendering import HERE, ROOT
 
 WORKERS = ["node-1", "node-2", "node-3"]
@@ -69,6 +69,33 @@ def drain(release, node):
     wait_for_a_replica_on_each_node(release)
 
 
+def refuse_an_atomic_upgrade(release, node):
+    """While a pod has no node, the check refuses an upgrade and its rollback. The test follows its advice."""
+    release.kubectl("drain", node, "--delete-emptydir-data", TIMEOUT)
+    wait_for_a_pod_without_node(release)
+    flags = ["--reuse-values", "--rollback-on-failure", "--set=nodeSpread=preferred,upgrade.timeout=5s"]
+    assert release.attempt(*release.helm("upgrade", "muster", release.chart, *flags)).returncode != 0
+    advice = release.log(CHECK)
+    assert all(it in advice for it in ("needs a free node", "outage", "pending-rollback")), advice
+
+    guide.leave_pending_rollback(release)
+    release.kubectl("uncordon", node)
+    wait_for_a_replica_on_each_node(release)
+    release.upgrade()
+
+
+def grow_and_shrink(release):
+    """Three nodes cannot hold five replicas separately, but the rule returns with the third."""
+    notes = release.run(*release.helm("upgrade", "muster", release.chart, "--reuse-values", "--set=replicas=5"))
+    assert "WARNING: separate nodes are no longer required" in notes
+    release.wait_rollout()
+    release.wait_voters(5)
+
+    release.run(*release.command("replica", "remove", "muster-3", "muster-4"))
+    release.upgrade()
+    wait_for_a_replica_on_each_node(release)
+
+
 def kill(release, node):
     """Sends heartbeats on new connections, until so many in a row succeed that the Service cannot use the node."""
     members = Members(release, timeout=3)
@@ -91,6 +118,8 @@ def test_drains_and_the_death_of_the_leaders_node(release):
     with Members(release).register():
         for node in WORKERS:
             drain(release, node)
+        refuse_an_atomic_upgrade(release, release.field("pod/muster-0", ".spec.nodeName"))
+        grow_and_shrink(release)
 
     group = release.wait_voters(3)
     (leader,) = (it["name"] for it in group["replicas"] if it["id"] == group["leader"])

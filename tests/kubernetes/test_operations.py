@@ -91,6 +91,8 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
         assert release.attempt(*rollback).returncode != 0
         assert f"the group uses feature level {LEVEL}" in release.log(CHECK)
         assert reported(release, "version") == {VERSION}
+        guide.leave_pending_rollback(release)
+        release.upgrade()
 
 
 def released_chart(release):

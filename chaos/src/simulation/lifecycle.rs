@@ -57,6 +57,7 @@ impl Simulation {
             initial_voters: founders,
             members,
             state_format: <Machine as StateMachine>::FORMAT,
+            loaded_state_format: 1,
             defers_upgrade: false,
             seed,
             election_ticks: ELECTION_TICKS,

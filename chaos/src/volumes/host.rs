@@ -131,6 +131,7 @@ impl Process {
             initial_voters,
             members,
             state_format: <Machine as StateMachine>::FORMAT,
+            loaded_state_format: 1,
             defers_upgrade: false,
             seed: id.0,
             election_ticks: 10,

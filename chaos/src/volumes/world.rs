@@ -194,6 +194,7 @@ impl World {
                 phase: process.phase,
                 is_at_own_address: own.contains(&Some(other)),
                 peer_records: process.known.peer_records(self.clock()).collect(),
+                has_successor_here: false,
             });
         }
         answers

@@ -45,13 +45,15 @@ impl<M: StateMachine> ReplicatedState<M> {
     }
 
     pub fn load(records: &mut dyn Iterator<Item = Bytes>) -> Result<Self, LoadError> {
-        let header = records.next().ok_or_else(|| LoadError("it has no records".into()))?;
+        let header =
+            records.next().ok_or_else(|| LoadError::Damaged("it has no records".into()))?;
         let header = HeaderRecord::decode(header).map_err(|error| invalid_sessions(&error))?;
 
         let mut sessions = BTreeMap::<u64, ClientSession>::new();
         for _ in 0..header.sessions {
-            let record =
-                records.next().ok_or_else(|| LoadError("a session record is missing".into()))?;
+            let record = records
+                .next()
+                .ok_or_else(|| LoadError::Damaged("a session record is missing".into()))?;
             let record = SessionRecord::decode(record).map_err(|error| invalid_sessions(&error))?;
             sessions.entry(record.origin).or_default().load_record(record);
         }
@@ -68,7 +70,7 @@ impl<M: StateMachine> ReplicatedState<M> {
 }
 
 fn invalid_sessions(error: &prost::DecodeError) -> LoadError {
-    LoadError(format!("cannot decode the client sessions: {error}"))
+    LoadError::Damaged(format!("cannot decode the client sessions: {error}"))
 }
 
 pub struct StateSnapshot<M: StateMachine> {

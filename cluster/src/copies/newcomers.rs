@@ -14,6 +14,8 @@ use crate::types::ReplicaId;
 /// A newcomer that has run beside the member is probably a copy. It waits this many times longer, so
 /// that it does not take over during a reboot.
 const COPY_DELAY_FACTOR: u32 = 5;
+/// A short `replace_after` suits pods, which never return, but does not shorten a reboot.
+const COPY_DELAY_MIN: Duration = Duration::from_mins(5);
 /// A newcomer asks every few seconds, but possibly at another replica each time.
 const MEMORY: Duration = Duration::from_mins(10);
 /// Several copies of every member.
@@ -74,7 +76,7 @@ impl Newcomers {
         }
 
         let required_silence = if is_known_copy {
-            replace_after.saturating_mul(COPY_DELAY_FACTOR)
+            replace_after.saturating_mul(COPY_DELAY_FACTOR).max(COPY_DELAY_MIN)
         } else if member.responder == Responder::Newcomer {
             // The member cannot be restarting at an address that the newcomer occupies.
             SILENCE_MAX
@@ -113,5 +115,18 @@ mod tests {
             let admission = newcomers.judge(nonce, member, Duration::from_mins(1), Duration::ZERO);
             assert_eq!(admission == Admission::Admitted, is_admitted, "{nonce}: {member:?}");
         }
+    }
+
+    #[test]
+    fn a_short_replace_after_does_not_let_a_copy_in_during_a_reboot() {
+        let mut newcomers = Newcomers::default();
+        let mut judge = |responder| {
+            let member =
+                ExistingMember { id: ReplicaId(1), responder, silence: Duration::from_mins(4) };
+            newcomers.judge("copy", member, Duration::from_secs(10), Duration::ZERO)
+        };
+        assert_eq!(judge(Responder::Member), Admission::MemberResponds);
+        let required_silence = COPY_DELAY_MIN;
+        assert_eq!(judge(Responder::Nothing), Admission::MemberMayRestart { required_silence });
     }
 }

@@ -19,6 +19,9 @@ pub struct Answer {
     /// It has answered at an address that the settings or the log give the asking replica.
     pub is_at_own_address: bool,
     pub peer_records: Vec<PeerRecord>,
+    /// The asking replica was replaced, and its successor has the address of the asking process. So
+    /// the successor's disk was reverted to a time before it joined.
+    pub has_successor_here: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +29,7 @@ pub enum StartDecision {
     Start,
     /// Another process may exist, which the next seconds will show.
     Wait,
-    /// This peer remembers a longer log.
+    /// This peer remembers a longer log, or a successor on this machine.
     OldData {
         rejecting_peer: ReplicaId,
     },
@@ -92,10 +95,9 @@ impl StartCheck {
             self.rejecting_peers.remove(&answer.replica);
         }
         for answer in answers {
-            if self
-                .own_record_in(answer)
-                .is_some_and(|peer_record| self.log_end < peer_record.stored)
-            {
+            let own_record = self.own_record_in(answer);
+            let lacks_entries = own_record.is_some_and(|record| self.log_end < record.stored);
+            if lacks_entries || answer.has_successor_here {
                 self.rejecting_peers.insert(answer.replica);
             }
         }

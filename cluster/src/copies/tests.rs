@@ -23,6 +23,7 @@ fn peer() -> KnownReplicas {
 
 fn answer_of(known: &KnownReplicas, now: Duration) -> Answer {
     Answer {
+        has_successor_here: false,
         replica: B,
         process: ProcessId(20),
         phase: Phase::Running,
@@ -33,7 +34,14 @@ fn answer_of(known: &KnownReplicas, now: Duration) -> Answer {
 
 fn twin(phase: Phase, is_at_own_address: bool) -> Answer {
     let process = ORIGINAL.process;
-    Answer { replica: A, process, phase, is_at_own_address, peer_records: Vec::new() }
+    Answer {
+        replica: A,
+        process,
+        phase,
+        is_at_own_address,
+        peer_records: Vec::new(),
+        has_successor_here: false,
+    }
 }
 
 #[test]
@@ -117,5 +125,8 @@ fn old_data_is_excluded_until_the_rejecting_peer_is_rolled_back_too() {
 
     let set_back = answer_of(&KnownReplicas::default(), at(0));
     assert_eq!(check.judge(&[Answer { phase: Phase::OldData, ..set_back.clone() }]), stays_out);
-    assert_eq!(check.judge(&[set_back]), StartDecision::Start);
+    assert_eq!(check.judge(std::slice::from_ref(&set_back)), StartDecision::Start);
+
+    // After a second revert to the same snapshot, the peer remembers only the successor.
+    assert_eq!(check.judge(&[Answer { has_successor_here: true, ..set_back }]), stays_out);
 }

@@ -10,7 +10,11 @@ pub struct CoreConfig {
     pub initial_voters: Vec<GroupMember>,
     /// All members according to the settings; used only until the log contains the membership.
     pub members: Vec<GroupMember>,
+    /// The newest format of the state machine that this release supports.
     pub state_format: u32,
+    /// The format of the state with which this replica has started. A restored group has it before
+    /// its log has a format entry.
+    pub loaded_state_format: u32,
     /// The leader must not upgrade the formats of an existing group automatically.
     pub defers_upgrade: bool,
     /// Seeds the election timeouts. Cores with equal seed, id and inputs behave identically.

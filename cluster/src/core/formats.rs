@@ -36,10 +36,16 @@ impl Core {
             is_deferred |= report.defers_upgrade;
         }
 
-        // A new group starts with the first formats, and has no earlier release to roll back to.
-        let is_new_group = self.membership.record.formats == Formats::default();
-        if is_deferred && !is_new_group {
-            return None;
+        if is_deferred {
+            let first = Formats::default();
+            if self.membership.record.formats != first {
+                return None;
+            }
+            // This group is new. An empty one has no earlier release to return to, but a restored
+            // one can return to the release that wrote its state.
+            if self.config.loaded_state_format != first.state {
+                common.state = common.state.min(self.config.loaded_state_format);
+            }
         }
         let formats = common.newest(self.membership.record.formats);
         (formats != self.membership.record.formats)

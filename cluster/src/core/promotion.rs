@@ -111,8 +111,8 @@ impl fmt::Display for PromotionBlocker {
             }
             Self::TargetReached => f.write_str("the target number of voters is reached"),
             Self::EvenVoters => f.write_str(
-                "the number of voters would be even: add one more replica, or promote it with \
-                 --force",
+                "the number of voters would be even: add one more replica; promoting it with \
+                 --force tolerates no more failures, and two voters lose the quorum if either stops",
             ),
             Self::InProgress => f.write_str("it will be promoted next"),
         }

@@ -26,7 +26,7 @@ use crate::folder::DataFolder;
 use crate::group::health::HealthUpdates;
 use crate::group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError, Timers};
 use crate::log::{FileLog, LogStore};
-use crate::members::GroupRecord;
+use crate::members::{Formats, GroupRecord};
 use crate::net::{PeerOptions, Peers};
 use crate::pending::{PendingProposals, PendingRequests};
 use crate::snapshot::{FileSnapshots, SnapshotMeta, SnapshotStore};
@@ -83,6 +83,7 @@ pub(crate) async fn start<M: StateMachine>(
         initial_voters,
         members: members.clone(),
         state_format: M::FORMAT,
+        loaded_state_format: Formats::default().state,
         defers_upgrade,
         seed,
         election_ticks: timers.election_ticks,
@@ -175,11 +176,12 @@ fn open<M: StateMachine>(
         log.write(&[batch])?;
     }
 
-    let state = match &newest {
+    let state: ReplicatedState<M> = match &newest {
         Some(meta) => load_state(store.as_ref(), meta.index)?,
         None => ReplicatedState::empty(),
     };
     let requests = addresses::membership_requests(&loaded.entries);
+    let config = CoreConfig { loaded_state_format: state.machine().format(), ..config };
     let core = Core::new(config, loaded, newest.clone())?;
     let latest_record = addresses::latest_record(&core, requests);
     Ok(OpenedReplica { log, store, newest, state, core, latest_record, data })

@@ -50,7 +50,7 @@ impl StateMachine for CommandCounter {
         let mut tally = BTreeMap::new();
         while let (Some(key), Some(count)) = (records.next(), records.next()) {
             let count = String::from_utf8_lossy(&count).parse();
-            tally.insert(key, count.map_err(|_| LoadError("no number".into()))?);
+            tally.insert(key, count.map_err(|_| LoadError::Damaged("no number".into()))?);
         }
         Ok(Self(tally))
     }

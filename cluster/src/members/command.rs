@@ -160,7 +160,7 @@ pub enum MembershipRejection {
     AlreadyVoter(ReplicaId),
     #[error(
         "replica {new} has the same name as voter {old}; replace that voter with `muster replica \
-         replace`, remove it first, or use --force"
+         replace`, or remove it first; with --force, both vote, and two voters on one host fail together"
     )]
     ReplacesVoter {
         new: ReplicaId,
@@ -173,15 +173,15 @@ pub enum MembershipRejection {
     InvalidIds,
     #[error(
         "the group would have {0} voters, and an even number of voters tolerates no more failures \
-         than one voter fewer; promote or remove two replicas at once, use `muster replica \
-         replace`, or use --force"
+         than one voter fewer; promote or remove two replicas at once, or use `muster replica \
+         replace`; --force accepts an even number, but two voters lose the quorum if either stops"
     )]
     EvenVoters(u64),
     #[error("cannot remove the last voter of the group")]
     LastVoter,
     #[error(
         "only {healthy} of the remaining voters are reachable, but a quorum needs {needed}; bring \
-         the unreachable replicas back online first, or use --force"
+         the unreachable replicas back online first; with --force, the group loses its quorum until they return"
     )]
     BelowQuorum {
         healthy: u64,

@@ -200,6 +200,15 @@ impl JoinInfo {
 }
 
 impl GroupRecord {
+    /// Whether `id` has taken the name of a voter that is still a member. Until that one is removed,
+    /// the quorum counts on a replica that is gone.
+    pub fn is_replacing_voter(&self, id: ReplicaId) -> bool {
+        let Some(own) = self.members.get(&id) else { return false };
+        let Some(old) = own.replaces.and_then(|old| self.members.get(&old)) else { return false };
+        // The roles are exchanged before the change is complete.
+        old.role == MemberRole::Voter || own.role == MemberRole::Voter
+    }
+
     pub fn from_settings(initial_voters: Vec<GroupMember>, members: &[GroupMember]) -> Self {
         let is_founder = |id: ReplicaId| initial_voters.iter().any(|founder| founder.id == id);
         let record = |member: &GroupMember| MemberRecord {

@@ -215,6 +215,9 @@ pub(crate) struct InfoResponse {
     /// Where this replica reaches the replica of the requester.
     #[prost(string, repeated, tag = "11")]
     pub(crate) requester_addresses: Vec<String>,
+    /// If the requester was removed: the addresses of the members that have its name now.
+    #[prost(string, repeated, tag = "12")]
+    pub(crate) successor_addresses: Vec<String>,
 }
 
 /// A process with an empty data directory answers only an [`InfoRequest`] for this member, which no group

@@ -263,6 +263,9 @@ impl PeerListener {
             response.peer_records = peer_records.into_iter().map(PeerRecordInfo::from).collect();
             response.requester_addresses =
                 self.connections.addresses_of(ReplicaId(requester.replica));
+            response.successor_addresses = self
+                .connections
+                .successor_addresses(ReplicaId(requester.replica), &request.requester);
         }
         response
     }

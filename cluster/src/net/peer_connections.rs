@@ -264,6 +264,16 @@ impl PeerConnections {
         self.read().peers.get(&id).map(|peer| peer.addresses.all()).unwrap_or_default()
     }
 
+    /// The addresses of the members that have the `name` of a removed replica.
+    pub(super) fn successor_addresses(&self, id: ReplicaId, name: &str) -> Vec<String> {
+        let table = self.read();
+        if !table.removed.contains(&id) {
+            return Vec::new();
+        }
+        let successors = table.peers.values().filter(|peer| peer.member.name == name);
+        successors.map(|peer| peer.member.address.clone()).collect()
+    }
+
     /// The ID stands in for the name of an unknown replica.
     pub(super) fn name_of(&self, id: ReplicaId) -> String {
         self.read().peers.get(&id).map_or_else(|| id.to_string(), |peer| peer.member.name.clone())

@@ -43,10 +43,25 @@ pub(super) struct ProbeTarget {
 struct Round {
     answers: Vec<Answer>,
     targets: Vec<ProbeTarget>,
+    /// For each answer, where it expects a successor of this replica.
+    successor_addresses: Vec<Vec<String>>,
     asked: usize,
 }
 
 impl Round {
+    /// Marks the answers that expect a successor where this process has answered itself. A replica
+    /// that was replaced by another machine is not outdated, but removed.
+    fn find_successor(&mut self, own: ProcessId) {
+        let answered = self.answers.iter().zip(&self.targets);
+        let own_addresses: BTreeSet<String> = answered
+            .filter(|(answer, _)| answer.process == own)
+            .map(|(_, target)| target.address.clone())
+            .collect();
+        for (answer, addresses) in self.answers.iter_mut().zip(&self.successor_addresses) {
+            answer.has_successor_here = addresses.iter().any(|it| own_addresses.contains(it));
+        }
+    }
+
     /// Whether some address was silent, and no other process has answered.
     fn is_inconclusive(&self, own: ProcessId) -> bool {
         self.answers.len() < self.asked && self.answers.iter().all(|answer| answer.process == own)
@@ -151,7 +166,8 @@ impl PeerConnections {
             let Some(response) = response else { continue };
 
             // The original may have moved since the copy was made.
-            for address in &response.requester_addresses {
+            for address in response.requester_addresses.iter().chain(&response.successor_addresses)
+            {
                 let further = ProbeTarget { name: name.clone(), address: address.clone() };
                 if asked.len() < ADDRESSES_MAX && asked.insert(further.clone()) {
                     questions.push(self.ask(further));
@@ -165,7 +181,9 @@ impl PeerConnections {
             }
             round.answers.push(answer);
             round.targets.push(target);
+            round.successor_addresses.push(response.successor_addresses);
         }
+        round.find_successor(self.local.process);
         round.asked = asked.len();
         round
     }
@@ -201,6 +219,7 @@ impl PeerConnections {
                 phase: process.phase(),
                 is_at_own_address,
                 peer_records,
+                has_successor_here: false,
             });
         }
 
@@ -213,6 +232,7 @@ impl PeerConnections {
             phase: Phase::Running,
             is_at_own_address,
             peer_records,
+            has_successor_here: false,
         })
     }
 }

@@ -45,6 +45,9 @@ pub enum OfflineError {
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
     Load(#[from] LoadError),
+    /// The checksums of a snapshot are correct, but this release cannot load its state.
+    #[error("{reason}")]
+    NewerSnapshot { meta: Box<SnapshotMeta>, reason: String },
     /// Log and snapshot do not match.
     #[error(transparent)]
     Core(#[from] CoreError),
@@ -65,10 +68,15 @@ impl OfflineError {
             Self::Folder(FolderError::Corrupt { .. })
             | Self::Log(LogError::Corrupt { .. })
             | Self::Snapshot(SnapshotError::Corrupt { .. } | SnapshotError::Missing { .. })
-            | Self::Load(_)
+            | Self::Load(LoadError::Damaged(_))
             | Self::Core(_)
             | Self::Entry(_) => true,
-            Self::Folder(_) | Self::Log(_) | Self::Snapshot(_) | Self::Io { .. } => false,
+            Self::Folder(_)
+            | Self::Log(_)
+            | Self::Snapshot(_)
+            | Self::Load(LoadError::NewerFormat(_))
+            | Self::NewerSnapshot { .. }
+            | Self::Io { .. } => false,
         }
     }
 }
@@ -97,7 +105,14 @@ fn load_snapshot<M: StateMachine>(
     mut chunks: SnapshotReader,
 ) -> Result<LoadedSnapshot<M>, OfflineError> {
     let meta = chunks.meta().clone();
-    let state = load::<M>(&mut chunks)?;
+    let state = match load::<M>(&mut chunks) {
+        Err(OfflineError::Load(LoadError::NewerFormat(reason))) => {
+            // Reading the remaining records verifies their checksums.
+            chunks.try_for_each(|chunk| chunk.map(drop))?;
+            return Err(OfflineError::NewerSnapshot { meta: Box::new(meta), reason });
+        }
+        loaded => loaded?,
+    };
     if (state.index(), state.term()) != (meta.index, meta.term) {
         let what = format!(
             "its header is for entry {} of term {}, but its content for entry {} of term {}",

@@ -1,7 +1,6 @@
 //! Sets the content of an outdated data directory aside, so that the replica can join under a new ID.
 //! The content moves to a subdirectory, because the data directory itself is often a mount point.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::OfflineError;
@@ -44,13 +43,10 @@ pub fn resume(path: &Path) -> Result<(), OfflineError> {
     Ok(())
 }
 
-pub fn was_set_aside(path: &Path) -> bool {
-    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.any(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -59,7 +55,7 @@ mod tests {
         let path = directory.path();
         fs::write(path.join("log.wal"), "first").unwrap();
         resume(path).unwrap();
-        assert!(!was_set_aside(path));
+        assert!(!path.join("outdated-1").exists());
         set_aside(path).unwrap();
 
         fs::create_dir(path.join(IN_PROGRESS)).unwrap();

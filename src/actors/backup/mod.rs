@@ -90,6 +90,16 @@ struct VerifiedBackup {
     stored: StoredBackup,
     /// It has neither a license nor a cluster.
     is_empty: bool,
+    /// See [`State::may_be_copy`].
+    may_be_copy: bool,
+}
+
+impl VerifiedBackup {
+    /// Whether a restore would get a wrong idea from this backup until the next scheduled one: that
+    /// the group is empty, or only a test copy.
+    fn is_misleading(self, current: &State) -> bool {
+        (self.is_empty && !current.is_empty()) || (self.may_be_copy && !current.may_be_copy())
+    }
 }
 
 /// The backups of this group.
@@ -257,9 +267,9 @@ impl Backups {
             return Some(scheduled);
         }
 
-        // The first backup of a new group is empty, and must not stay the newest until the next hour or day.
-        let is_empty = verified.is_some_and(|it| it.stored.name == name && it.is_empty);
-        if is_empty && !self.server.reader.with_local(State::is_empty) {
+        if let Some(verified) = verified.filter(|it| it.stored.name == name)
+            && self.server.reader.with_local(|state| verified.is_misleading(state))
+        {
             return Some(now.max(name.seconds + 1));
         }
         None
@@ -400,7 +410,8 @@ impl Backups {
         written: Timestamp,
     ) -> Result<VerifiedBackup, BackupError> {
         let loaded = store.load_with_size(name).await;
-        let (is_empty, bytes) = match loaded.map(|(snapshot, bytes)| (snapshot.is_empty(), bytes)) {
+        let facts = loaded.map(|(it, bytes)| (it.is_empty(), it.state.may_be_copy(), bytes));
+        let (is_empty, may_be_copy, bytes) = match facts {
             Ok(facts) => facts,
             Err(error) if error.is_damage() => {
                 store.mark_damaged(name).await.map_err(|refusal| BackupError::NotRenamed {
@@ -415,7 +426,7 @@ impl Backups {
             .set(Duration::from_micros(written.0));
         metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
         set_due_gauge(self.options.schedule.after(name.seconds));
-        Ok(VerifiedBackup { stored: StoredBackup { name, bytes, written }, is_empty })
+        Ok(VerifiedBackup { stored: StoredBackup { name, bytes, written }, is_empty, may_be_copy })
     }
 
     /// Failures do not delay backups: the deletion is repeated after the next one.

@@ -1,20 +1,22 @@
 //! Checks on every voter that the backups which the group has recorded exist, and that none is
-//! overdue. That finds deleted backups, and a directory that the hosts do not share.
+//! overdue. That finds deleted backups, and a directory that the hosts do not share. The listing
+//! also shows a restored copy of this group, which the leader answers with a backup.
 //!
 //! A *finding* is a text that says what is wrong with one listing of the destination. `grace` is
 //! `--heartbeat-grace`, a minute by default, which also sets the pace of these checks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
-use muster_backup::{BackupError, BackupName, BackupStore, StoredBackup};
+use muster_backup::{BackupError, BackupName, BackupStore, StoredBackup, lineage};
 use muster_base::runtime::supervisor;
 use muster_log::{FleetEventKind, IncidentKind};
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
 use tokio::time::Instant;
 
-use super::{BackupActor, Backups};
+use super::{BackUpSoon, BackupActor, Backups};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 
@@ -37,6 +39,8 @@ pub(super) struct Presence {
     next_listing: Instant,
     /// A store can fail for a moment, so only two findings in a row count.
     had_finding: bool,
+    /// The copies that this process has answered with a backup.
+    answered_copies: BTreeSet<u64>,
 }
 
 impl Presence {
@@ -49,6 +53,7 @@ impl Presence {
             newest: None,
             next_listing: now,
             had_finding: false,
+            answered_copies: BTreeSet::new(),
         }
     }
 
@@ -76,6 +81,15 @@ impl Presence {
         if self.expected != expected_before {
             self.next_listing = Instant::now();
         }
+    }
+
+    /// A restore takes a restored group for the successor of this one, unless this one has written a
+    /// backup since. Returns whether such a backup is missing.
+    fn has_new_copy(&mut self, backups: Backups, stored: &[StoredBackup]) -> bool {
+        let copies = lineage::apparent_successors(backups.group(), stored, backups.now());
+        let answered = self.answered_copies.len();
+        self.answered_copies.extend(copies);
+        self.answered_copies.len() > answered
     }
 
     /// Describes what is wrong with the listed backups, if anything.
@@ -150,6 +164,14 @@ impl Handler<CheckPresence> for BackupActor {
         };
         Box::pin(listing.into_actor(self).map(move |listed, this, _| {
             let presence = &mut this.presence;
+            if let Ok(stored) = &listed
+                && server.replica.is_leader()
+                && presence.has_new_copy(backups, stored)
+            {
+                tracing::warn!("a restored copy of this group writes backups: see muster doctor");
+                server.backup.notify(BackUpSoon);
+            }
+
             let finding = presence.finding(backups, listed, grace);
             let pause = if finding.is_some() { server.delays().retry() } else { grace };
             presence.next_listing = Instant::now() + pause;

@@ -18,6 +18,7 @@ pub fn problem_of(kind: GapKind) -> Option<ProblemKind> {
         GapKind::AccountsDisplaced => Some(ProblemKind::AccountsDisplaced),
         GapKind::UnmatchedAccounts
         | GapKind::UnlockedLeavers
+        | GapKind::OutstandingSignOuts
         | GapKind::UnknownMemberships
         | GapKind::UnmatchedGroups
         | GapKind::UnlistedMembers
@@ -55,6 +56,13 @@ pub fn wording(gap: &Gap) -> GapWording {
             "unlocked_leavers",
             format!("{total} user(s) are not locked, although the directory has removed them."),
             "Lock them again, unless they are meant to sign in through another connector.",
+        ),
+        GapKind::OutstandingSignOuts => (
+            "outstanding_sign_outs",
+            format!(
+                "{total} user(s) of clusters have no account in Muster and are not signed out yet, so they would keep their access after leaving."
+            ),
+            "Remove the cause that is listed with each user. Until then, lock those who leave.",
         ),
         GapKind::UnknownMemberships => (
             "unknown_memberships",

@@ -23,7 +23,7 @@ use muster_identity::connectors::Connector;
 use muster_log::{self as log, Internal, RemoveAccess, ReviewDirectory};
 use muster_replica::CallError;
 use muster_state::directory::brake::{Brake, Review};
-use muster_state::directory::coverage::{Gap, Protocol};
+use muster_state::directory::coverage::{Gap, GapKind, Protocol};
 use muster_state::directory::reason::{Reason, Reasons};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
@@ -88,7 +88,15 @@ impl FollowedConnector {
     /// It visits all accounts and all users of clusters.
     pub fn gaps(&self, server: &ServerContext, state: &State) -> Vec<Gap> {
         let reported = server.reported.get(state);
-        state.directory_gaps(&self.record.id, &self.protocol(), &reported, server.now())
+        let mut gaps =
+            state.directory_gaps(&self.record.id, &self.protocol(), &reported, server.now());
+
+        // Any of these users may belong to this directory.
+        let outstanding = server.reported.outstanding_sign_outs(state).into_iter();
+        let subjects = outstanding
+            .map(|it| format!("{} at {}: {}", it.user.address(), it.cluster, it.delay.text()));
+        gaps.extend(Gap::about(GapKind::OutstandingSignOuts, subjects));
+        gaps
     }
 }
 

@@ -7,6 +7,7 @@ use muster_state::State;
 use muster_state::auth::user_name::UserName;
 use muster_state::directory::reported::Reported;
 use muster_state::management::access_reports::AccessReport;
+use muster_state::management::sign_outs::SignOutDelay;
 use parking_lot::{Mutex, MutexGuard};
 
 /// The reports of a large fleet take seconds to decode, and few of them change.
@@ -22,6 +23,12 @@ struct Decoded {
     /// The clusters in which nobody needs a sign-out, each with the digest of the report that has shown
     /// this and its number of sign-outs then. A large fleet has too many users to check them all the time.
     without_sign_outs: BTreeMap<String, (u64, usize)>,
+}
+
+pub struct OutstandingSignOut {
+    pub cluster: String,
+    pub user: UserName,
+    pub delay: SignOutDelay,
 }
 
 impl ReportedCache {
@@ -52,6 +59,21 @@ impl ReportedCache {
             }
         }
         due
+    }
+
+    /// The users whose sign-out is not confirmed, each with the cluster and the reason.
+    pub fn outstanding_sign_outs(&self, state: &State) -> Vec<OutstandingSignOut> {
+        let decoded = self.current(state);
+        let mut outstanding = Vec::new();
+        for (cluster, reported) in &decoded.by_cluster {
+            for user in reported.users() {
+                if let Some(delay) = state.sign_out_delay(cluster, user) {
+                    let (cluster, user) = (cluster.clone(), user.clone());
+                    outstanding.push(OutstandingSignOut { cluster, user, delay });
+                }
+            }
+        }
+        outstanding
     }
 
     fn current(&self, state: &State) -> MutexGuard<'_, Decoded> {

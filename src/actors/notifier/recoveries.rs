@@ -46,6 +46,10 @@ impl Recoveries {
             self.waiting.push((recovery, Instant::now()));
         }
 
+        // A copy has the key of its original, whose quorum may really be lost.
+        if self.waiting.is_empty() || server.reader.with_local(State::may_be_copy) {
+            return None;
+        }
         let due = self.waiting.iter().position(|(_, found)| found.elapsed() >= CLAIM_WAIT)?;
         Some(self.waiting.remove(due).0)
     }

@@ -20,6 +20,7 @@ use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{
     ActivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
 };
+use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_types::v1::agent_client::AgentClient;
 use muster_types::v1::{SubmitAccessRequest, SubmitSecretsRequest, SyncRequest, SyncResponse};
 use parking_lot::Mutex;
@@ -93,6 +94,12 @@ impl Connection {
 
     async fn auth_client(&self) -> Result<AuthClient<ServerChannel>, Status> {
         Ok(AuthClient::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Fails while pachd is paused, because it has no version service then.
+    pub(super) async fn check_is_running(&self) -> Result<(), Status> {
+        let mut client = VersionClient::new(self.channel().await?);
+        self.call(client.get_version(self.request(()))).await.map(drop)
     }
 
     async fn binding_on(&self, resource: Resource) -> Result<Binding, Status> {

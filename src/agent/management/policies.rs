@@ -79,6 +79,13 @@ pub(super) struct Tracked {
     /// When the last policy with this grant ends, by the agent's clock; `None` if one has no end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ends_us: Option<u64>,
+    /// The same end as Muster has sent it, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    server_end: Option<i64>,
+    /// The last `server_end` that has passed. A policy that ends no later is over, even if the clock
+    /// of Muster is behind and says otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    passed_server_end: Option<i64>,
 }
 
 /// What the agent must do about one grant.
@@ -117,6 +124,7 @@ impl Tracked {
         }
         self.policy = None;
         self.ends_us = None;
+        self.server_end = None;
     }
 
     pub(super) fn step(&self, grant: &Grant, binding: &Binding) -> Step {
@@ -216,11 +224,16 @@ impl From<Policies> for Vec<(Grant, Tracked)> {
 
 impl Policies {
     /// Withdraws all grants, and then tracks the grants of `policies`. Origins and drift carry over.
-    /// The ends of the policies must be by the agent's clock.
-    pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>, now: Timestamp) {
+    /// The clock of the agent is `seconds_ahead` of Muster's, by which the policies end.
+    pub(super) fn replace(
+        &mut self,
+        policies: Vec<AccessPolicy>,
+        seconds_ahead: i64,
+        now: Timestamp,
+    ) {
         self.withdraw_all(now);
         for policy in policies {
-            self.track(policy);
+            self.track(policy, seconds_ahead);
         }
         self.withdraw_ended(now);
     }
@@ -228,7 +241,11 @@ impl Policies {
     /// Detaches every grant from its policy. Also ends the watch periods that have run out.
     fn withdraw_all(&mut self, now: Timestamp) {
         for tracked in self.0.values_mut() {
-            tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCH_PERIOD_US);
+            if tracked.withdrawn_us.is_some_and(|time| now.0.saturating_sub(time) > WATCH_PERIOD_US)
+            {
+                tracked.withdrawn_us = None;
+                tracked.passed_server_end = None;
+            }
             tracked.withdraw(now);
         }
     }
@@ -249,6 +266,10 @@ impl Policies {
     pub(super) fn withdraw_ended(&mut self, now: Timestamp) {
         for tracked in self.0.values_mut() {
             if tracked.ends_us.is_some_and(|ends_us| ends_us <= now.0) {
+                // Only a role that has existed is watched, and forgotten after that.
+                if tracked.origin.is_some() {
+                    tracked.passed_server_end = tracked.server_end;
+                }
                 tracked.withdraw(now);
             }
         }
@@ -256,18 +277,28 @@ impl Policies {
     }
 
     /// Tracks a grant for each principal and role of the policy.
-    fn track(&mut self, policy: AccessPolicy) {
+    fn track(&mut self, policy: AccessPolicy, seconds_ahead: i64) {
         let AccessPolicy { name, principals, roles, project, take_over, end, .. } = policy;
-        let ends_us =
-            end.map(|end| u64::try_from(end.seconds).unwrap_or(0).saturating_mul(1_000_000));
+        let server_end = end.map(|end| end.seconds);
+        let own_end = server_end.map(|end| end.saturating_add(seconds_ahead));
+        let ends_us = own_end.map(|end| u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000));
+
         for principal in &principals {
             for role in roles.iter().cloned() {
                 let grant = Grant { project: project.clone(), principal: principal.clone(), role };
                 let tracked = self.0.entry(grant).or_default();
-                tracked.ends_us = match tracked.policy {
-                    None => ends_us,
-                    Some(_) => tracked.ends_us.zip(ends_us).map(|(one, other)| one.max(other)),
+                if server_end.is_some() && server_end <= tracked.passed_server_end {
+                    continue;
+                }
+
+                let outlasts_others = match tracked.ends_us {
+                    Some(other) => ends_us.is_none_or(|own| own > other),
+                    None => tracked.policy.is_none(),
                 };
+                if outlasts_others {
+                    tracked.ends_us = ends_us;
+                    tracked.server_end = server_end;
+                }
                 tracked.policy.get_or_insert_with(|| name.clone());
                 // With `take_over`, a role that was bound by hand also ends with the policy.
                 if take_over && tracked.origin != Some(Origin::Bound) {
@@ -402,18 +433,19 @@ mod tests {
         let mut policies = Policies::default();
         policies.replace(
             vec![AccessPolicy { principals, roles, ..AccessPolicy::default() }],
+            0,
             Timestamp(0),
         );
         let (grant, unclaimed) = policies.grants().remove(0);
         policies.claim([&grant].into_iter());
-        policies.replace(Vec::new(), Timestamp(0));
+        policies.replace(Vec::new(), 0, Timestamp(0));
         assert_eq!(policies.0.keys().collect::<Vec<_>>(), [&grant]);
         policies.update(vec![(grant, unclaimed)]);
         assert_eq!(
             policies.roles_for_successor().map(|role| role.is_withdrawn).collect::<Vec<_>>(),
             [true]
         );
-        policies.replace(Vec::new(), Timestamp(WATCH_PERIOD_US + 1));
+        policies.replace(Vec::new(), 0, Timestamp(WATCH_PERIOD_US + 1));
         assert_eq!(policies, Policies::default());
     }
 
@@ -428,13 +460,38 @@ mod tests {
         let ends =
             [("a", Some(20)), ("a", Some(10)), ("b", Some(10)), ("b", None), ("c", Some(10))];
         let mut policies = Policies::default();
-        policies.replace(ends.map(|(role, end)| policy(role, end)).into(), Timestamp(0));
+        policies.replace(ends.map(|(role, end)| policy(role, end)).into(), 0, Timestamp(0));
 
         for (seconds, roles) in [(9, "abc"), (10, "ab"), (20, "b")] {
             policies.withdraw_ended(Timestamp(seconds * 1_000_000));
             assert_eq!(policies.0.keys().map(|it| it.role.as_str()).collect::<String>(), roles);
         }
         assert_eq!(policies.next_end(), None);
+    }
+
+    #[test]
+    fn an_ended_role_does_not_return_with_a_server_whose_clock_is_behind() {
+        let until = |seconds| {
+            vec![AccessPolicy {
+                principals: vec!["group:ops".to_owned()],
+                roles: vec![CLUSTER_ADMIN.to_owned()],
+                end: Some(prost_types::Timestamp { seconds, nanos: 0 }),
+                ..AccessPolicy::default()
+            }]
+        };
+        let mut policies = Policies::default();
+        policies.replace(until(100), 0, Timestamp(0));
+        let (grant, _) = policies.grants().remove(0);
+        policies.claim([&grant].into_iter());
+
+        // Muster has stopped at second 10, and continues from there.
+        let now = Timestamp(1000 * 1_000_000);
+        policies.withdraw_ended(now);
+        policies.replace(until(100), 990, now);
+        assert_eq!(policies.0[&grant].policy, None);
+
+        policies.replace(until(200), 990, now);
+        assert_eq!(policies.next_end(), Some(Timestamp(1190 * 1_000_000)));
     }
 
     #[test]

@@ -132,14 +132,11 @@ impl ManagementRecord {
         self.receive_revisions(&response, now);
 
         self.policies.adopt(response.bound_roles, response.left_roles, now);
-        if let Some(mut policies) = response.policies {
+        if let Some(policies) = response.policies {
             // The clock of the cluster may differ from Muster's.
             let own_seconds = clock::to_message(now).seconds;
             let ahead = response.time.map_or(0, |time| own_seconds.saturating_sub(time.seconds));
-            for end in policies.policies.iter_mut().filter_map(|policy| policy.end.as_mut()) {
-                end.seconds = end.seconds.saturating_add(ahead);
-            }
-            self.policies.replace(policies.policies, now);
+            self.policies.replace(policies.policies, ahead, now);
         }
 
         for change in response.locks {

@@ -9,6 +9,7 @@ use muster_proto::v1::DoctorFinding;
 use muster_state::State;
 use muster_state::auth::bindings::Resource;
 use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::directory::coverage::GapKind;
 use muster_state::identity::accounts::AccountRef;
 use muster_views::shell::quote;
 
@@ -57,7 +58,8 @@ pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
     if config.api_tls.is_none() && !has_only_shared_port {
         findings.push(advice(
             "The API has no TLS, so tokens travel in plaintext.",
-            "Restart the replicas with --tls-cert and --tls-key (in Helm, tls.enabled), and give clients a grpcs:// address.",
+            "Restart the replicas one at a time with --tls-cert and --tls-key (in Helm, tls.enabled). \
+             Clients and clusters cannot connect until they have a grpcs:// address.",
             "",
         ));
     }
@@ -65,7 +67,8 @@ pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
         findings.push(advice(
             "The replicas talk to each other without TLS.",
             "Restart all replicas at once with --peer-ca, --peer-cert and --peer-key, as muster \
-             tls init prints them.",
+             tls init prints them. Plan a short outage, because replicas with and without TLS cannot \
+             form a quorum.",
             "",
         ));
     }
@@ -76,7 +79,7 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
     if config.allow_mock_connectors {
         return vec![advice(
             "Mock connectors are allowed, through which anybody can log in.",
-            "Restart the replicas without --allow-mock-connectors.",
+            "Restart the replicas one at a time without --allow-mock-connectors.",
             "",
         )];
     }
@@ -138,8 +141,13 @@ pub(super) fn directories(Facts { server, state, .. }: &Facts) -> Vec<DoctorFind
         let id = &followed.record.id;
         let command = format!("muster directory describe {}", quote(id));
         for gap in followed.gaps(server, state).iter().filter(|it| problem_of(it.kind).is_none()) {
-            let gap = wording(gap);
-            findings.push(advice(&format!("Directory {id}: {}", gap.text), gap.remedy, &command));
+            let words = wording(gap);
+            let mut finding =
+                advice(&format!("Directory {id}: {}", words.text), words.remedy, &command);
+            if gap.kind == GapKind::OutstandingSignOuts {
+                finding.added_in = Release::V0_8.to_string();
+            }
+            findings.push(finding);
         }
     }
     findings

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 
 use futures::future::join_all;
-use muster_backup::Destination;
+use muster_actors::context::ServerContext;
+use muster_backup::{BackupName, Destination, lineage};
 use muster_base::net::address::Address;
 use muster_base::net::resolved_endpoint::ResolvedEndpoint;
 use muster_base::release::Release;
@@ -15,6 +16,7 @@ use muster_views::group_health::findings::{SHARED_NODE, SHARED_ZONE};
 use muster_views::upgrade::{FINALIZE_COMMAND, PendingUpgrade};
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
+use crate::services::backup::stored_in_time;
 
 /// With a longer time between two backups, a restore loses too many locks and enrollments.
 const BACKUP_GAP_SECONDS_MAX: i64 = 8 * 24 * 60 * 60;
@@ -195,7 +197,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     let Some(options) = &config.backups else {
         return vec![advice(
             "No backups are scheduled.",
-            "Restart the replicas with --backup-schedule @hourly and a --backup-to that they share (in Helm, \
+            "Restart the replicas one at a time with --backup-schedule @hourly and a --backup-to that they share (in Helm, \
              backup.schedule and backup.to).",
             "",
         )];
@@ -207,7 +209,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     {
         findings.push(advice(
             "The backups are in the data folder, and would be lost with it.",
-            "Restart the replicas with a --backup-to on other storage.",
+            "Restart the replicas one at a time with a --backup-to on other storage.",
             "",
         ));
     }
@@ -217,7 +219,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
     if options.schedule.after(now).is_none_or(|next| next - last > BACKUP_GAP_SECONDS_MAX) {
         findings.push(advice(
             "Backups are more than a week apart.",
-            "Restart the replicas with --backup-schedule @hourly.",
+            "Restart the replicas one at a time with --backup-schedule @hourly.",
             "",
         ));
     }
@@ -236,6 +238,39 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
         findings.push(DoctorFinding { severity: "warning".to_owned(), ..finding });
     }
     findings
+}
+
+/// Empty if the destination cannot be listed, which the check `backups` reports.
+pub(super) async fn other_backups(server: &'static ServerContext) -> Vec<BackupName> {
+    let Some(options) = &server.config.backups else { return Vec::new() };
+    let mut newest = lineage::latest(&stored_in_time(options).await.unwrap_or_default());
+
+    // Before its first backup, a restored group has not replaced its predecessor yet.
+    let own = server.replica.group_id();
+    let has_own_backup = newest.iter().any(|name| name.belongs_to(own));
+    newest.retain(|name| !name.belongs_to(own));
+    if !has_own_backup {
+        newest.retain(|name| !lineage::precedes(*name, own));
+    }
+    newest
+}
+
+pub(super) fn backup_groups(Facts { other_backups, .. }: &Facts) -> Vec<DoctorFinding> {
+    let finding = |newest: &BackupName| {
+        let group = format!("{:016x}", newest.group);
+        advice(
+            &format!(
+                "The destination has backups of a second group, {group}, such as {newest}. Unless \
+                 that group is an unconfirmed restore, a restore of the latest backup fails."
+            ),
+            &format!(
+                "Find out which installation writes them. If it is a test copy, stop it, and then \
+                 move the files muster-*-{group}* elsewhere. Give any other group its own --backup-to."
+            ),
+            "",
+        )
+    };
+    other_backups.iter().map(finding).collect()
 }
 
 fn is_inside(folder: &Path, outer: &Path) -> bool {

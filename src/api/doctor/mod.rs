@@ -9,6 +9,7 @@ mod availability;
 use std::collections::BTreeMap;
 
 use muster_actors::context::ServerContext;
+use muster_backup::BackupName;
 use muster_base::release::Release;
 use muster_config::Config;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorResponse, GroupStatus};
@@ -34,6 +35,8 @@ struct Facts {
     single_addresses: Vec<String>,
     public_address: PublicAddress,
     members_by_bundle: BTreeMap<String, Vec<String>>,
+    /// The newest backup of each other group that competes for `latest` in this group's destination.
+    other_backups: Vec<BackupName>,
 }
 
 struct Check {
@@ -193,6 +196,14 @@ const CHECKS: &[Check] = &[
         find: availability::backups,
     },
     Check {
+        name: "backup_groups",
+        subject: "Backups of other groups",
+        passed_text: "None was found in the destination",
+        goal: "No second group is known to write to the backup destination",
+        added_in: Some(Release::V0_8),
+        find: availability::backup_groups,
+    },
+    Check {
         name: "audit",
         subject: "Audit log",
         passed_text: "No limit shortens its retention",
@@ -253,7 +264,9 @@ pub(crate) async fn examine(
     state.check_access(Some(&call.caller), rpcs::FLEET_READ, now).map_err(CallError::Rejected)?;
 
     let single_addresses = availability::single_addresses(&state, &group).await;
+    let other_backups = availability::other_backups(server).await;
     let facts = Facts {
+        other_backups,
         server,
         config: &server.config,
         state,
@@ -285,7 +298,8 @@ impl Check {
         let mut findings = (self.find)(facts);
         findings.truncate(FINDINGS_MAX);
         if let Some(release) = self.added_in {
-            for finding in &mut findings {
+            // A check can gain advice in a later release.
+            for finding in findings.iter_mut().filter(|finding| finding.added_in.is_empty()) {
                 finding.added_in = release.to_string();
             }
         }

@@ -109,7 +109,9 @@ fn file_message(backup: &StoredBackup) -> BackupFile {
 }
 
 /// The error is the text for the response.
-async fn stored_in_time(options: &'static BackupOptions) -> Result<Vec<StoredBackup>, String> {
+pub(crate) async fn stored_in_time(
+    options: &'static BackupOptions,
+) -> Result<Vec<StoredBackup>, String> {
     match tokio::time::timeout(STORE_TIMEOUT, stored(options)).await {
         Ok(listed) => listed.map_err(|error| error.to_string()),
         Err(_) => Err("the backup destination does not respond".to_owned()),

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use muster_proto::v1::{FinalizeUpgradeRequest, GroupStatusRequest};
+use muster_state::level::Feature;
 use muster_views::upgrade::PendingUpgrade;
 
 use crate::arguments::confirm::require_yes;
@@ -50,9 +51,15 @@ impl Finalize {
 
         let level = upgrade.target_level;
         if !self.yes {
-            let effect = format!(
+            let mut effect = format!(
                 "With feature level {level}, the previous release can no longer use the data"
             );
+            if upgrade.current_level < Feature::ExactIdentities.level() {
+                effect.push_str(
+                    ", and the users that muster directory describe lists without an account are \
+                     signed out",
+                );
+            }
             require_yes(&effect, "--yes")?;
         }
         server

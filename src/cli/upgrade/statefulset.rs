@@ -24,10 +24,19 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Stays below the rate limit for wrong tokens.
 const REFUSED_DELAY: Duration = Duration::from_secs(5);
 
-const REMEDY: &str = "if this update changes the certificate, the TLS mode or the Service, run helm \
-                      test, and then helm upgrade --no-hooks (or set upgrade.check: false); \
-                      otherwise check that network policies and the mesh allow this pod to reach \
-                      the DNS and the Service";
+const CHECK_NETWORK: &str =
+    "check that network policies and the mesh allow this pod to reach the DNS and the Service";
+const SKIP_FOR_NEW_ADDRESS: &str = "if this update changes the certificate, the TLS mode or the \
+    Service, make sure with helm test that the group is healthy, and then run helm upgrade \
+    --no-hooks (or set upgrade.check: false); that costs the quorum if a replica is down";
+const REPAIR_FIRST: &str = "repair the group first, and restart no other pod until then; a pod that \
+    is Pending needs a free node, so uncordon or add one";
+const COST_OF_SKIPPING: &str = "helm upgrade --no-hooks skips this check, but Kubernetes then stops \
+    a healthy pod first: without a quorum, Muster has an outage until that pod is ready again";
+/// The hook cannot know whether it runs for an upgrade or for a rollback.
+const PENDING_ROLLBACK: &str = "if this was a rollback, also by --atomic, Helm now refuses upgrades \
+    (pending-rollback): run helm rollback RELEASE REVISION --no-hooks with the revision that the \
+    pods run, which restarts nothing; helm history RELEASE lists the revisions";
 
 #[derive(Debug, Args)]
 #[command(
@@ -50,7 +59,11 @@ pub(crate) struct Prepare {
 }
 
 impl Prepare {
-    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        self.check(invocation).await.map_err(|failure| failure.hint(PENDING_ROLLBACK))
+    }
+
+    async fn check(mut self, invocation: &Invocation) -> Result<(), Failure> {
         // The update may be the one that creates their Secrets.
         self.connection.ignore_missing_files();
         output::data(&format!("checking the group of {}\n", escape(&self.statefulset)))?;
@@ -62,9 +75,7 @@ impl Prepare {
             wait_for_any_replica(&self.connection, invocation, self.timeout, accept).await?;
         let found = self.obstacles(&group);
         if !found.is_empty() {
-            return Err(
-                not_healthy(found).hint("repair the group first, or use helm upgrade --no-hooks")
-            );
+            return Err(not_healthy(found).hint(REPAIR_FIRST).hint(COST_OF_SKIPPING));
         }
         self.lead_with_last_pod(&server, &group).await?;
         output::data("the group is ready for the update\n")
@@ -109,7 +120,8 @@ impl Prepare {
             };
             if is_final {
                 let unchecked = Failure::new("cannot check the group, which may be running");
-                return Err(unchecked.cause(failure.summary()).cause(finding).hint(REMEDY));
+                let unchecked = unchecked.cause(failure.summary()).cause(finding);
+                return Err(unchecked.hint(CHECK_NETWORK).hint(SKIP_FOR_NEW_ADDRESS));
             }
             if attempts == 1 {
                 output::data(&format!("retrying: {}\n", escape(&failure.summary())))?;
@@ -182,7 +194,8 @@ fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
         env!("CARGO_PKG_VERSION")
     );
     Err(Failure::new(what)
-        .hint("keep the newer release, or restore a snapshot from before its upgrade")
+        .hint("keep the newer release")
+        .hint("or restore a snapshot from before its upgrade, which loses all later writes")
         .exit(Exit::InvalidConfig))
 }
 

@@ -59,6 +59,9 @@ use crate::Replica;
 /// The line of `/healthz` after which `muster install` may replace the data key.
 pub const UNUSED_KEY_LINE: &str = "data key: opens no secret";
 
+const STILL_REPLACING: &str = "this replica has not replaced the voter of the same name yet: do not \
+                               stop, empty or revert another replica";
+
 /// The status of a replica must fit into 12 KiB, also if all connectors and receivers fail.
 const PROBLEMS_PER_CHECK_MAX: usize = 12;
 
@@ -161,6 +164,19 @@ impl Replica {
         let peers = self.peers();
         let is_outdone = self.flags.health.is_outdone.load(Ordering::Relaxed);
         readiness::unready_reason(&self.known_problems(), &peers, is_outdone)
+    }
+
+    /// Why `/readyz` fails. A replacement serves clients early, but whoever rebuilds hosts in turn
+    /// takes its readiness as the signal to stop the next one.
+    pub fn readiness_failure(&self) -> Option<String> {
+        if let Some(problem) = self.unready_reason() {
+            return Some(problem.to_string());
+        }
+        let group = self.group();
+        if group.record().is_replacing_voter(group.status().me) {
+            return Some(STILL_REPLACING.to_owned());
+        }
+        None
     }
 
     /// Whether this replica should find out if others can take its clients.

@@ -32,6 +32,8 @@ pub enum GapKind {
     UnmatchedAccounts,
     /// The directory has removed users whom an administrator has unlocked since.
     UnlockedLeavers,
+    /// Clusters report users without an account, whose sign-out is not confirmed.
+    OutstandingSignOuts,
     /// Clusters report users in groups that their accounts lack, as after a restore.
     UnknownMemberships,
     /// Logins give groups with roles that match no SCIM group.
@@ -56,7 +58,7 @@ impl Gap {
         Gap { kind, total: 0, subjects: Vec::new() }
     }
 
-    fn about(kind: GapKind, subjects: impl IntoIterator<Item = String>) -> Option<Gap> {
+    pub fn about(kind: GapKind, subjects: impl IntoIterator<Item = String>) -> Option<Gap> {
         let subjects: Vec<String> = subjects.into_iter().collect();
         let total = u64::try_from(subjects.len()).unwrap_or(u64::MAX);
         if total == 0 { None } else { Some(Gap { kind, total, subjects }) }

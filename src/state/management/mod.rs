@@ -28,7 +28,7 @@ pub mod reports;
 pub mod restores;
 mod rollbacks;
 mod rotation;
-mod sign_outs;
+pub mod sign_outs;
 pub mod sync;
 mod unlocking;
 pub mod users;

@@ -24,6 +24,27 @@ use crate::{LogTime, State, limits, rejection};
 /// that user at the agent.
 const BATCH_LOCK: &str = "user:muster/sign-out";
 
+/// Why a user without an account may still have tokens at a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SignOutDelay {
+    /// The group's feature level has no sign-outs.
+    UpgradePending,
+    /// The cluster has another identity provider, so a new login would create no account.
+    OtherProvider,
+    /// The agent has not confirmed the sign-out, or the cluster's login does not work.
+    Unconfirmed,
+}
+
+impl SignOutDelay {
+    pub fn text(self) -> &'static str {
+        match self {
+            SignOutDelay::UpgradePending => "waits for muster upgrade finalize",
+            SignOutDelay::OtherProvider => "the cluster does not use Muster's login",
+            SignOutDelay::Unconfirmed => "waits for the agent, and for a working login",
+        }
+    }
+}
+
 impl Management {
     fn sign_outs(&self, cluster: &str) -> Option<&SignOuts> {
         self.clusters.get(cluster)?.sign_outs.as_ref()
@@ -79,6 +100,26 @@ impl State {
         }
         let sign_outs = self.management.sign_outs(cluster);
         sign_outs.is_none_or(|it| it.done.binary_search(&user.fingerprint()).is_err())
+    }
+
+    /// `None` if the user needs no sign-out at the cluster, or its agent has confirmed it.
+    pub fn sign_out_delay(&self, cluster: &str, user: &UserName) -> Option<SignOutDelay> {
+        let is_in_last_batch = self
+            .management
+            .unconfirmed_sign_outs(cluster)
+            .is_some_and(|it| it.batch.iter().any(|name| name == user.principal()));
+        let is_outstanding =
+            self.needs_sign_out(cluster, user) || (is_in_last_batch && !self.has_logged_in(user));
+
+        if !is_outstanding {
+            None
+        } else if !self.provides_login_of(cluster) {
+            Some(SignOutDelay::OtherProvider)
+        } else if !self.has(Feature::ExactIdentities) {
+            Some(SignOutDelay::UpgradePending)
+        } else {
+            Some(SignOutDelay::Unconfirmed)
+        }
     }
 
     fn has_logged_in(&self, user: &UserName) -> bool {

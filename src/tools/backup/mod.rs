@@ -6,7 +6,7 @@ mod trial;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use muster_backup::disaster_recovery::RestorableSnapshot;
+use muster_backup::disaster_recovery::{CheckedSnapshot, RestorableSnapshot};
 use muster_backup::lineage::Predecessor;
 use muster_backup::{
     BackupError, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery, lineage,
@@ -21,11 +21,12 @@ use muster_cli::output::{Exit, Failure};
 use muster_cli::progress::Progress;
 use muster_cluster::snapshot;
 use muster_proto::v1::{CreateBackupRequest, ListBackupsRequest, SaveSnapshotRequest};
+use muster_state::State;
 use serde_json::{Value, json};
 use tonic::Status;
 
 use self::list::List;
-use super::snapshot::RestoreTarget;
+use super::snapshot::{RestoreTarget, warn_if_newer};
 
 const LATEST: &str = "latest";
 
@@ -167,8 +168,9 @@ impl Run {
             ));
         }
 
-        let verified = load(&store, name, "verifying the backup").await;
+        let verified = read_checked(&store, name, "verifying the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
+        warn_if_newer(&name.to_string(), &verified);
         self.remote
             .output
             .print(|| format!("{name}\n"), || verification_json(name, &Ok(summary(&verified))))
@@ -285,28 +287,50 @@ impl Source {
 /// The latest backup of each group that no restore has replaced.
 async fn latest_backups(store: &BackupStore, backups: &[StoredBackup]) -> Vec<BackupName> {
     let read_index = |name| async move {
-        Some(load(store, name, "comparing the backups").await.ok()?.meta.index)
+        Some(read_checked(store, name, "comparing the backups").await.ok()?.meta().index)
     };
-    let mut latest = lineage::latest(backups);
+    let backups = without_copies(store, backups).await;
+    let mut latest = lineage::latest(&backups);
     for name in &mut latest {
-        *name = lineage::most_advanced(*name, backups, read_index).await;
+        *name = lineage::most_advanced(*name, &backups, read_index).await;
     }
     latest
+}
+
+async fn without_copies(store: &BackupStore, backups: &[StoredBackup]) -> Vec<StoredBackup> {
+    let may_be_copy = |name| async move {
+        let backup = load(store, name, "comparing the backups").await;
+        let may_be_copy = backup.is_ok_and(|backup| backup.state.may_be_copy());
+        if may_be_copy {
+            output::write_stderr_line(&format!(
+                "ignoring the backups of group {}, an unconfirmed restore that ran beside another \
+                 group, and that no cluster has reached",
+                group_of(name)
+            ));
+        }
+        may_be_copy
+    };
+    lineage::without_copies(backups, may_be_copy).await
 }
 
 /// What is printed about a verified backup.
 struct Summary {
     index: u64,
+    /// `None` for a backup of a later feature level.
+    state: Option<StateSummary>,
+}
+
+struct StateSummary {
     clusters: usize,
     content: String,
 }
 
-fn summary(verified: &RestorableSnapshot) -> Summary {
-    Summary {
-        index: verified.meta.index,
-        clusters: verified.state.fleet().len(),
-        content: hex::encode(verified.state.content_digest()),
-    }
+fn summary(verified: &CheckedSnapshot) -> Summary {
+    let state = verified.state().map(|state| StateSummary {
+        clusters: state.fleet().len(),
+        content: hex::encode(state.content_digest()),
+    });
+    Summary { index: verified.meta().index, state }
 }
 
 /// Why a backup failed the verification.
@@ -328,7 +352,7 @@ impl Verify {
         let mut results = Vec::new();
         for (number, name) in (1..).zip(&names) {
             let activity = format!("verifying backup {number} of {}", names.len());
-            let loaded = load(&store, *name, &activity).await;
+            let loaded = read_checked(&store, *name, &activity).await;
             results.push((*name, check(*name, loaded, data_key.as_ref())));
         }
 
@@ -352,35 +376,46 @@ impl Verify {
 
 fn check(
     name: BackupName,
-    loaded: Result<RestorableSnapshot, BackupError>,
+    loaded: Result<CheckedSnapshot, BackupError>,
     data_key: Option<&DataKey>,
 ) -> Result<Summary, Defect> {
     let verified =
         loaded.map_err(|it| Defect { reason: it.to_string(), is_damage: it.is_damage() })?;
-    if data_key.is_some() && !disaster_recovery::needs_data_key(&verified.state) {
+    let defect = |reason| Defect { reason, is_damage: false };
+
+    let group = verified.meta().group;
+    if !name.belongs_to(group) {
+        return Err(defect(format!("it was renamed, and belongs to group {group}")));
+    }
+    warn_if_newer(&name.to_string(), &verified);
+    if let Some(state) = verified.state() {
+        check_state(name, state, data_key).map_err(defect)?;
+    }
+    Ok(summary(&verified))
+}
+
+/// The error says why the secrets of the backup cannot be decrypted.
+fn check_state(name: BackupName, state: &State, data_key: Option<&DataKey>) -> Result<(), String> {
+    if state.is_empty() {
+        output::write_stderr_line(&format!("warning: {name} has neither a license nor clusters"));
+    }
+    if data_key.is_none() {
+        return Ok(());
+    }
+
+    if !disaster_recovery::needs_data_key(state) {
         output::write_stderr_line(&format!(
             "warning: {name} has no encrypted secrets, so the data key was not checked"
         ));
     }
-    if verified.is_empty() {
-        output::write_stderr_line(&format!("warning: {name} has neither a license nor clusters"));
+    match disaster_recovery::check_data_key(state, data_key) {
+        Ok(0) => Ok(()),
+        Ok(count) => Err(format!(
+            "{count} of its secrets are encrypted with another data key: add \
+             --previous-data-key-file"
+        )),
+        Err(error) => Err(error.to_string()),
     }
-
-    let group = verified.meta.group;
-    let undecryptable =
-        data_key.map(|key| disaster_recovery::check_data_key(&verified.state, Some(key)));
-    let reason = match undecryptable {
-        _ if !name.belongs_to(group) => format!("it was renamed, and belongs to group {group}"),
-        None | Some(Ok(0)) => return Ok(summary(&verified)),
-        Some(Ok(count)) => {
-            format!(
-                "{count} of its secrets are encrypted with another data key: add \
-                 --previous-data-key-file"
-            )
-        }
-        Some(Err(error)) => error.to_string(),
-    };
-    Err(Defect { reason, is_damage: false })
 }
 
 fn format_verifications(
@@ -391,7 +426,12 @@ fn format_verifications(
         Format::Table => {
             let rows = results.iter().map(|(name, result)| {
                 let [index, clusters, result] = match result {
-                    Ok(it) => [it.index.to_string(), it.clusters.to_string(), "ok".into()],
+                    Ok(Summary { index, state: Some(state) }) => {
+                        [index.to_string(), state.clusters.to_string(), "ok".into()]
+                    }
+                    Ok(Summary { index, state: None }) => {
+                        [index.to_string(), "-".into(), "ok, only the checksums".into()]
+                    }
                     Err(defect) => ["-".into(), "-".into(), defect.reason.clone()],
                 };
                 [name.to_string(), group_of(*name), index, clusters, result]
@@ -407,7 +447,14 @@ fn format_verifications(
 
 fn verification_json(name: BackupName, result: &Result<Summary, Defect>) -> Value {
     match result {
-        Ok(Summary { index, clusters, content }) => json!({
+        Ok(Summary { index, state: None }) => json!({
+            "name": name.to_string(),
+            "group": group_of(name),
+            "verified": true,
+            "checksums_only": true,
+            "index": index,
+        }),
+        Ok(Summary { index, state: Some(StateSummary { clusters, content }) }) => json!({
             "name": name.to_string(),
             "group": group_of(name),
             "verified": true,
@@ -454,6 +501,15 @@ async fn load(
 ) -> Result<RestorableSnapshot, BackupError> {
     let progress = Progress::start(activity);
     store.clone().with_progress(progress.transfer(activity)).load(name).await
+}
+
+async fn read_checked(
+    store: &BackupStore,
+    name: BackupName,
+    activity: &str,
+) -> Result<CheckedSnapshot, BackupError> {
+    let progress = Progress::start(activity);
+    store.clone().with_progress(progress.transfer(activity)).check(name).await
 }
 
 fn cannot_verify(name: BackupName, error: &BackupError) -> Failure {

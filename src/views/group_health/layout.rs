@@ -103,7 +103,12 @@ pub(super) fn single_points_of_failure(group: &GroupStatus, quorum: u32) -> Vec<
                 domain = escape(domain),
                 last = last.name,
             );
-            found.push(HealthFinding { command: command_to_move(last), ..notice(label, text) });
+            if voters(group).all(|voter| voter.status.is_some()) {
+                found.push(HealthFinding { command: command_to_move(last), ..notice(label, text) });
+            } else {
+                let text = format!("{text} once all voters respond, or it may cost the quorum");
+                found.push(notice(label, text));
+            }
         }
     }
     found

@@ -116,26 +116,22 @@ async fn livez(ops: web::Data<Ops>) -> HttpResponse {
     )
 }
 
-/// With the query `strict`, also fails while this replica waits to replace a voter, so that an
-/// orchestrator does not count it as one and stop another.
+/// With the query `strict`, also fails for a single replica with a wrong data key.
 async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
     let Some(replica) = ops.replica() else {
         return probe_response(Some(&ops.not_started()));
     };
     let is_strict = request.query_string() == "strict";
-    match replica.unready_reason() {
+    match replica.readiness_failure() {
         None if is_strict && is_alone_with_wrong_key(replica) => probe_response(Some(
             "stored secrets cannot be decrypted: restart with the previous data key",
         )),
-        None if is_strict && replaces_voter(replica) => {
-            probe_response(Some("this replica has not replaced the voter of the same name yet"))
-        }
         None if replica.group().with_local(|state| state.quarantine().is_active()) => {
             HttpResponse::Ok()
                 .content_type("text/plain")
                 .body("ok, in quarantine: muster restore status\n")
         }
-        unready => probe_response(unready.map(|problem| problem.to_string()).as_deref()),
+        failure => probe_response(failure.as_deref()),
     }
 }
 
@@ -143,13 +139,6 @@ async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
 fn is_alone_with_wrong_key(replica: &Replica) -> bool {
     replica.peers().is_empty()
         && replica.group().with_local(|state| replica.code_cipher().is_undecryptable(state))
-}
-
-fn replaces_voter(replica: &Replica) -> bool {
-    let me = replica.group().status().me;
-    let record = replica.group().record();
-    let replaced = record.members.get(&me).and_then(|member| member.replaces);
-    record.voters().any(|voter| Some(voter.member.id) == replaced)
 }
 
 /// Succeeds once the data folder is open. The replica has joined its group, or waits for its
@@ -186,7 +175,7 @@ fn status_text(replica: &Replica) -> String {
          last leader contact: {age}\nterm: {}\ncommit index: {}\napplied index: {}\n\
          last tick: {} ms ago\n",
         replica.is_live(),
-        replica.unready_reason().map_or_else(|| "yes".to_owned(), |problem| problem.to_string()),
+        replica.readiness_failure().unwrap_or_else(|| "yes".to_owned()),
         if problems.is_empty() { "none" } else { &problems },
         if info.quarantined { "yes" } else { "no" },
         info.role,

@@ -1,8 +1,10 @@
 //! Backups and disaster recovery.
 
 mod clouds;
+mod copy;
 mod disaster_recovery;
 mod emulators;
 mod encryption;
+mod levels;
 mod restore;
 mod scheduled;

@@ -67,7 +67,10 @@ async fn a_disk_may_be_lost_again_before_the_replacement_is_complete() {
         replicas.kill(0);
         fs::remove_dir_all(replicas.data_folder(0)).unwrap();
         launch(&mut replicas, 0);
-        replicas.wait_replica_ready(0);
+        wait::until("the wait for the replacement", || {
+            let response = http::get(replicas.replica(0).ops, "/readyz")?;
+            (response.status == 503 && response.body.contains("has not replaced")).then_some(())
+        });
         let id = replicas.client(0).status().await.unwrap().id;
         assert!(!ids.contains(&id), "{id} in {ids:?}");
         ids.push(id);
@@ -166,6 +169,25 @@ async fn machines_that_are_reverted_one_by_one_lose_no_write() {
         assert!(snapshots[at].join("outdated-1/identity").exists());
     }
     assert_eq!(replicas.client(0).cluster_ids().await.unwrap(), ["later", "later-still"]);
+}
+
+#[tokio::test]
+async fn a_second_revert_to_the_same_snapshot_is_repaired_like_the_first() {
+    let mut replicas = start_three(&["--replace-after=3s", "--promote-after=100ms"]);
+    let second = replicas.copy_data_folder(2, "second");
+    let first = snapshot_machines(&mut replicas).await.remove(2);
+    for snapshot in [first, second] {
+        replicas.kill(2);
+        replicas.set_data_folder(2, snapshot.clone());
+        launch_member(&mut replicas, 2);
+        replicas.wait_replica_ready(2);
+        assert!(snapshot.join("outdated-1/identity").exists());
+    }
+
+    // Readiness means that the group can lose another replica.
+    replicas.kill(0);
+    let client = replicas.client(2);
+    wait::until_ok("a write", || client.delete("later")).await;
 }
 
 #[tokio::test]

@@ -18,13 +18,13 @@ use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_pachyderm::{enterprise_v2, license_v2};
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_proto::v1::{ReplicaStatus, SaveSnapshotResponse};
-use muster_state::level;
 use tokio::runtime::{Builder, Runtime};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use super::auth::{ROOT_TOKEN, with_token};
+use super::replicas::level_of_new_groups;
 use super::wait;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 20 * 1024 * 1024;
@@ -247,7 +247,7 @@ impl Client {
             let request = with_token(muster_proto::v1::StatusRequest {}, ROOT_TOKEN);
             let status = self.replica.clone().status(request).await;
             let level = status.map_err(|error| error.to_string())?.into_inner().feature_level;
-            if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
+            if level == level_of_new_groups() { Ok(()) } else { Err(format!("level {level}")) }
         })
         .await;
     }

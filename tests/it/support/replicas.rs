@@ -7,6 +7,8 @@ use std::process::{Command, ExitStatus};
 use muster_proto::v1::Role;
 use tempfile::TempDir;
 
+use muster_state::level;
+
 use super::authority::{Authority, code};
 use super::client::Client;
 use super::process::{Process, tail};
@@ -65,10 +67,12 @@ impl Replicas {
         }
         replicas.wait_ready();
         // A new group is ready a moment before its leader raises the feature level.
+        let own_level = replicas.setup.env.iter().find(|(name, _)| name == LEVEL_VARIABLE);
+        let level = own_level.map_or_else(level_of_new_groups, |(_, it)| it.parse().unwrap());
         for at in 0..size {
             let file = replicas.data_folder(at).join("incarnation");
-            wait::until("the newest feature level", || {
-                let format = format!("\"format\":{},", muster_state::level::NEWEST);
+            wait::until("the feature level", || {
+                let format = format!("\"format\":{},", level.min(level::NEWEST));
                 fs::read_to_string(&file).ok()?.contains(&format).then_some(())
             });
         }
@@ -409,5 +413,23 @@ pub(crate) fn muster() -> Command {
     // No load balancer has to notice a shutdown.
     command.env("MUSTER_DRAIN_DELAY", "0s");
     command.env("MUSTER_TEST_SIGNING_KEYS", keys::DIRECTORY);
+    if level_of_new_groups() != level::NEWEST {
+        command.envs(deferred_at(level_of_new_groups()));
+    }
     command
 }
+
+/// The suite `deferred` sets the variable to the level of the previous release.
+pub(crate) fn level_of_new_groups() -> u32 {
+    std::env::var(LEVEL_VARIABLE).map_or(level::NEWEST, |level| level.parse().unwrap())
+}
+
+/// The environment of replicas whose new group stays at this feature level, as in a deferred upgrade.
+pub(crate) fn deferred_at(level: u32) -> Vec<(String, String)> {
+    vec![
+        (LEVEL_VARIABLE.to_owned(), level.to_string()),
+        ("MUSTER_DEFER_FINALIZATION".to_owned(), "true".to_owned()),
+    ]
+}
+
+const LEVEL_VARIABLE: &str = "MUSTER_TEST_FEATURE_LEVEL";

@@ -198,6 +198,7 @@ impl TestGroup {
             initial_voters: self.voters.iter().map(|id| member(id.0)).collect(),
             members: self.disks.keys().map(|id| member(id.0)).collect(),
             state_format: self.formats.get(&me).copied().unwrap_or(1),
+            loaded_state_format: 1,
             defers_upgrade: false,
             seed: 42,
             election_ticks: 10,

@@ -10,6 +10,19 @@
 {{- end -}}
 
 {{/*
+The number of separate nodes that nodeSpread: auto has required before, if it does not require them now. The
+StatefulSet keeps that number, so that the rule returns when the group shrinks again.
+*/}}
+{{- define "muster.suspendedNodeCount" -}}
+{{- if and (eq .Values.nodeSpread "auto") (not (include "muster.requiresOwnNodes" .)) -}}
+  {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "muster.name" .) -}}
+  {{- if deepEqual (dig "spec" "template" "spec" "nodeSelector" dict $running) .Values.nodeSelector -}}
+    {{- dig "metadata" "annotations" "muster/required-nodes" "" $running -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
 The number of nodes on which the replicas are known to be able to run; empty if unknown, as in helm template.
 It reads only the release's namespace: a forbidden lookup is an error, and many installers may not list nodes.
 */}}

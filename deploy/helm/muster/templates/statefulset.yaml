@@ -7,6 +7,7 @@
 {{- $requiresOwnNodes := include "muster.requiresOwnNodes" . -}}
 {{- $choices := dict "muster/namespace-source" (include "muster.namespaceSource" .) -}}
 {{- if $requiresOwnNodes }}{{ $_ := set $choices "muster/required-nodes" (toString .Values.replicas) }}{{ end -}}
+{{- with include "muster.suspendedNodeCount" . }}{{ $_ := set $choices "muster/required-nodes" . }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

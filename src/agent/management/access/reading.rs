@@ -30,8 +30,12 @@ pub(super) async fn read(
 
     // Before version 2.5, pachd has no projects, so nothing is missing.
     let mut projects = if_implemented(pfs::projects(pachd).await, "projects", &mut String::new())?;
-    // Every version has repos. A pachd that cannot list them is paused, and keeps its previous report.
-    let mut repos = pfs::repos(pachd).await?;
+    let repos = pfs::repos(pachd).await;
+    if repos.is_err() {
+        // A paused pachd keeps its previous report. One that never serves files gets a partial one.
+        pachd.check_is_running().await?;
+    }
+    let mut repos = if_implemented(repos, "repos", &mut facts.omission)?;
     projects.sort();
     repos.sort();
 

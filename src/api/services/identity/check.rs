@@ -13,6 +13,7 @@ use muster_proto::v1::{
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::identity::connectors as stored;
+use muster_state::management::sign_outs::SignOutDelay;
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
 use tonic::{Response, Status};
@@ -96,13 +97,12 @@ impl IdentityService {
     }
 
     fn find_sign_outs(&self, state: &State) -> Removals {
-        let due = self.server.reported.due_sign_outs(state);
-        limited(due.iter().flat_map(|(cluster, users)| {
-            users.iter().map(move |user| Removal {
-                address: user.address().to_owned(),
-                reason: format!("known only to the cluster {cluster}"),
-                ..Removal::default()
-            })
+        let outstanding = self.server.reported.outstanding_sign_outs(state).into_iter();
+        let planned = outstanding.filter(|it| it.delay != SignOutDelay::OtherProvider);
+        limited(planned.map(|it| Removal {
+            address: it.user.address().to_owned(),
+            reason: format!("known only to the cluster {}", it.cluster),
+            ..Removal::default()
         }))
     }
 

@@ -28,6 +28,8 @@ use crate::middleware::rate_limit::ClientAddress;
 
 /// Envoy ends a request after 15 seconds, unless its route says otherwise.
 const WAIT_MAX: Duration = Duration::from_secs(12);
+/// Up to this lag behind the clocks, the group's time counts as the real time.
+const TIME_LAG_MAX: Duration = Duration::from_mins(1);
 /// Reports that wait in the actor: half of its mailbox, so that operators still get through when all
 /// agents report at once. Further ones wait here.
 const REPORTS_MAX: usize = 512;
@@ -226,6 +228,16 @@ impl AgentService {
         response.group = state.group_for_agents(&self.server.replica.group_id().to_string());
         if request.wants_policies && response.policies.is_none() {
             response.policies = state.unchanged_policies(id, &received);
+        }
+
+        // The agent counts the remaining time of a policy from the group's time. After a long shutdown,
+        // that time stays behind until an operator accepts the clocks.
+        let lag = Duration::from_micros(self.server.replica.real_time().0.saturating_sub(now.0));
+        if lag > TIME_LAG_MAX {
+            let policies = response.policies.iter_mut().flat_map(|it| &mut it.policies);
+            for end in policies.filter_map(|policy| policy.end.as_mut()) {
+                end.seconds = end.seconds.saturating_sub_unsigned(lag.as_secs());
+            }
         }
         Ok(response)
     }

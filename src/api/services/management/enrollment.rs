@@ -52,7 +52,8 @@ pub(super) async fn enroll(
         Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
     };
     let mut response = service.admission.dry_run(&call, &state, rehearse).await?;
-    response.signs_out_users = !server.followed_connectors(&state).is_empty();
+    response.signs_out_users =
+        state.has(Feature::ExactIdentities) && !server.followed_connectors(&state).is_empty();
 
     if is_dry_run {
         call.origin.set_plain_read();

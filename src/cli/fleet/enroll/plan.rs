@@ -227,7 +227,8 @@ impl Enrollment<'_> {
         let Some(other) = found.clusters.iter().find(is_same) else { return Ok(()) };
         Err(Failure::new(format!("this cluster is already registered as {}", other.id))
             .cause(format!("both have the deployment ID {deployment_id}"))
-            .hint("use that ID; if they are different clusters, set --force"))
+            .hint("use that ID")
+            .hint("if they are different clusters, set --force; one cluster under two IDs would report only to the new one, and the other would alert as lost"))
     }
 
     /// For the folder of a finished enrollment. Returns whether `--force` brings back a secret that
@@ -250,7 +251,8 @@ impl Enrollment<'_> {
                 "the cluster was enrolled again with another --out directory, or Muster was \
                  restored",
             )
-            .hint("set --out to the newest directory; after a restore, set --force"))
+            .hint("set --out to the newest directory")
+            .hint("after a restore, set --force; an agent with other credentials is then locked out, and gets no more locks or policies"))
     }
 
     /// None also if the caller may not see the cluster. Muster then protects registered clusters itself.
@@ -309,7 +311,8 @@ impl Enrollment<'_> {
             Some((other, owner)) if !self.args.force => {
                 Err(Failure::new(format!("{owner} belongs to another cluster"))
                     .cause(format!("its deployment ID is {other}, but pachd has {deployment_id}"))
-                    .hint("choose another ID; if the cluster was reinstalled, set --force"))
+                    .hint("choose another ID")
+                    .hint("if the cluster was reinstalled, set --force; a cluster that still runs under this ID then loses its license and its logins"))
             }
             other => Ok(other.is_some()),
         }

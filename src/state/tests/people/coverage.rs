@@ -3,12 +3,14 @@
 use muster_log::command::Kind;
 use muster_log::{
     Absence, AddReportedUsers, ChangeScimResource, Finding, MemberChanges, ReportedUser,
-    ScimContent, ScimKind,
+    ScimContent, ScimKind, SignOutUsers,
 };
+use muster_state::auth::user_name::UserName;
 use muster_state::directory::coverage::Protocol;
 use muster_state::directory::reported_accounts::reported_id;
 use muster_state::directory::scim::GroupNames;
 use muster_state::level;
+use muster_state::management::sign_outs::SignOutDelay;
 
 use super::scim::{active, inactive};
 use super::site::{ISSUER, Login, Site};
@@ -40,9 +42,14 @@ fn a_user_without_an_account_is_signed_out_once() {
     let bob = site.enter_without_muster("Bob@x", &[]);
     site.enter(Login { connector: "other", ..Login::ldap("bob", "bob@x") }).unwrap();
 
+    let user = UserName::of_address("ann@x");
+    let delay = |site: &Site| site.state().sign_out_delay("payroll", &user);
+
     site.sign_out("http://another-provider");
     assert!(site.groups_at_cluster(&ann).is_some());
+    assert_eq!(delay(&site), Some(SignOutDelay::OtherProvider));
     site.sign_out(ISSUER);
+    assert_eq!(delay(&site), None);
     assert!(site.groups_at_cluster(&ann).is_none());
     assert!(site.groups_at_cluster(&bob).is_some());
     assert_eq!(site.gaps(&Protocol::Ldap), [""; 0]);
@@ -51,6 +58,23 @@ fn a_user_without_an_account_is_signed_out_once() {
     site.replace_agent();
     site.sign_out(ISSUER);
     assert!(site.groups_at_cluster(&ann).is_some());
+}
+
+#[test]
+fn a_sign_out_is_outstanding_until_the_agent_has_confirmed_it() {
+    let user = UserName::of_address("ann@x");
+    for (level, delay) in
+        [(6, SignOutDelay::UpgradePending), (level::NEWEST, SignOutDelay::Unconfirmed)]
+    {
+        let mut site = Site::new(level);
+        site.enter_without_muster("ann@x", &[]);
+        site.report(ISSUER);
+        assert_eq!(site.state().sign_out_delay("payroll", &user), Some(delay));
+
+        let users = vec![user.principal().to_owned()];
+        site.apply(Kind::SignOutUsers(SignOutUsers { cluster: "payroll".to_owned(), users }));
+        assert_eq!(site.state().sign_out_delay("payroll", &user), Some(delay));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use muster_proto::v1::{
     ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
 use muster_views::fleet::subtract_own_registration;
+use muster_views::upgrade::PendingUpgrade;
 use tonic::{Response, Status};
 
 use super::events::{self, EventList};
@@ -30,6 +31,7 @@ struct Overview<'a> {
     frame: Frame<'a>,
     /// Incidents are open, and there is no receiver.
     is_unheard: bool,
+    pending_upgrade: Option<String>,
     status_cards: Vec<StatusCard>,
     incidents: IncidentList,
     open_incidents: String,
@@ -72,7 +74,9 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     );
     let incidents = incidents?.into_inner();
     let clusters = clusters?;
-    let health = group.and_then(|group| group.into_inner().health);
+    let group = group.map(Response::into_inner);
+    let pending_upgrade = group.as_ref().and_then(PendingUpgrade::of).map(|it| it.text());
+    let health = group.and_then(|group| group.health);
     // There is no report while the group is upgraded.
     let license = report.ok().map(Response::into_inner).and_then(|report| report.license);
     let status_cards =
@@ -93,6 +97,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
             critical: critical(&incidents),
             ..context.frame("Overview", muster("status"))
         },
+        pending_upgrade,
         is_unheard: summary.receivers == 0 && !incidents.incidents.is_empty(),
         status_cards: status_cards.into_iter().chain(license).map(with_incidents).collect(),
         open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),

@@ -8,6 +8,7 @@ use muster_proto::v1::{
 };
 use muster_views::group_health::findings::{NEWEST_DATA, is_single_point_of_failure};
 use muster_views::spellings;
+use muster_views::upgrade::PendingUpgrade;
 use muster_views::urgency;
 use tonic::Status;
 
@@ -27,6 +28,7 @@ const PATH: &str = "/console/replicas";
 #[template(path = "console/replicas.html")]
 struct Replicas<'a> {
     frame: Frame<'a>,
+    pending_upgrade: Option<String>,
     status_card: StatusCard,
     remarks: Vec<String>,
     has_unreachable: bool,
@@ -81,6 +83,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let domains = health.failure_domains.iter().map(Failure::of_domain);
     Ok(context.show(&Replicas {
         frame: context.frame("Replicas", muster("replica list")),
+        pending_upgrade: PendingUpgrade::of(&group).map(|upgrade| upgrade.text()),
         status_card: StatusCard::of_group(context, group.health.as_ref()),
         remarks: problems
             .chain(&health.notices)
