@@ -1,6 +1,10 @@
 # Alerts for Muster. They need recording.rules.yml, and Prometheus 2.42 or later for `keep_firing_for`.
 #
-# Replace https://git.example/muster with the address of your copy of the manual.
+# Replace https://git.example/muster with the URL of Muster's console, such as https://muster.example/console. Every
+# replica serves the runbooks below it, without a login.
+#
+# One cause fires one rule: where rules overlap, the less specific one has an `unless`. Rules that read
+# muster:incidents take their severity from Muster's own incidents.
 #
 # The label `replaceable` marks the rules whose problems Muster also reports itself. alertmanager.yml has an optional
 # route for them. Like incidents, they end with the recovery, so they have no `keep_firing_for`.
@@ -32,6 +36,7 @@ groups:
         expr: >-
           max by (job) (muster_raft_failure_tolerance) < 1 and on (job) max by (job) (sum by (job, instance)
           (muster_raft_members{role="voter"})) > 2
+          unless on (job) muster:incidents{alert="MusterRegionDisconnected"} > 0
         for: 5m
         labels: {severity: warning, replaceable: quorum}
         annotations:
@@ -40,7 +45,9 @@ groups:
             If another voter of {{ $labels.job }} fails, there is no quorum, and writes and heartbeats fail.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterquorumatrisk
       - alert: MusterReplicaDown
-        expr: up == 0 and on (job) max by (job) (muster_raft_has_leader)
+        expr: >-
+          up == 0 and on (job) max by (job) (muster_raft_has_leader) == 1
+          unless on (job) (ALERTS{alertname="MusterQuorumAtRisk"} or muster:incidents{alert="MusterRegionDisconnected"} > 0)
         for: 5m
         labels: {severity: warning, replaceable: replica}
         annotations:
@@ -48,6 +55,35 @@ groups:
           description: >-
             {{ $labels.instance }} does not respond to Prometheus, and other replicas do.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicadown
+      - alert: MusterReplicaUnreachable
+        expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterReplicaUnreachable"}) > 0
+          unless on (job) ALERTS{alertname=~"MusterQuorumAtRisk|MusterReplicaDown|MusterNoLeader",alertstate="firing"}
+        for: 6m
+        labels: {replaceable: unreachable}
+        annotations:
+          summary: The leader cannot reach a replica
+          description: >-
+            {{ $value }} replicas of {{ $labels.job }} do not respond to the leader, or are away again and again.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaunreachable
+      - alert: MusterRegionDisconnected
+        expr: max by (job, severity) (muster:incidents{alert="MusterRegionDisconnected"}) > 0
+        for: 1m
+        labels: {replaceable: disconnected}
+        annotations:
+          summary: The leader cannot reach a region
+          description: >-
+            In {{ $value }} regions, no replica of {{ $labels.job }} responds to the leader.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisconnected
+      - alert: MusterConnectorFailing
+        expr: max by (job, severity) (muster:incidents{alert="MusterConnectorFailing"}) > 0
+        for: 1m
+        labels: {replaceable: connector}
+        annotations:
+          summary: Nobody can sign in through a connector
+          description: >-
+            {{ $value }} connectors of {{ $labels.job }} fail at all replicas.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterconnectorfailing
       - alert: MusterReplicaLagging
         expr: muster_raft_peer_lag_entries > 10000 and muster_raft_peer_last_contact_seconds < 10
         for: 5m
@@ -58,11 +94,20 @@ groups:
             {{ $labels.peer }} responds, but lacks {{ $value }} log entries of the leader.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicalagging
       - alert: MusterReplicaProblem
-        expr: muster_replica_problem{problem!~"clock_off|lagging|no_leader|previous_key_used|settings_changing|backups_unscheduled|deliveries_failing"} == 1
+        expr: muster:replica_problems unless muster:replica_problems:critical
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A replica reports a problem
+          description: >-
+            {{ $labels.instance }} reports the problem {{ $labels.problem }}.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
+      - alert: MusterReplicaProblem
+        expr: muster:replica_problems:critical
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A replica reports a critical problem
           description: >-
             {{ $labels.instance }} reports the problem {{ $labels.problem }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
@@ -88,6 +133,7 @@ groups:
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le)
           (rate(muster_raft_fsync_duration_seconds_bucket[5m]))) > 0.1
+          unless on (job, instance) ALERTS{alertname="MusterReplicaProblem",alertstate="firing",problem=~"disk_slow|disk_hangs"}
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -166,6 +212,7 @@ groups:
         expr: >-
           sum by (job) (increase(muster_heartbeats_total{result="ok"}[10m])) == 0 and sum by (job)
           (increase(muster_heartbeats_total{result="ok"}[6h])) > 720
+          unless on (job) (max by (job) (muster_raft_has_leader) == 0 or muster:fleet_disrupted == 1)
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -178,17 +225,18 @@ groups:
   # Registered clusters, except those that are muted or in maintenance.
   - name: muster-clusters
     rules:
-      - alert: MusterClustersMissing
-        expr: sum by (job, region, tier) (muster:clusters_alerted{state=~"missing|lost"}) > 0
-        for: 5m
-        labels: {severity: warning, replaceable: missing}
+      - alert: MusterClustersDown
+        expr: sum by (job, region, tier, component, severity) (muster:clusters_down) > 0
+        for: 1m
+        labels: {replaceable: down}
         annotations:
-          summary: Clusters send no heartbeats
+          summary: Clusters are down
           description: >-
-            {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed two or more heartbeats.
-          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
+            The agents of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} reach Muster, and report a
+            failure of the component "{{ $labels.component }}".
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersdown
       - alert: MusterClustersLost
-        expr: muster:clusters_alerted{state="lost",tier="production"} > 0
+        expr: muster:clusters_silent{state="lost",tier="production"} > 0
         for: 5m
         labels: {severity: critical, replaceable: lost}
         annotations:
@@ -198,7 +246,7 @@ groups:
             heartbeats.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
       - alert: MusterClustersLost
-        expr: muster:clusters_alerted{state="lost",tier!="production"} > 0
+        expr: muster:clusters_silent{state="lost",tier!="production"} > 0
         for: 5m
         labels: {severity: warning, replaceable: lost}
         annotations:
@@ -206,8 +254,19 @@ groups:
           description: >-
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more heartbeats.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
+      - alert: MusterClustersMissing
+        expr: >-
+          sum by (job, region, tier) (muster:clusters_silent{state="missing"} or (muster:clusters_silent{state="lost"}
+          unless on (job, region, tier) ALERTS{alertname="MusterClustersLost",alertstate="firing"})) > 0
+        for: 5m
+        labels: {severity: warning, replaceable: missing}
+        annotations:
+          summary: Clusters send no heartbeats
+          description: >-
+            {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed two or more heartbeats.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
       - alert: MusterClustersPending
-        expr: muster:clusters_alerted{state="pending",tier="production"} > 0
+        expr: muster:clusters_silent{state="pending",tier="production"} > 0
         for: 5m
         labels: {severity: critical, replaceable: pending}
         annotations:
@@ -216,7 +275,7 @@ groups:
             The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
       - alert: MusterClustersPending
-        expr: muster:clusters_alerted{state="pending",tier!="production"} > 0
+        expr: muster:clusters_silent{state="pending",tier!="production"} > 0
         for: 5m
         labels: {severity: warning, replaceable: pending}
         annotations:
@@ -231,8 +290,8 @@ groups:
         annotations:
           summary: Most clusters of a region have problems
           description: >-
-            More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} miss
-            heartbeats. Probably they do not reach Muster.
+            More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} are down or
+            silent. Look for a cause that they have in common.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisrupted
       - alert: MusterFleetDisrupted
         expr: muster:fleet_disrupted == 1
@@ -241,7 +300,7 @@ groups:
         annotations:
           summary: Most clusters have problems
           description: >-
-            More than half of all clusters miss heartbeats. Probably they do not reach {{ $labels.job }}.
+            More than half of all clusters of {{ $labels.job }} are down or silent. Look for a cause that they have in common.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
       - alert: MusterClustersFlapping
         expr: muster:clusters_overlay{overlay="flapping"} > 0
@@ -252,6 +311,33 @@ groups:
           description: >-
             {{ $value }} clusters change their state often.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersflapping
+      - alert: MusterClusterUnobserved
+        expr: max by (job, severity) (muster:incidents{alert="MusterClusterUnobserved"}) > 0
+        for: 1m
+        labels: {replaceable: unobserved}
+        annotations:
+          summary: Muster cannot tell whether clusters work
+          description: >-
+            {{ $value }} clusters have sent no heartbeat for a long time, in which they may not have reached Muster.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterunobserved
+      - alert: MusterClusterRestarting
+        expr: max by (job, severity) (muster:incidents{alert="MusterClusterRestarting"}) > 0
+        for: 1m
+        labels: {replaceable: restarting}
+        annotations:
+          summary: Clusters restart again and again
+          description: >-
+            {{ $value }} clusters send heartbeats as if pachd were in a crash loop.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterrestarting
+      - alert: MusterClusterProbeWarning
+        expr: max by (job, severity) (muster:incidents{alert="MusterClusterProbeWarning"}) > 0
+        for: 1m
+        labels: {replaceable: probe}
+        annotations:
+          summary: A probe of clusters has a warning
+          description: >-
+            The agents of {{ $value }} clusters report a warning, such as a certificate that expires soon. The clusters still work.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterprobewarning
       - alert: MusterSecretRejections
         expr: sum by (job) (increase(muster_heartbeats_total{result="bad_secret"}[1h])) > 0
         for: 1m
@@ -270,7 +356,7 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musteridconflict
       - alert: MusterClusterUnprotected
         expr: >-
-          max by (job, severity) (sum by (job, instance, severity) (muster_incidents{alert="MusterClusterUnprotected"})) > 0
+          max by (job, severity) (muster:incidents{alert="MusterClusterUnprotected"}) > 0
         for: 2m
         labels: {replaceable: "unprotected_{{ $labels.severity }}"}
         annotations:
@@ -323,6 +409,24 @@ groups:
             {{ if eq $labels.state "grace" }}The grace period of the license runs: clusters still have their
             enterprise features.{{ else }}All clusters have lost their enterprise features.{{ end }}
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpired
+      - alert: MusterUnregistered
+        expr: max by (job, severity) (muster:incidents{alert="MusterUnregistered"}) > 0
+        for: 1m
+        labels: {replaceable: unregistered}
+        annotations:
+          summary: Muster refuses all users except administrators
+          description: >-
+            {{ $labels.job }} lacks its own registration, from which it gets its license.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterunregistered
+      - alert: MusterQuotaNear
+        expr: max by (job, severity) (muster:incidents{alert="MusterQuotaNear"}) > 0
+        for: 1m
+        labels: {replaceable: quota}
+        annotations:
+          summary: The limit of clusters is almost reached
+          description: >-
+            At least 80 % of the clusters that the license of {{ $labels.job }} allows are registered.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterquotanear
       - alert: MusterCertificateExpiring
         expr: |
           (muster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400) >= 3 * 86400
@@ -337,17 +441,51 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
       - alert: MusterCertificateExpiring
         expr: |
-          muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+          (muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400) > 0
           unless muster_tls_certificate_expiry_timestamp_seconds - time() > muster_tls_certificate_lifetime_seconds / 10
         labels: {severity: critical, replaceable: certificate_critical}
         annotations:
-          summary: A certificate expires within 3 days, or has expired
+          summary: A certificate expires within 3 days
           description: >-
             The certificate for {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value |
             humanizeDuration }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
+      - alert: MusterCertificateExpired
+        expr: time() - muster_tls_certificate_expiry_timestamp_seconds >= 0
+        labels: {severity: critical, replaceable: certificate_expired}
+        annotations:
+          summary: A certificate has expired
+          description: >-
+            The certificate for {{ $labels.listener }} on {{ $labels.instance }} expired {{ $value | humanizeDuration }} ago.
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpired
+      # Only Muster knows about CAs, and about the certificates of the public address and of connectors.
+      - alert: MusterCertificateExpiring
+        expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterCertificateExpiring"}) > 0
+          unless on (job, severity) ALERTS{alertname="MusterCertificateExpiring",listener!=""}
+          unless on (job) ALERTS{alertname="MusterCertificateExpired",listener!=""}
+        for: 1m
+        labels: {replaceable: "certificate_{{ $labels.severity }}"}
+        annotations:
+          summary: A certificate or a CA expires soon
+          description: >-
+            Run `muster incident list`, which names the certificate and its date.
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
+      - alert: MusterCertificateExpired
+        expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterCertificateExpired"}) > 0
+          unless on (job) ALERTS{alertname="MusterCertificateExpired",listener!=""}
+        for: 1m
+        labels: {replaceable: certificate_expired}
+        annotations:
+          summary: A certificate or a CA has expired
+          description: >-
+            Run `muster incident list`, which names the certificate and its date.
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpired
       - alert: MusterCertificateReloadFailed
-        expr: increase(muster_tls_reloads_total{result="failed"}[10m]) > 0
+        expr: >-
+          increase(muster_tls_reloads_total{result="failed"}[10m]) > 0 or (muster_tls_reloads_total{result="failed"} > 0
+          and on (job, instance) muster_replica_problem{problem="certificate_reload_failed"} == 1)
         keep_firing_for: 10m
         labels: {severity: warning}
         annotations:
@@ -361,7 +499,9 @@ groups:
   - name: muster-backups
     rules:
       - alert: MusterBackupMissing
-        expr: time() - max by (job) (muster_backup_due_timestamp_seconds) > 1800
+        expr: >-
+          time() - max by (job) (muster_backup_due_timestamp_seconds) > 1800
+          unless on (job) ALERTS{alertname="MusterBackupFailing",operation="backup"}
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -394,7 +534,9 @@ groups:
             }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterauditdropping
       - alert: MusterAuditLag
-        expr: muster_audit_lag_seconds > 300
+        expr: >-
+          muster_audit_lag_seconds > 300
+          or (muster_audit_lag_seconds and on (job, instance) muster_replica_problem{problem="audit_file_failing"} == 1)
         for: 5m
         labels: {severity: warning, replaceable: audit}
         annotations:

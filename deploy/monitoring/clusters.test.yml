@@ -89,9 +89,7 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterQuorumAtRisk",alertstate="firing",job="muster",replaceable="quorum",severity="warning"}', value: 1}
-          - labels: 'ALERTS{alertname="MusterReplicaDown",alertstate="firing",instance="b",job="muster",replaceable="replica",severity="warning"}'
-            value: 1
-      - expr: ALERTS{alertname="MusterNoLeader",alertstate="firing"}
+      - expr: ALERTS{alertstate="firing"}
         eval_time: 6m
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterNoLeader",alertstate="firing",job="muster",severity="critical"}', value: 1}
@@ -136,6 +134,7 @@ tests:
   - name: unprotected clusters have the severity of their incidents
     interval: 1m
     input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x20}
       - series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterUnprotected",severity="critical"}'
         values: 0x4 2x10 0x5
     promql_expr_test:
@@ -143,3 +142,57 @@ tests:
         eval_time: 10m
         exp_samples: [{labels: '{severity="critical"}', value: 1}]
       - {expr: 'ALERTS{alertname="MusterClusterUnprotected"}', eval_time: 18m, exp_samples: []}
+
+  - name: a dead bucket fires one rule, which names it, and does not hide a silent cluster
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x40}
+      - {series: 'muster_raft_has_leader{job="muster",instance="a"}', values: 1x40}
+      - {series: 'muster_clusters_alerted{job="muster",instance="a",state="lost",tier="production"}', values: 1x19 2x20}
+      - series: 'muster_clusters_down{job="muster",instance="a",state="lost",tier="production",component="object store",severity="critical"}'
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (alertname, severity, component) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="MusterClustersDown",severity="critical",component="object store"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="MusterClustersDown"}', value: 1}
+          - {labels: '{alertname="MusterClustersLost"}', value: 1}
+
+  - name: a problem has one alert, which is critical if all replicas have it
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x40}
+      - {series: 'muster_raft_has_leader{job="muster",instance="a"}', values: 1x40}
+      - {series: 'muster_replica_problem{job="muster",instance="a",problem="disk_full"}', values: 1x40}
+      - {series: 'muster_replica_problem{job="muster",instance="b",problem="disk_full"}', values: 0x19 1x20}
+      - {series: 'muster_replica_problem{job="muster",instance="a",problem="connector_failing"}', values: 1x40}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterConnectorFailing",severity="critical"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="MusterReplicaProblem",severity="warning"}', value: 1}
+          - {labels: '{alertname="MusterConnectorFailing",severity="critical"}', value: 1}
+      - expr: count by (severity) (ALERTS{alertname="MusterReplicaProblem",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{severity="critical"}', value: 2}]
+
+  - name: the expiry of a certificate fires one new alert
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x40}
+      - {series: 'muster_raft_has_leader{job="muster",instance="a"}', values: 1x40}
+      - {series: 'muster_tls_certificate_expiry_timestamp_seconds{job="muster",instance="a",listener="api"}', values: 1200x40}
+      - {series: 'muster_replica_problem{job="muster",instance="a",problem="certificate_expired"}', values: 0x19 1x20}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterCertificateExpiring",severity="critical"}', values: 1x19 0x20}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterCertificateExpired",severity="critical"}', values: 0x19 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="MusterCertificateExpiring"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{labels: '{alertname="MusterCertificateExpired"}', value: 1}]

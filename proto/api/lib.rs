@@ -27,6 +27,6 @@ muster_proto_support::masked! {
     v1::CreateEnrollmentTokenResponse { token, shared_address, issuer } hides { secret }
     v1::ReceiverCredentials {  } hides { username, password, token, routing_key, headers }
     v1::RotateClientSecretRequest { id, keep_seconds } hides { secret }
-    v1::SetReceiverRequest { new_secret, replace, reset_credentials } hides { receiver, secret, credentials }
+    v1::SetReceiverRequest { new_secret, replace, reset_credentials, if_version } hides { receiver, secret, credentials }
     v1::SetReceiverResponse { open_incidents } hides { secret }
 }

@@ -2,6 +2,7 @@
 //! one of the `services`, which reads the state or sends a message to an actor.
 
 mod caller;
+mod conditions;
 mod doctor;
 mod dry_run;
 mod effects;

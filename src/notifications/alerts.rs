@@ -53,7 +53,7 @@ pub(crate) fn of(
         let event = update.event();
         let mut labels = incident_labels(incident, event, origin);
         // Alertmanager notifies only about an alert with new labels.
-        if update.has_new_trouble {
+        if update.has_new_trouble && incident.is_about_cluster() {
             let trouble = failed_component(event).map_or("silence", Component::name);
             labels.insert("component".to_owned(), trouble.to_owned());
         }
@@ -138,6 +138,7 @@ fn annotations(
     let annotations = [
         ("summary", Some(origin.headline(&event_sentence(event)))),
         ("description", Some(ProblemDescription::next_step(incident))),
+        ("runbook_url", origin.links.runbook_of(incident)),
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
         ("address", non_empty(incident.address.clone())),
         ("from_agent_ignored_by_policies", non_empty(agent_label_keys)),

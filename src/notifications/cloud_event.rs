@@ -161,6 +161,11 @@ fn data(notice: &Notice, origin: &Origin) -> Value {
         "duration_seconds": event.duration_us / 1_000_000,
         "incident": notice.incident().map(|it| incident(it, notice.change())),
     });
+    let data = links::add(
+        data,
+        "runbook_url",
+        notice.incident().and_then(|it| origin.links.runbook_of(it)),
+    );
     links::add(data, LINK_KEY, notice.incident().and_then(|it| origin.links.incident(it)))
 }
 

@@ -5,7 +5,6 @@ use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use muster_base::secrets::entropy;
 use muster_log::ReceiverSettings;
 
-use super::links;
 use super::message::SendError;
 use super::text::Text;
 
@@ -35,10 +34,10 @@ pub(super) fn compose(
         .map_err(|error| SendError::Rejected(error.to_string()))
 }
 
-fn body(text: &Text) -> String {
+pub(super) fn body(text: &Text) -> String {
     let details = text.details.iter().map(|lines| lines.join("\n"));
-    let link = text.link.iter().map(|url| format!("{}: {url}", links::LABEL));
-    let paragraphs: Vec<String> = details.chain(text.lists.iter().cloned()).chain(link).collect();
+    let links = text.links.iter().map(|link| format!("{}: {}", link.label, link.url));
+    let paragraphs: Vec<String> = details.chain(text.lists.iter().cloned()).chain(links).collect();
     paragraphs.join("\n\n")
 }
 

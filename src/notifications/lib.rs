@@ -22,6 +22,7 @@ mod pages;
 pub mod problem;
 pub mod quorum_alarm;
 mod retries;
+pub mod runbook;
 #[cfg(test)]
 mod samples;
 pub mod sender;
@@ -32,6 +33,6 @@ mod teams;
 mod text;
 pub mod webhook_secret;
 
-pub use links::ConsoleSettings;
+pub use links::{ConsoleSettings, Links};
 pub use sender::{NotificationSender, TestResult, check_receiver_url};
 pub use webhook_secret::{encrypt_webhook_secret, is_webhook_secret, reencrypt_webhook_secrets};

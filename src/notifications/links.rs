@@ -1,16 +1,18 @@
-//! Links from notifications to the console.
+//! Links from notifications to the console and to runbooks.
 
 use std::collections::BTreeSet;
 
-use muster_log::Incident;
+use muster_log::{Incident, IncidentChange};
 use muster_state::State;
 use reqwest::Url;
 use serde_json::Value;
 
 use super::message::{Message, Notice};
+use super::problem::ProblemDescription;
+use super::runbook::Runbook;
 
-/// The text of a link.
-pub(super) const LABEL: &str = "Open in the console";
+/// A message about many incidents links to the runbooks of the first ones.
+const RUNBOOKS_MAX: usize = 3;
 /// The longest DNS name fits this limit. A longer origin gets no links, because they could leave
 /// too little space for the names of clusters in a message.
 const ORIGIN_BYTES_MAX: usize = 300;
@@ -23,9 +25,21 @@ pub struct ConsoleSettings {
     pub url: Option<String>,
 }
 
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) label: String,
+    pub(super) url: String,
+}
+
+impl Link {
+    pub(super) fn to_console(url: String) -> Link {
+        Link { label: "Open in the console".to_owned(), url }
+    }
+}
+
 /// Builds links from the console's origin (scheme, host and port). Without one, there are no links.
 #[derive(Debug, Default)]
-pub(crate) struct Links(pub(super) Option<String>);
+pub struct Links(pub(super) Option<String>);
 
 impl Links {
     pub(super) fn new(console: &ConsoleSettings, state: &State) -> Links {
@@ -64,6 +78,34 @@ impl Links {
             Message::Alerts(_) | Message::Test(_) => self.list(),
             Message::SignOfLife => None,
         }
+    }
+
+    pub fn runbook(&self, runbook: Runbook) -> Option<String> {
+        self.0.as_ref().map(|origin| format!("{origin}/console/runbooks/{}", runbook.name()))
+    }
+
+    pub(super) fn runbook_of(&self, incident: &Incident) -> Option<String> {
+        self.runbook(ProblemDescription::of_incident(incident).runbook)
+    }
+
+    /// The links to the runbooks of the notices that do not end their incidents.
+    pub(super) fn runbooks(&self, notices: &[Notice]) -> Vec<Link> {
+        let unresolved = notices.iter().filter(|it| it.change() != IncidentChange::Resolved);
+        let mut runbooks = Vec::new();
+        for incident in unresolved.filter_map(Notice::incident) {
+            let runbook = ProblemDescription::of_incident(incident).runbook;
+            if runbooks.len() < RUNBOOKS_MAX && !runbooks.contains(&runbook) {
+                runbooks.push(runbook);
+            }
+        }
+
+        let link = |runbook: Runbook| {
+            Some(Link {
+                label: format!("Runbook: {}", runbook.title()),
+                url: self.runbook(runbook)?,
+            })
+        };
+        runbooks.into_iter().filter_map(link).collect()
     }
 
     /// The link to the list of all incidents.

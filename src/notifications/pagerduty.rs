@@ -22,13 +22,21 @@ const LISTS_MAX: usize = 100;
 pub(super) fn events(message: &Message, routing_key: &str, origin: &Origin) -> Vec<Value> {
     let change = |action: &str, key: &str| json!({"routing_key": routing_key, "event_action": action, "dedup_key": key});
     let trigger = |key: &str, payload: Value| {
-        let event = json!({
+        let mut event = json!({
             "routing_key": routing_key,
             "event_action": "trigger",
             "dedup_key": key,
             "client": "Muster",
             "payload": payload,
         });
+        let runbooks = origin.links.runbooks(message.notices());
+        if let Some(fields) = event.as_object_mut()
+            && !runbooks.is_empty()
+        {
+            let runbooks =
+                runbooks.iter().map(|link| json!({"href": link.url, "text": link.label}));
+            fields.insert("links".to_owned(), runbooks.collect());
+        }
         links::add(event, "client_url", origin.links.message(message))
     };
 

@@ -10,6 +10,7 @@ use muster_state::monitoring::sentences::{
 };
 use muster_types::component::Component;
 
+use crate::runbook::Runbook;
 use crate::summary::{CertificateOwner, Summary};
 
 #[derive(Clone, Copy, Debug)]
@@ -20,37 +21,48 @@ pub struct ProblemDescription {
     pub title: &'static str,
     /// What to do. The text is fixed, so it contains no input of users.
     pub advice: &'static str,
+    /// The procedure for the cause if that is known, and otherwise the section of the alert.
+    pub runbook: Runbook,
 }
 
 const CHECK_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster.";
-const CHECK_SILENT_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster. \
-    Runbook: \"A cluster without an agent is silent\".";
 const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Check the component that the agent \
-     reports as failing. Runbook: \"A cluster is down\".";
+     reports as failing.";
 const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
-    pachd may still be serving users. Runbooks: \"An agent is silent\" and \"A node is dead\".";
+    pachd may still be serving users.";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
 const REPAIR_CLIENT: &str = "Give the agent a new enrollment token, which repairs the OIDC client of \
      the cluster. If you have enrolled the cluster by hand, repeat that.";
 const RESUME: &str = "Resume the cluster with pachctl enterprise unpause. If the pause is planned, \
     cover it with muster silence create.";
 const FETCH_LICENSE: &str = "Check the license with muster license describe. If it is valid, make pachd \
-    fetch it with pachctl enterprise heartbeat. Runbook: \"A cluster is down\".";
+    fetch it with pachctl enterprise heartbeat.";
 const CHECK_COMMON_CAUSE: &str = "The clusters reach Muster, but report a failure. Repair what they have \
-    in common, such as their issuer, its certificate or their storage. Runbook: \"A cluster is down\".";
+    in common, such as their issuer, its certificate or their storage.";
 const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
-    the connector, and set it with muster idp update-connector.";
+    the connector, and set it with muster connector update.";
+const RENEW_CERTIFICATE: &str = "Renew the certificate with muster tls renew, or with create-secrets \
+    --renew for the Helm chart, and install the new files. The replica reloads it.";
 const RENEW_ALL: &str = "Renew the certificates with muster tls renew, or with create-secrets \
     --renew for the Helm chart, and install the new files. muster status lists them.";
-const RENEW_PUBLIC_CERTIFICATE: &str =
-    "Install a new certificate where TLS is terminated, such as at the proxy or the load balancer.";
+const RENEW_PUBLIC_CERTIFICATE: &str = "Install a new certificate where TLS is terminated, such as at the \
+    proxy or the load balancer. If muster init has issued it, get it with muster tls renew.";
+const REPLACE_CA: &str = "A CA cannot be renewed. Create a new one with muster tls init, and let all \
+    replicas and clients trust it before you switch.";
 const RENEW_LICENSE: &str = "Activate a new license with muster license activate.";
 const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
 
+const CLUSTER_IS_DOWN: Runbook = Runbook("A cluster is down");
+const AGENT_IS_SILENT: Runbook = Runbook("An agent is silent");
+const PACHD_IS_SILENT: Runbook = Runbook("A cluster without an agent is silent");
+const CERTIFICATE_RENEWAL: Runbook = Runbook("Certificate renewal");
+const CA_REPLACEMENT: Runbook = Runbook("Replace the CA");
+const RESTORED_VOLUMES: Runbook = Runbook("Restored volumes");
+
 /// The columns are the event kind, and the alert, title and advice of its [`ProblemDescription`].
 #[rustfmt::skip]
-const PROBLEMS: [(Kind, &str, &str, &str); 26] = [
+const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::ClusterDown, "MusterClusterDown", "down", CHECK_PACHD),
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
@@ -65,8 +77,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 26] = [
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
-    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails. If its node has failed, follow the runbook \"A node is dead\"."),
-    (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond. If their nodes have failed, follow the runbook \"A node is dead\"."),
+    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
+    (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond."),
     (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Follow the advice in the problem description, then check muster replica list."),
     (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity \
          provider. If it has followDirectory set, users removed from LDAP keep their access until \
@@ -75,8 +87,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 26] = [
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
     (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
     (Kind::QuotaNear, "MusterQuotaNear", "quota near", "Delete unused registrations, or activate a license for more clusters."),
-    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Renew the certificate with muster tls renew, or with create-secrets --renew for the Helm \
-         chart, and install the new files. The replica reloads it."),
+    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", RENEW_CERTIFICATE),
+    (Kind::CertificateExpired, "MusterCertificateExpired", "certificate expired", RENEW_CERTIFICATE),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
     (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, reapply the user locks and other changes that the restore \
@@ -90,7 +102,8 @@ impl ProblemDescription {
     pub fn of(kind: Kind) -> ProblemDescription {
         let known = PROBLEMS.into_iter().find(|(known_kind, ..)| *known_kind == kind);
         let (_, alert, title, advice) = known.unwrap_or((kind, "MusterIncident", "problem", ""));
-        ProblemDescription { alert, title, advice }
+        let runbook = Runbook(if known.is_some() { alert } else { "Alerts" });
+        ProblemDescription { alert, title, advice, runbook }
     }
 
     /// As [`ProblemDescription::of`], with the title and the advice for the component that has failed.
@@ -105,7 +118,12 @@ impl ProblemDescription {
             Component::OidcClient => REPAIR_CLIENT,
             _ => CHECK_PACHD,
         };
-        ProblemDescription { title: component.title(), advice, ..problem }
+        let runbook = if component == Component::Registration {
+            ProblemDescription::of(Kind::ClusterSecretRejected).runbook
+        } else {
+            CLUSTER_IS_DOWN
+        };
+        ProblemDescription { title: component.title(), advice, runbook, ..problem }
     }
 
     pub fn all() -> impl Iterator<Item = ProblemDescription> {
@@ -118,38 +136,60 @@ impl ProblemDescription {
         // The alert changes only when receivers are notified.
         let alert = ProblemDescription::of(incident.problem().kind()).alert;
         let problem = ProblemDescription { alert, ..ProblemDescription::of_event(event) };
-        let is_disruption = [Kind::RegionDisrupted, Kind::FleetDisrupted].contains(&event.kind());
-        let is_missing_or_lost = [Kind::ClusterMissing, Kind::ClusterLost].contains(&event.kind());
-        let has_reported_cause = is_missing_or_lost && !event.reason.is_empty();
+        let with = |advice, runbook| ProblemDescription { advice, runbook, ..problem };
+        let has_reason = !event.reason.is_empty();
 
-        let advice = if event.kind() == Kind::ReplicaProblem {
-            RecordedProblem::of(incident).map_or(problem.advice, |it| it.kind.wording().remedy)
-        } else if event.kind() == Kind::QuorumLost && event.reason == CUT_OFF {
-            ProblemKind::CutOff.wording().remedy
-        } else if event.kind() == Kind::CertificateExpiring {
-            match CertificateOwner::of(event) {
-                CertificateOwner::Replica => problem.advice,
-                CertificateOwner::Installation => RENEW_ALL,
-                CertificateOwner::PublicAddress => RENEW_PUBLIC_CERTIFICATE,
-                CertificateOwner::Connector => REPLACE_CONNECTOR_CERTIFICATE,
+        #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds have only one cause")]
+        match event.kind() {
+            Kind::ReplicaProblem => match RecordedProblem::of(incident).map(|it| it.kind.wording())
+            {
+                Some(wording) => with(wording.remedy, Runbook(wording.runbook)),
+                None => problem,
+            },
+            Kind::QuorumLost if event.reason == CUT_OFF => {
+                with(ProblemKind::CutOff.wording().remedy, problem.runbook)
             }
-        } else if event.kind() == Kind::ClusterUnprotected {
-            conditions::remedy(&event.current).unwrap_or(problem.advice)
-        } else if is_missing_or_lost && !has_reported_cause {
-            match event.cause() {
-                DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => CHECK_AGENT,
-                DowntimeCause::PachdSilent => CHECK_SILENT_CLUSTER,
+            Kind::CertificateExpiring | Kind::CertificateExpired => {
+                match CertificateOwner::of(event) {
+                    CertificateOwner::Replica if event.current.ends_with(" CA") => {
+                        with(REPLACE_CA, CA_REPLACEMENT)
+                    }
+                    CertificateOwner::Replica => with(RENEW_CERTIFICATE, CERTIFICATE_RENEWAL),
+                    CertificateOwner::Installation => with(RENEW_ALL, CERTIFICATE_RENEWAL),
+                    CertificateOwner::PublicAddress => {
+                        with(RENEW_PUBLIC_CERTIFICATE, problem.runbook)
+                    }
+                    CertificateOwner::Connector => {
+                        with(REPLACE_CONNECTOR_CERTIFICATE, problem.runbook)
+                    }
+                }
+            }
+            Kind::ClusterUnprotected => {
+                with(conditions::remedy(&event.current).unwrap_or(problem.advice), problem.runbook)
+            }
+            Kind::ClusterMissing | Kind::ClusterLost if !has_reason => match event.cause() {
+                DowntimeCause::AgentSilent | DowntimeCause::ManagingAgentSilent => {
+                    with(CHECK_AGENT, AGENT_IS_SILENT)
+                }
+                DowntimeCause::PachdSilent => with(CHECK_CLUSTER, PACHD_IS_SILENT),
                 DowntimeCause::Unspecified
                 | DowntimeCause::Problem
                 | DowntimeCause::Excused
-                | DowntimeCause::NotStarted => problem.advice,
+                | DowntimeCause::NotStarted => problem,
+            },
+            Kind::RegionDisrupted | Kind::FleetDisrupted if has_reason => {
+                with(CHECK_COMMON_CAUSE, CLUSTER_IS_DOWN)
             }
-        } else if is_disruption && !event.reason.is_empty() {
-            CHECK_COMMON_CAUSE
-        } else {
-            problem.advice
-        };
-        ProblemDescription { advice, ..problem }
+            Kind::RestoreQuarantined if !event.current.is_empty() => {
+                with(problem.advice, RESTORED_VOLUMES)
+            }
+            _ => problem,
+        }
+    }
+
+    /// The advice and the name of the runbook, for a reader who may get no link.
+    pub fn advice_with_runbook(&self) -> String {
+        format!("{} Runbook: \"{}\".", self.advice, self.runbook.title())
     }
 
     /// Whether the incident is only open because its cluster is not stable yet.
@@ -203,10 +243,7 @@ impl ProblemDescription {
 
     /// What to do about an incident, with the command that shows more.
     pub fn next_step(incident: &Incident) -> String {
-        let mut advice = ProblemDescription::of_incident(incident).advice.to_owned();
-        if let Some(problem) = RecordedProblem::of(incident) {
-            advice.extend([" Runbook: \"", problem.kind.wording().runbook, "\"."]);
-        }
+        let advice = ProblemDescription::of_incident(incident).advice_with_runbook();
         match incident.id {
             // An incident without an ID is not stored, so the command could not show it.
             0 => advice,
@@ -231,13 +268,27 @@ mod tests {
     use crate::samples::incident;
 
     #[test]
+    fn every_runbook_for_a_cause_exists() {
+        for runbook in [
+            CLUSTER_IS_DOWN,
+            AGENT_IS_SILENT,
+            PACHD_IS_SILENT,
+            CERTIFICATE_RENEWAL,
+            CA_REPLACEMENT,
+            RESTORED_VOLUMES,
+        ] {
+            assert_eq!(muster_manual::find(&runbook.name()).unwrap().heading, runbook.title());
+        }
+    }
+
+    #[test]
     fn the_advice_fits_the_cause() {
         for (kind, subject, reason, advice) in [
             (Kind::ClusterLost, "a", "", "that it reaches Muster"),
             (Kind::ClusterLost, "a", "connection refused", "the agent reports as failing"),
             (Kind::ClusterMissing, "a", LOCKED_OUT, "Register the cluster again"),
             (Kind::CertificateExpiring, "a", "", "The replica reloads it"),
-            (Kind::CertificateExpiring, "", "", "muster idp update-connector"),
+            (Kind::CertificateExpiring, "", "", "muster connector update"),
             (Kind::ReceiverFailing, "a", "HTTP status 500", "muster notification list"),
         ] {
             let mut incident = incident(1, subject);

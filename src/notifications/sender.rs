@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
 use super::credentials::{self, Credentials};
-use super::links::ConsoleSettings;
+use super::links::{ConsoleSettings, Links};
 use super::message::{Message, SendError};
 use super::origin::Origin;
 use super::smtp::{self, Recipients, SmtpClient};
@@ -89,6 +89,11 @@ impl NotificationSender {
     #[must_use]
     pub fn with_console(self, console: ConsoleSettings) -> NotificationSender {
         NotificationSender { console, ..self }
+    }
+
+    /// Builds the same links that messages contain.
+    pub fn links(&self, state: &State) -> Links {
+        Links::new(&self.console, state)
     }
 
     fn data_key(&self) -> Option<&DataKey> {

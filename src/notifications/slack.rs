@@ -1,9 +1,8 @@
-//! Messages for an incoming webhook of Slack. All blocks but the link are plain text, so that nothing
+//! Messages for an incoming webhook of Slack. All blocks but the links are plain text, so that nothing
 //! becomes markup or a mention.
 
 use serde_json::{Value, json};
 
-use super::links;
 use super::message::Message;
 use super::origin::Origin;
 use super::text::{self, PARAGRAPH_BYTES_MAX, Text};
@@ -34,16 +33,20 @@ pub(super) fn reason(response: &str) -> Option<&'static str> {
     ERRORS.into_iter().find(|it| *it == response.trim())
 }
 
-fn blocks(Text { title, details, lists, link }: &Text) -> Value {
+fn blocks(Text { title, details, lists, links }: &Text) -> Value {
     let details = details.iter().flat_map(|lines| text::join(lines, "\n", PARAGRAPH_BYTES_MAX));
     // A message has at most 50 blocks, so short lists share one.
     let sections = details.chain(text::join(lists, "\n", PARAGRAPH_BYTES_MAX));
     let mut blocks = vec![block("header", title)];
     blocks.extend(sections.map(|it| block("section", &it)));
-    blocks.extend(link.iter().map(|url| {
-        let text = format!("<{}|{}>", escape(url), links::LABEL);
-        json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}})
-    }));
+    if !links.is_empty() {
+        let links =
+            links.iter().map(|link| format!("<{}|{}>", escape(&link.url), escape(&link.label)));
+        let text = links.collect::<Vec<_>>().join("\n");
+        blocks.push(
+            json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}}),
+        );
+    }
     json!({"text": escape(title), "mrkdwn": false, "blocks": blocks})
 }
 
@@ -67,7 +70,7 @@ mod tests {
             assert!(body.to_string().len() <= text::BODY_BYTES_MAX);
             let link = body["blocks"].as_array_mut().unwrap().pop().unwrap();
             let expected = format!("<{}|Open in the console>", long_origin().links.list().unwrap());
-            assert_eq!(link["text"]["text"], expected);
+            assert_eq!(link["text"]["text"].as_str().unwrap().lines().next().unwrap(), expected);
             let blocks = body["blocks"].as_array().unwrap();
             assert!(blocks.len() < 50);
             for block in blocks {

@@ -88,6 +88,12 @@ impl Summary {
                 CertificateOwner::PublicAddress => ("The certificate of the public address must be renewed".to_owned(), part(PublicAddress)),
                 CertificateOwner::Connector => (format!("The certificate of the {current} must be renewed"), part(Connector)),
             },
+            Kind::CertificateExpired => match CertificateOwner::of(event) {
+                CertificateOwner::Replica => (format!("A certificate of replica {subject} has expired"), part(Replica)),
+                CertificateOwner::Installation => ("Certificates of the installation have expired".to_owned(), part(Replica)),
+                CertificateOwner::PublicAddress => ("The certificate of the public address has expired".to_owned(), part(PublicAddress)),
+                CertificateOwner::Connector => (format!("The certificate of the {current} has expired"), part(Connector)),
+            },
             Kind::BackupFailed => ("Backups cannot be written".to_owned(), part(Backups)),
             Kind::AuditSinkFailed => (format!("Replica {subject} cannot write its audit file"), part(Replica)),
             Kind::RestoreQuarantined => ("A restore is waiting for confirmation".to_owned(), part(Backups)),
@@ -166,6 +172,36 @@ mod tests {
                     !is_constant && !names_event && !text.contains("replica problem"),
                     "{text}"
                 );
+            }
+        }
+    }
+
+    #[test]
+    fn every_kind_of_receiver_gets_a_link_to_a_runbook_that_exists() {
+        let links = crate::links::Links(Some("https://m".to_owned()));
+        let origin = crate::origin::Origin { links, ..Default::default() };
+        for mut incident in every_incident() {
+            let runbook = ProblemDescription::of_incident(&incident).runbook;
+            assert_eq!(muster_manual::find(&runbook.name()).unwrap().heading, runbook.title());
+
+            incident.updates[0].addressed = 1;
+            let state = muster_state::State::default();
+            let alerts = crate::alerts::of(&incident, 1, &state, &origin, muster_state::LogTime(1));
+            let notices = vec![Notice::Update(incident.into(), 0)];
+            let digest = Message::Digest(notices.clone());
+            let action = crate::message::PageAction::Trigger;
+            let page = Message::Page { action, key: "key".to_owned(), notices: notices.clone() };
+
+            let url = format!("https://m/console/runbooks/{}", runbook.name());
+            assert_eq!(alerts[0]["annotations"]["runbook_url"], url);
+            assert_eq!(crate::pagerduty::events(&page, "key", &origin)[0]["links"][0]["href"], url);
+            for body in [
+                crate::slack::body(&digest, &origin).unwrap().to_string(),
+                crate::teams::body(&digest, &origin).unwrap().to_string(),
+                crate::email::body(&Text::of(&digest, 1, &origin).unwrap()),
+                crate::cloud_event::CloudEvent::of(&notices, &origin).unwrap().body,
+            ] {
+                assert!(body.contains(&url), "{body}");
             }
         }
     }

@@ -4,7 +4,6 @@
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 
-use super::links;
 use super::message::Message;
 use super::origin::Origin;
 use super::text::{self, Text};
@@ -33,10 +32,12 @@ fn card(text: &Text) -> Value {
         let items: Vec<Value> = lines.iter().map(String::as_str).map(line).collect();
         blocks.push(json!({"type": "Container", "separator": true, "items": items}));
     }
-    blocks.extend(text.link.iter().map(|url| {
-        let open = json!({"type": "Action.OpenUrl", "title": links::LABEL, "url": url});
-        json!({"type": "ActionSet", "actions": [open]})
-    }));
+    if !text.links.is_empty() {
+        let links = text.links.iter();
+        let actions = links
+            .map(|link| json!({"type": "Action.OpenUrl", "title": link.label, "url": link.url}));
+        blocks.push(json!({"type": "ActionSet", "actions": actions.collect::<Vec<_>>()}));
+    }
 
     json!({
         "type": "message",

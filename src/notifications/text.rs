@@ -14,6 +14,7 @@ use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
 
+use super::links::Link;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::origin::Origin;
 use super::problem::ProblemDescription;
@@ -45,8 +46,8 @@ pub(super) struct Text {
     pub(super) details: Vec<Vec<String>>,
     /// Lines that name all other notices.
     pub(super) lists: Vec<String>,
-    /// The link to the console.
-    pub(super) link: Option<String>,
+    /// The link to the console, and those to the runbooks.
+    pub(super) links: Vec<Link>,
 }
 
 impl Text {
@@ -70,14 +71,20 @@ impl Text {
                 title: origin.headline("Muster: test"),
                 details: vec![vec![format!("[info] {TEST_SENTENCE}")]],
                 lists: Vec::new(),
-                link: None,
+                links: Vec::new(),
             },
             Message::Events(_)
             | Message::Page { .. }
             | Message::Alerts(_)
             | Message::SignOfLife => return None,
         };
-        Some(Text { link: origin.links.message(message), ..text })
+
+        let mut links = Vec::from_iter(origin.links.message(message).map(Link::to_console));
+        // Without details, the names in the lists need all of the space.
+        if details_max > 0 {
+            links.extend(origin.links.runbooks(message.notices()));
+        }
+        Some(Text { links, ..text })
     }
 
     fn about(prefix: &str, notices: &[Notice], details_max: usize, now: Option<LogTime>) -> Text {
@@ -86,7 +93,7 @@ impl Text {
             title: clip(&format!("{prefix}: {}", overview(notices)), TITLE_BYTES_MAX),
             details: first.iter().map(|it| lines(it, now)).collect(),
             lists: lists(others),
-            link: None,
+            links: Vec::new(),
         }
     }
 }
@@ -478,7 +485,7 @@ mod tests {
             Incident 1 (critical) since 1970-01-01T00:10:00Z, last heartbeat 1970-01-01T00:01:00Z
             Labels: region=eu, tier=production, team=data
             Address: grpc://pachd.example:30650
-            Next step: Check that pachd runs in the cluster and that it reaches Muster. Details: muster incident describe 1
+            Next step: Check that pachd runs in the cluster and that it reaches Muster. Runbook: "MusterClusterLost". Details: muster incident describe 1
             [critical] lost (2): a b, X… (incident 3)
             And 4 more: muster incident list
             To stop the reminders: muster incident ack ID"#]]

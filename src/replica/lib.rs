@@ -90,6 +90,8 @@ pub struct Expiry {
     pub name: &'static str,
     /// Zero or less if it has expired.
     pub seconds_left: i64,
+    /// In seconds since the Unix epoch.
+    pub expires_at: i64,
     /// Of a certificate. The short-lived ones of an automatic CA are reported later.
     pub lifetime_seconds: Option<i64>,
 }
@@ -114,6 +116,7 @@ impl Expiry {
         Some(Expiry {
             name: "the license",
             seconds_left: end.seconds - now,
+            expires_at: end.seconds,
             lifetime_seconds: None,
         })
     }
@@ -193,6 +196,7 @@ impl Replica {
         let lineage = own.lineage;
         let identity = Arc::new(ReplicaIdentity { group: id, name, lineage, api_port });
         let flags = Arc::new(ReplicaFlags { supervisor, ..ReplicaFlags::default() });
+        flags.health.listen_for_shutdowns(&group);
         Replica { group, identity, flags, code_cipher, drain_delay }
     }
 

@@ -44,6 +44,10 @@ const NOT_ENTERPRISE: &str = "cluster does not have enterprise features enabled"
 /// [M] A connector or a client with an existing ID.
 const IDENTITY_ID_TAKEN: &str = "ID already exists";
 
+/// The metadata of a denial that names the least powerful role that would do. The message cannot
+/// name it, because it is Pachyderm's.
+pub const SUFFICIENT_ROLE_KEY: &str = "muster-sufficient-role";
+
 /// The status of a request that failed after it had changed something. It is never `UNAVAILABLE`,
 /// which means that nothing was done.
 pub fn partly_done(failure: &Status, text: String) -> Status {
@@ -155,6 +159,13 @@ fn rejection_status(rejection: &Rejection) -> Status {
             format!(
                 "a notification receiver named {} already exists: replace it, or use another name",
                 go_quoted(name_without_spaces(subject))
+            ),
+        ),
+        RejectionKind::VersionDiffers => (
+            Code::Aborted,
+            format!(
+                "somebody else has changed or deleted the {} meanwhile, so nothing was done: read it again",
+                name_without_spaces(subject)
             ),
         ),
         RejectionKind::UserLocked => {
@@ -371,6 +382,11 @@ fn rejection_status(rejection: &Rejection) -> Status {
         ),
     };
     let mut status = Status::new(code, text);
+    if let Ok(role) = rejection.sufficient_role.parse()
+        && !rejection.sufficient_role.is_empty()
+    {
+        status.metadata_mut().insert(SUFFICIENT_ROLE_KEY, role);
+    }
     // For the audit log. It is not sent to the client.
     status.set_source(Arc::new(RejectionSource(rejection.clone())));
     status

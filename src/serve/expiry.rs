@@ -118,6 +118,7 @@ impl ExpiryMonitor {
                 expiries.push(Expiry {
                     name,
                     seconds_left: end - now,
+                    expires_at: end,
                     lifetime_seconds: Some(end - start),
                 });
             }

@@ -12,6 +12,9 @@ use super::{Running, Signals};
 /// The timeout for stopping the group, including a leadership transfer.
 const GROUP_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The least drain delay. In this time, the announcement of the shutdown leaves the queues to the peers.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_millis(200);
+
 /// The timeout for writing the last audit records.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -44,7 +47,7 @@ async fn drain_in_order(running: &mut Running) {
     // Gives load balancers time to notice that this replica is not ready. A single replica has no
     // alternative.
     if server.replica.info().members.len() > 1 {
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(delay.max(ANNOUNCEMENT_TIME)).await;
     }
 
     // The API and the pages stop before the group and the identity provider, which their requests

@@ -20,9 +20,17 @@ pub enum AccessRule {
     /// As `PermissionIfAuthOn`, but the role `fleetViewer` is sufficient, too. Pachyderm has no
     /// permission that only allows looking at the replicas.
     View(P),
+    /// As `PermissionIfAuthOn`, but the role `onCall` is sufficient, too. Pachyderm has no permission
+    /// that only allows acknowledging incidents and silencing clusters.
+    Respond(P),
     /// Only components of the server itself.
     Internal,
 }
+
+/// For changes of clusters, and of what is known about them.
+pub const FLEET_CHANGE: AccessRule = AccessRule::PermissionIfAuthOn(P::ClusterLicenseUpdateCluster);
+/// For acknowledgements and silences, which change only who is notified.
+pub const INCIDENT_RESPONSE: AccessRule = AccessRule::Respond(P::ClusterLicenseUpdateCluster);
 
 impl State {
     /// As [`State::authorize_caller`], without the principal. Reads pass the current time: a token

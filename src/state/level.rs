@@ -122,6 +122,12 @@ pub enum Feature {
     /// Administrative changes have their own share of the audit log, and the availability of deleted
     /// clusters and of Muster itself is kept.
     YearOfHistory,
+    /// The role `onCall` can be bound, and a denial names a sufficient role.
+    OnCall,
+    /// Incidents about certificates have a date, and every expiry notifies again.
+    ExpiryDates,
+    /// A change can require the version of the object that it replaces.
+    ConditionalChanges,
 }
 
 impl Feature {
@@ -170,7 +176,11 @@ impl Feature {
             | Self::ExpiringAccess
             | Self::OrphanedLogins => 6,
             Self::Probes | Self::ExactIdentities | Self::PlannedRestarts | Self::LoginDetails => 7,
-            Self::Timelines | Self::YearOfHistory => 8,
+            Self::Timelines
+            | Self::YearOfHistory
+            | Self::OnCall
+            | Self::ExpiryDates
+            | Self::ConditionalChanges => 8,
         }
     }
 }

@@ -34,6 +34,7 @@ pub mod secret;
 pub mod server_info;
 pub mod snapshot;
 pub mod time;
+pub mod versions;
 
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@
 //! Supports the encodings that editors, shells and secret stores produce. The input may contain
 //! secrets, so errors contain nothing of its content.
 
+mod anchor;
 pub mod case;
 pub mod csv;
 mod decode;
@@ -18,6 +19,7 @@ mod rfc3339;
 mod short_duration;
 pub mod yaml;
 
+pub use anchor::heading_anchor;
 pub use decode::{BinaryFormat, TextError, decode};
 pub use name::{file_name, is_content};
 pub use read::{TEXT_BYTES_MAX, read, read_from, read_line};

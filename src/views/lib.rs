@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod availability;
+pub mod denials;
 pub mod directory;
 pub mod effects;
 pub mod enrollment;

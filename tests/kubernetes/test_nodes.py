@@ -126,7 +126,7 @@ def test_drains_and_the_death_of_the_leaders_node(release):
     dead = release.field(f"pod/{leader}", ".spec.nodeName")
     kill(release, dead)
 
-    (taint,) = guide.commands("## A node is dead", ROOT / "docs/runbooks.md")
+    (taint,) = guide.commands("## A node is dead", ROOT / "docs/runbooks/replicas.md")
     with Members(release):
         guide.run(release, taint.replace("NODE", dead))
         wait_for_a_pod_without_node(release)

@@ -208,16 +208,12 @@ def recover_cluster(group, monitoring, processes, earlier, ends):
 
 def only_prometheus(group, monitoring, processes):
     lose_cluster(group, monitoring, processes)
-    monitoring.wait("[FIRING:1] MusterClustersLost")
+    monitoring.wait("[FIRING:1] MusterClustersLost", "[RESOLVED] MusterClustersMissing")
+    escalation = monitoring.alerts()
+    assert len(escalation) == 3 and escalation[0] == "[FIRING:1] MusterClustersMissing", escalation
     group.restart(lose_majority(group, monitoring))
-    earlier = [
-        "[FIRING:1] MusterClustersMissing",
-        "[FIRING:1] MusterClustersLost",
-        "[FIRING:1] MusterNoLeader",
-        "[RESOLVED] MusterNoLeader",
-    ]
-    ends = ["[RESOLVED] MusterClustersMissing", "[RESOLVED] MusterClustersLost"]
-    recover_cluster(group, monitoring, processes, earlier, ends)
+    earlier = [*escalation, "[FIRING:1] MusterNoLeader", "[RESOLVED] MusterNoLeader"]
+    recover_cluster(group, monitoring, processes, earlier, ["[RESOLVED] MusterClustersLost"])
     check_scrape(group)
 
 

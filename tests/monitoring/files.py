@@ -10,6 +10,32 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 FILES = ROOT / "deploy/monitoring"
 TABLE = ROOT / "src/base/runtime/telemetry/metric_table.rs"
 PROBLEMS = ROOT / "src/notifications/problem.rs"
+REPLICA_PROBLEMS = ROOT / "src/replica/health/kinds.rs"
+# The rules for the incidents that have no rule of the same name.
+RULES_OF_INCIDENTS = {
+    "MusterClusterDown": "MusterClustersDown",
+    "MusterClusterMissing": "MusterClustersMissing",
+    "MusterClusterLost": "MusterClustersLost",
+    "MusterClusterSilent": "MusterClustersPending",
+    "MusterClusterFlapping": "MusterClustersFlapping",
+    "MusterClusterRejected": "MusterSecretRejections",
+    "MusterQuorumLost": "MusterNoLeader",
+}
+# The rules for the problems of replicas that MusterReplicaProblem leaves out, although they are no notices.
+RULES_OF_PROBLEMS = {
+    "clock_off": "MusterClockSkew",
+    "lagging": "MusterReplicaLagging",
+    "no_leader": "MusterReplicaUnreachable",
+    "cut_off": "MusterReplicaUnreachable",
+    "unheard": "MusterReplicaUnreachable",
+    "superseded": "MusterReplicaUnreachable",
+    "unregistered": "MusterUnregistered",
+    "audit_file_failing": "MusterAuditLag",
+    "backups_failing": "MusterBackupFailing",
+    "certificate_expired": "MusterCertificateExpired",
+    "peer_certificate_expired": "MusterCertificateExpired",
+    "certificate_reload_failed": "MusterCertificateReloadFailed",
+}
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")
 
 
@@ -46,6 +72,28 @@ def missing(what, names, known):
     assert not names - known, f"{what}: {sorted(names - known)}"
 
 
+def check_coverage(rules, incidents):
+    """Compares the rules with Muster's tables of incidents and of problems."""
+    names = set(re.findall(r"alert: (\w+)", rules))
+    missing("incidents without a rule", {RULES_OF_INCIDENTS.get(it, it) for it in incidents}, names)
+    missing("problems without a rule", set(RULES_OF_PROBLEMS.values()), names)
+
+    alarms = dict(re.findall(r'= "(\w+)" \{\s+scope: \w+, alarm: (\w+)', REPLICA_PROBLEMS.read_text()))
+    assert len(alarms) > 40, alarms
+
+    def having(*kinds):
+        return {problem for problem, alarm in alarms.items() if alarm in kinds}
+
+    excluded = set("|".join(re.findall(r'problem!~"([\w|]+)"', rules)).split("|"))
+    # A key rotation is intended, and opens no incident.
+    expected = having("Notice") | set(RULES_OF_PROBLEMS) | {"previous_key_used"}
+    assert excluded == expected, f"problems with no rule or two: {sorted(excluded ^ expected)}"
+
+    always, at_all_replicas = re.findall(r'muster:replica_problems\{problem=~"([\w|]+)"', rules)
+    assert set(always.split("|")) == having("Critical", "GroupCritical", "GroupOutage"), always
+    assert set(at_all_replicas.split("|")) == having("Outage"), at_all_replicas
+
+
 def main():
     documented = set(re.findall(r'metric\("(muster_\w+)"', TABLE.read_text()))
     sources = [path for directory in ("src", "cluster/src") for path in (ROOT / directory).rglob("*.rs")]
@@ -66,8 +114,10 @@ def main():
         missing(f"unknown metrics in {board}.json", metric_names("\n".join(queries)), documented)
         missing(f"unknown recording rules in {board}.json", recorded_names("\n".join(queries)), recorded)
 
-    alerts = set(re.findall(r"alert: (\w+)", rules))
-    alerts |= set(re.findall(r'\(Kind::\w+, "(Muster\w+)"', PROBLEMS.read_text()))
+    incidents = set(re.findall(r'\(Kind::\w+, "(Muster\w+)"', PROBLEMS.read_text()))
+    check_coverage(rules, incidents)
+
+    alerts = set(re.findall(r"alert: (\w+)", rules)) | incidents
     runbook = set(re.findall(r"^### (Muster\w+)$", (ROOT / "docs/runbooks.md").read_text(), re.MULTILINE))
     assert alerts == runbook, f"alerts and entries of the runbook differ: {sorted(alerts ^ runbook)}"
     for alert in re.split(r"- alert: ", rules)[1:]:

@@ -126,6 +126,7 @@ impl<'a> Group<'a> {
         };
         let secret = if receiver.kind == ReceiverKind::Webhook { "secret" } else { "" };
         let set = SetReceiver {
+            if_version: String::new(),
             settings: Some(settings),
             secret_sealed: secret.into(),
             ..SetReceiver::default()
@@ -178,6 +179,7 @@ impl<'a> Group<'a> {
                 ..of(number)
             }),
             Silence::RegionMaintenance(region) => Kind::StartMaintenance(StartMaintenance {
+                if_version: String::new(),
                 window: Some(MaintenanceWindow {
                     name: region.to_owned(),
                     selector: format!("region={region}"),

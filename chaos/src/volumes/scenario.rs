@@ -108,7 +108,11 @@ impl Scenario {
                 roles: vec!["repoReader".to_owned()],
                 ..AccessPolicy::default()
             };
-            let command = SetAccessPolicy { policy: Some(policy), keep_newer: false };
+            let command = SetAccessPolicy {
+                policy: Some(policy),
+                keep_newer: false,
+                if_version: String::new(),
+            };
             process.propose(Kind::SetAccessPolicy(command));
         }
     }

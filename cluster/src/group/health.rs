@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -35,9 +35,14 @@ struct Received {
     at: Instant,
 }
 
-/// The last health update of each peer.
+type Listener = Box<dyn Fn(ReplicaId, &Bytes) + Send + Sync>;
+
 #[derive(Default)]
-pub(crate) struct HealthUpdates(Mutex<BTreeMap<ReplicaId, Received>>);
+pub(crate) struct HealthUpdates {
+    /// The last health update of each peer.
+    last: Mutex<BTreeMap<ReplicaId, Received>>,
+    listener: OnceLock<Listener>,
+}
 
 impl HealthUpdates {
     /// Returns false if the payload is another message.
@@ -49,13 +54,16 @@ impl HealthUpdates {
         if let Ok(HealthUpdateMessage { content: Some(content) }) =
             HealthUpdateMessage::decode(&**payload)
         {
+            if let Some(listener) = self.listener.get() {
+                listener(from, &content);
+            }
             self.current().insert(from, Received { content, at: Instant::now() });
         }
         true
     }
 
     fn current(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Received>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, received| received.at.elapsed() < HEALTH_UPDATE_LIFETIME);
         all
     }
@@ -70,6 +78,12 @@ impl<M: StateMachine> Group<M> {
         for id in self.record().members.keys().filter(|id| **id != self.inner.shared.me) {
             let _repeated_soon = self.inner.peers.send(*id, Lane::Control, payload.clone());
         }
+    }
+
+    /// Calls `listener` for every health update as it arrives, because the next one replaces it. The
+    /// listener must not block. A group keeps its first listener.
+    pub fn on_health_update(&self, listener: impl Fn(ReplicaId, &Bytes) + Send + Sync + 'static) {
+        self.inner.shared.health_updates.listener.get_or_init(|| Box::new(listener));
     }
 
     /// The health update that a peer has sent within the last seconds.

@@ -349,7 +349,7 @@ monitoring:
   prometheusRule:
     enabled: false
     labels: {}
-    # The URL of your copy of docs/runbooks.md.
+    # The URL of docs/runbooks.md. Default: the page that Muster serves, if webConsole.url or the login host is set.
     runbookURL: ""
   # A ConfigMap for the sidecar of Grafana's chart.
   dashboards:

@@ -1,16 +1,14 @@
 //! The periodic checks of connectors, their metrics, and incidents about their certificates.
-//!
-//! A *report* sets the severity of such an incident. `Severity::None` ends the incident.
 
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
-use muster_log::{Connector, FleetEventKind, IncidentKind, Internal, RecordServerEvent, Severity};
+use muster_log::{Connector, IncidentKind, Internal, RecordServerEvent, Severity};
 use muster_monitoring::gauges::replaced_series;
 use muster_monitoring::gauges::replaced_series::Source;
 use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
 use muster_state::level::Feature;
+use muster_state::monitoring::certificates::{Renewal, due_report};
 
 use super::IdentityActor;
 use crate::context::ServerContext;
@@ -70,56 +68,60 @@ fn set_gauges(server: &ServerContext, state: &State) {
 /// The reports that bring the incidents up to date with the certificates.
 fn due_reports(server: &ServerContext, state: &State) -> Vec<RecordServerEvent> {
     let connectors = state.identity().connectors();
-    let incidents = state.incidents();
+    let report = |id: &str, renewal| {
+        // The report names no replica, so that the group has one incident for each certificate.
+        due_report(state, "", &format!("{NAME_PREFIX}{id}"), renewal)
+    };
     let mut reports = Vec::new();
 
     // The incidents of deleted connectors end.
-    for incident in incidents.open_of(IncidentKind::Certificate) {
+    for incident in state.incidents().open_of(IncidentKind::Certificate) {
         if let Some(id) = incident.subject.strip_prefix(NAME_PREFIX)
             && connectors.get(id).is_none()
         {
-            reports.push(expiry_report(id, Severity::None));
+            reports.extend(report(id, None));
         }
     }
 
     for connector in connectors.iter() {
-        let Some(current) = severity(server, connector) else { continue };
-        let id = &connector.id;
-        let incident =
-            incidents.find_open(IncidentKind::Certificate, &format!("{NAME_PREFIX}{id}"));
-        let reported = incident.map(|it| it.severity()).unwrap_or_default();
-        if reported != current {
-            reports.push(expiry_report(id, current));
+        match certificate_of(server, connector) {
+            Certificate::Unknown => {}
+            Certificate::Valid => reports.extend(report(&connector.id, None)),
+            Certificate::Due(renewal) => reports.extend(report(&connector.id, Some(renewal))),
         }
     }
     reports
 }
 
-/// The report names no replica, so that the group has one incident for each certificate.
-fn expiry_report(connector_id: &str, severity: Severity) -> RecordServerEvent {
-    RecordServerEvent {
-        kind: FleetEventKind::CertificateExpiring.into(),
-        replica: String::new(),
-        name: format!("{NAME_PREFIX}{connector_id}"),
-        severity: severity.into(),
-    }
+/// What the last check says about the certificate of a connector.
+enum Certificate {
+    /// Its incident stays as it is.
+    Unknown,
+    /// It has enough time left, or the connector has no certificate that an operator renews.
+    Valid,
+    Due(Renewal),
 }
 
-/// The severity that the incident about the connector's certificate should have. Returns `None`
-/// while the certificate is not known, which leaves the incident as it is.
-fn severity(server: &ServerContext, connector: &Connector) -> Option<Severity> {
+fn certificate_of(server: &ServerContext, connector: &Connector) -> Certificate {
     // Only SAML certificates are replaced by hand. A TLS certificate may be valid for just days.
     if !server.open_connector(connector).is_some_and(|it| it.uses_assertions()) {
-        return Some(Severity::None);
+        return Certificate::Valid;
     }
 
-    let result = server.connector_states.result(connector)?;
+    let Some(result) = server.connector_states.result(connector) else {
+        return Certificate::Unknown;
+    };
     let Some(expiry) = result.certificate_expires_at else {
         // Only a successful check shows that there is no certificate that expires.
-        return result.error.is_none().then_some(Severity::None);
+        return if result.error.is_none() { Certificate::Valid } else { Certificate::Unknown };
     };
 
     let seconds_left = expiry.saturating_sub(server.now().0 / 1_000_000);
     let threshold = EXPIRY_THRESHOLDS.iter().find(|(days, _)| seconds_left <= days * DAY_SECONDS);
-    Some(threshold.map_or(Severity::None, |(_, severity)| *severity))
+    let Some((_, severity)) = threshold else { return Certificate::Valid };
+    Certificate::Due(Renewal {
+        severity: *severity,
+        has_expired: seconds_left == 0,
+        expires_at: i64::try_from(expiry).ok(),
+    })
 }

@@ -7,7 +7,7 @@ use muster_cluster::group::GroupStatus;
 use muster_cluster::types::ReplicaId;
 use muster_log::GroupMemberState;
 use muster_replica::Replica;
-use muster_replica::health::{Delays, Episodes};
+use muster_replica::health::{Absence, Delays, Episodes};
 use muster_state::State;
 use muster_state::level::Feature;
 use tokio::time::Instant;
@@ -25,8 +25,6 @@ pub(super) struct MemberReports {
     last_answers: BTreeMap<ReplicaId, Instant>,
     /// When each replica was unreachable, by its ID.
     links: BTreeMap<String, Episodes>,
-    /// Until when each replica is expected back after its clean shutdown, by its ID.
-    expected_back: BTreeMap<String, Instant>,
     /// The replicas at the last check.
     observed: Vec<GroupMemberState>,
     /// When `observed` last changed.
@@ -39,7 +37,6 @@ impl MemberReports {
             leading_since: now,
             last_answers: BTreeMap::new(),
             links: BTreeMap::new(),
-            expected_back: BTreeMap::new(),
             observed: Vec::new(),
             observed_since: now,
         }
@@ -70,18 +67,16 @@ impl MemberReports {
         let status = replica.group().status();
         let reported = state.fleet().monitoring().members();
         self.note_answers(&status, now);
-        let mut members = self.member_states(status, reported, now);
+        let mut members = self.member_states(&status, reported, now);
+        if state.has(Feature::PlannedRestarts) {
+            for id in status.members.iter().map(|it| it.member.id) {
+                if let Some(member) = members.iter_mut().find(|it| it.id == id.to_string()) {
+                    judge_absence(id, member, replica, reported, delays);
+                }
+            }
+        }
         if state.has(Feature::UnsteadyLinks) {
             self.mark_unsteady(&mut members, reported, delays, now);
-        }
-        if state.has(Feature::PlannedRestarts) {
-            self.mark_restarting(
-                &mut members,
-                reported,
-                &replica.announced_shutdowns(),
-                delays,
-                now,
-            );
         }
 
         if members != self.observed {
@@ -92,27 +87,6 @@ impl MemberReports {
         let has_settled = now - self.observed_since >= SETTLE_TIME;
         let is_due = self.observed != reported && (reported.is_empty() || has_settled);
         if is_due { self.observed.clone() } else { Vec::new() }
-    }
-
-    fn mark_restarting(
-        &mut self,
-        members: &mut [GroupMemberState],
-        reported: &[GroupMemberState],
-        shutdowns: &BTreeMap<String, Instant>,
-        delays: Delays,
-        now: Instant,
-    ) {
-        self.expected_back.retain(|id, _| members.iter().any(|it| it.id == *id && it.unreachable));
-        for member in members.iter_mut().filter(|member| member.unreachable) {
-            // A leader that has started since the announcement knows it only from the last report.
-            let is_inherited = reported.iter().any(|old| old.id == member.id && old.restarting);
-            let stopped = shutdowns.get(&member.name).copied().or(is_inherited.then_some(now));
-            if let Some(stopped) = stopped {
-                self.expected_back.entry(member.id.clone()).or_insert(stopped + delays.restart());
-            }
-            member.restarting =
-                self.expected_back.get(&member.id).is_some_and(|until| now < *until);
-        }
     }
 
     fn mark_unsteady(
@@ -142,7 +116,7 @@ impl MemberReports {
 
     fn member_states(
         &self,
-        status: GroupStatus,
+        status: &GroupStatus,
         reported: &[GroupMemberState],
         now: Instant,
     ) -> Vec<GroupMemberState> {
@@ -150,7 +124,7 @@ impl MemberReports {
         let silence_max = CONTACT_AGE_MAX.max(2 * status.election_timeout);
 
         let mut members = Vec::new();
-        for replica in status.members {
+        for replica in &status.members {
             let id = replica.member.id.to_string();
             let was_unreachable = reported.iter().any(|old| old.id == id && old.unreachable);
             let unreachable = match self.last_answers.get(&replica.member.id) {
@@ -161,16 +135,38 @@ impl MemberReports {
             };
             members.push(GroupMemberState {
                 id,
-                name: replica.member.name,
+                name: replica.member.name.clone(),
                 votes: replica.is_voter,
                 unreachable,
                 unsteady: false,
                 restarting: false,
-                region: replica.placement.region,
+                region: replica.placement.region.clone(),
             });
         }
 
         members.sort_by(|a, b| a.id.cmp(&b.id));
         members
+    }
+}
+
+fn judge_absence(
+    id: ReplicaId,
+    member: &mut GroupMemberState,
+    replica: &Replica,
+    reported: &[GroupMemberState],
+    delays: Delays,
+) {
+    let was_restarting = reported.iter().any(|old| old.id == member.id && old.restarting);
+
+    match replica.absence_of(id, delays) {
+        Absence::Planned => member.restarting = member.unreachable,
+        // Each of its absences may be too short to count by itself.
+        Absence::Repeated => member.unreachable = true,
+        // A leader that has started since the announcement knows it only from the last report.
+        Absence::Unannounced if member.unreachable && was_restarting => {
+            replica.assume_shutdown_of(id);
+            member.restarting = true;
+        }
+        Absence::Unannounced | Absence::Overdue => {}
     }
 }

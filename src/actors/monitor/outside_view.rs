@@ -131,6 +131,7 @@ async fn check(server: &ServerContext) -> PublicAddress {
     let expiry = certificates.iter().min_by_key(|served| served.end).map(|served| Expiry {
         name: Expiry::PUBLIC_CERTIFICATE,
         seconds_left: served.end - now,
+        expires_at: served.end,
         lifetime_seconds: Some(served.end - served.start),
     });
     let unreached = unreached(&public);

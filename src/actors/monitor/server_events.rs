@@ -81,6 +81,7 @@ impl ServerEvents {
                 replica: replica.name().to_owned(),
                 name: name.to_owned(),
                 severity: severity.into(),
+                ..RecordServerEvent::default()
             });
         };
 

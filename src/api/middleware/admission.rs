@@ -57,6 +57,19 @@ impl RequestAdmission {
         Ok((state, principal))
     }
 
+    /// As [`RequestAdmission::current_state`], for a request whose content needs a stricter rule than its RPC.
+    pub(crate) async fn current_state_under(
+        &self,
+        call: &Call,
+        rule: AccessRule,
+    ) -> Result<State, Status> {
+        let state = self.server.reader.read_linearizable_for(call).await?;
+        state
+            .check_access(Some(&call.caller), rule, self.server.now())
+            .map_err(CallError::Rejected)?;
+        Ok(state)
+    }
+
     /// The state with the consistency that the caller requests, if it may call the RPC.
     pub(crate) async fn requested_state(&self, call: &Call) -> Result<StateRead, Status> {
         let read = self.server.reader.read(call).await?;

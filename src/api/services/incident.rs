@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use muster_actors::context::ServerContext;
 use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
+use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
 use muster_notifications::problem::ProblemDescription;
 use muster_notifications::summary::{About, Summary};
@@ -50,6 +51,7 @@ impl incident_server::Incident for IncidentService {
         let min_severity = min_severity(&request.min_severity)?;
 
         let now = state.time().max(self.server.now());
+        let links = self.server.notifications.links(&state);
         let response = self.admission.search(&call, move |search| {
             let stored = if request.all { Some(state.incidents().iter()) } else { None };
             let resolved = stored.into_iter().flatten().filter(|it| !it.is_open()).cloned();
@@ -57,7 +59,7 @@ impl incident_server::Incident for IncidentService {
                 let is_its_own = it.is_about_cluster() && it.subject == request.cluster;
                 it.severity() >= min_severity && (request.cluster.is_empty() || is_its_own)
             });
-            most_severe(&state, matching, &request, now)
+            most_severe(&links, &state, matching, &request, now)
         });
         Ok(response_with_age(response.await?, age))
     }
@@ -71,7 +73,12 @@ impl incident_server::Incident for IncidentService {
         let incident = find(&state, request.get_ref().id)?;
         let now = state.time().max(self.server.now());
         let response = DescribeIncidentResponse {
-            incident: Some(incident_message(&state, incident, now)),
+            incident: Some(incident_message(
+                &self.server.notifications.links(&state),
+                &state,
+                incident,
+                now,
+            )),
             timeline: incident.updates.iter().map(|it| timeline_entry(incident, it)).collect(),
             deliveries: state.receivers().iter().filter_map(|it| delivery(incident, it)).collect(),
             time: now.to_proto(),
@@ -140,6 +147,7 @@ fn position(incident: &Incident) -> String {
 
 /// Counts the incidents after the previous page, and lists those that the limits allow.
 fn most_severe(
+    links: &Links,
     state: &State,
     incidents: impl Iterator<Item = Arc<Incident>>,
     request: &ListIncidentsRequest,
@@ -157,7 +165,7 @@ fn most_severe(
             request.limit_per_alert == 0 || count <= u64::from(request.limit_per_alert);
         if room > 0 && is_within_alert_limit {
             room -= 1;
-            response.incidents.push(incident_message(state, incident, now));
+            response.incidents.push(incident_message(links, state, incident, now));
         } else {
             response.omitted += 1;
         }
@@ -190,7 +198,12 @@ fn add_to_counts(counts: &mut Vec<IncidentCount>, incident: &Incident) -> u64 {
     1
 }
 
-fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIncident {
+fn incident_message(
+    links: &Links,
+    state: &State,
+    incident: &Incident,
+    now: LogTime,
+) -> FleetIncident {
     let event = incident.problem();
     let problem = ProblemDescription::of_incident(incident);
     let Summary { title, about } = Summary::of(incident);
@@ -209,7 +222,9 @@ fn incident_message(state: &State, incident: &Incident, now: LogTime) -> FleetIn
         works_again: ProblemDescription::works_again(incident),
         finding_kind: finding_kind(incident).unwrap_or_default().to_owned(),
         finding_name: finding_names(state, incident),
-        next_step: problem.advice.to_owned(),
+        next_step: problem.advice_with_runbook(),
+        runbook: problem.runbook.title().to_owned(),
+        runbook_url: links.runbook(problem.runbook).unwrap_or_default(),
         region: incident.region.clone(),
         tier: event.tier.clone(),
         address: incident.address.clone(),
@@ -312,6 +327,7 @@ mod tests {
         let warnings = (1..=2000).map(|id| lost(id, Severity::Warning));
         let incidents: Vec<_> = warnings.chain([lost(2001, Severity::Critical)]).collect();
         let listed = most_severe(
+            &Links::default(),
             &State::default(),
             incidents.iter().cloned(),
             &ListIncidentsRequest::default(),
@@ -321,7 +337,13 @@ mod tests {
         assert_eq!(listed.omitted, 1001);
 
         let request = ListIncidentsRequest { limit_per_alert: 2, ..Default::default() };
-        let listed = most_severe(&State::default(), incidents.into_iter(), &request, LogTime(0));
+        let listed = most_severe(
+            &Links::default(),
+            &State::default(),
+            incidents.into_iter(),
+            &request,
+            LogTime(0),
+        );
         assert_eq!(listed.incidents.iter().map(|it| it.id).collect::<Vec<_>>(), [2001, 1, 2]);
         assert_eq!(listed.counts.iter().map(|it| it.incidents).collect::<Vec<_>>(), [1, 2000]);
     }
@@ -332,8 +354,13 @@ mod tests {
         Arc::make_mut(&mut incidents[4]).set_kind(IncidentKind::RegionDisrupted);
         let mut request = ListIncidentsRequest { limit: 2, ..Default::default() };
         for expected in [&[5, 1][..], &[2, 3], &[4]] {
-            let page =
-                most_severe(&State::default(), incidents.iter().cloned(), &request, LogTime(0));
+            let page = most_severe(
+                &Links::default(),
+                &State::default(),
+                incidents.iter().cloned(),
+                &request,
+                LogTime(0),
+            );
             assert_eq!(page.incidents.iter().map(|it| it.id).collect::<Vec<_>>(), expected);
             assert_eq!(page.next_page_token.is_empty(), expected == [4]);
             request.page_token = page.next_page_token;

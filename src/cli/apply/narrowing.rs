@@ -47,9 +47,12 @@ pub(super) fn prepare(
                 dry_run: false,
                 keep_newer: false,
             }),
-            policy => {
-                Request::SetPolicy(SetPolicyRequest { policy, dry_run: false, keep_newer: false })
-            }
+            policy => Request::SetPolicy(SetPolicyRequest {
+                policy,
+                dry_run: false,
+                keep_newer: false,
+                if_version: String::new(),
+            }),
         };
         preparation.push(Change {
             kind: change.kind,

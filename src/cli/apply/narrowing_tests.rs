@@ -83,6 +83,7 @@ impl Configuration {
             (
                 name,
                 Request::SetPolicy(SetPolicyRequest {
+                    if_version: String::new(),
                     policy: Some(policy.clone()),
                     dry_run: false,
                     keep_newer: false,

@@ -1,7 +1,7 @@
 //! Failed requests in pachctl's two formats, with hints that are printed to a terminal only.
 
-use muster_pachyderm::auth_v2::Permission;
 use muster_state::auth::roles::ROLES;
+use muster_views::denials::role_to_ask_for;
 use tonic::{Code, Status};
 
 use crate::format::go_format;
@@ -47,25 +47,10 @@ pub(super) fn with_next_step(failure: Failure, status: &Status) -> Failure {
             "write \"version: {expected}\" into the connector's file, beside its id"
         ));
     }
-    match role_to_ask_for(text) {
+    match role_to_ask_for(status) {
         Some(role) => failure.hint(format!("ask for the role {role}")),
         None => failure,
     }
-}
-
-/// The smallest role that has all permissions that a denial names.
-fn role_to_ask_for(denial: &str) -> Option<&'static str> {
-    let (_, rest) = denial.split_once("needs permissions [")?;
-    let (names, _) = rest.split_once(']')?;
-    let needed: Vec<Permission> =
-        names.split(' ').map(Permission::from_str_name).collect::<Option<_>>()?;
-
-    // Muster also shows the group without this permission.
-    if needed == [Permission::ClusterDebugDump] {
-        return Some("fleetViewer to see the group and its backups, or debugger for logs");
-    }
-    let enough = ROLES.iter().filter(|role| needed.iter().all(|it| role.permits(*it)));
-    enough.min_by_key(|role| role.permissions().len()).map(|role| role.name)
 }
 
 fn hint(status: &Status) -> Option<&'static str> {
@@ -100,19 +85,6 @@ fn hint(status: &Status) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_denial_names_the_smallest_role() {
-        for (permissions, role) in [
-            ("CLUSTER_LICENSE_LIST_CLUSTERS", Some("fleetViewer")),
-            ("CLUSTER_LICENSE_LIST_CLUSTERS CLUSTER_LICENSE_ADD_CLUSTER", Some("licenseAdmin")),
-            ("CLUSTER_AUTH_SET_CONFIG CLUSTER_LICENSE_ADD_CLUSTER", Some("clusterAdmin")),
-            ("OF_A_LATER_RELEASE", None),
-        ] {
-            let denial = format!("robot:x … - needs permissions [{permissions}] on CLUSTER .");
-            assert_eq!(role_to_ask_for(&denial), role);
-        }
-    }
 
     #[test]
     fn only_the_raw_format_has_the_code() {

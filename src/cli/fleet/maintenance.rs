@@ -210,6 +210,7 @@ impl Start {
             ..MaintenanceWindow::default()
         };
         Ok(StartMaintenanceRequest {
+            if_version: String::new(),
             window: Some(window),
             dry_run: true,
             start_at: times.start(now),

@@ -309,7 +309,12 @@ async fn send(
     let mut client = server.management();
     let dry_run = mode == Mode::DryRun;
     let response = if policy.is_some() {
-        let request = SetPolicyRequest { policy: policy.cloned(), dry_run, keep_newer: false };
+        let request = SetPolicyRequest {
+            policy: policy.cloned(),
+            dry_run,
+            keep_newer: false,
+            if_version: String::new(),
+        };
         server.call(client.set_policy(request)).await
     } else {
         let request = RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };

@@ -131,10 +131,24 @@ fn property_lines(
         ("labels", marked_labels(&incident.labels, &incident.reported_labels)),
         ("address", incident.address.clone()),
         ("next step", spellings::current(next_step)),
+        ("runbook", runbook_reference(incident)),
         ("see also", spellings::current(&incident.command)),
     ];
     lines.retain(|(_, value)| !value.is_empty());
     lines
+}
+
+/// The link, or without one the command that prints the runbook. Older servers name no runbook.
+fn runbook_reference(incident: &FleetIncident) -> String {
+    if incident.runbook.is_empty() {
+        return String::new();
+    }
+    let command = format!("muster help runbook {}", muster_text::heading_anchor(&incident.runbook));
+    if incident.runbook_url.is_empty() {
+        command
+    } else {
+        format!("{}, or {command}", incident.runbook_url)
+    }
 }
 
 fn timeline_row(entry: &IncidentTimelineEntry) -> [String; 4] {
@@ -191,6 +205,8 @@ fn incident_json(incident: &FleetIncident) -> Value {
         "subject": incident.subject,
         "message": incident.message,
         "next_step": incident.next_step,
+        "runbook": incident.runbook,
+        "runbook_url": incident.runbook_url,
         "region": incident.region,
         "tier": incident.tier,
         "address": incident.address,

@@ -1,6 +1,7 @@
 //! `muster incident …`: lasting problems of clusters, regions and the group.
 
 pub(crate) mod format;
+mod reference;
 pub(crate) mod summary;
 
 use std::collections::BTreeSet;
@@ -16,11 +17,12 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use self::format::{description_json, format_description, format_list, list_json};
+use self::reference::Reference;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Remote, request_failure};
 use crate::fleet::no_match;
-use crate::output::{Exit, Failure};
+use crate::output::{self, Exit, Failure};
 
 /// Show and acknowledge incidents. An incident is a persistent problem of a cluster, a region or
 /// the group.
@@ -95,8 +97,9 @@ impl List {
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// ID of the incident, as in `muster incident list`.
-    id: u64,
+    /// ID of the incident, as in `muster incident list`, or of a cluster for its most severe open
+    /// incident. Write `cluster:ID` if the cluster's ID is a number.
+    id: Reference,
     #[command(flatten)]
     remote: Remote,
 }
@@ -104,7 +107,18 @@ pub(crate) struct Describe {
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let request = DescribeIncidentRequest { id: self.id };
+        let ids = self.id.resolve(&server).await?;
+        let (id, others) =
+            ids.split_first().ok_or_else(|| Failure::new("there is no such incident"))?;
+        if !others.is_empty() {
+            let others: Vec<String> = others.iter().map(u64::to_string).collect();
+            output::write_stderr_line(&format!(
+                "the cluster has further open incidents: {}",
+                others.join(", ")
+            ));
+        }
+
+        let request = DescribeIncidentRequest { id: *id };
         let response = server.call(server.incident().describe(request)).await;
         let response = response
             .map_err(|status| failure(&server, "cannot describe an incident of", &status))?;
@@ -114,9 +128,10 @@ impl Describe {
 
 #[derive(Debug, Args)]
 pub(crate) struct Acknowledge {
-    /// IDs of up to 1,000 incidents. If one is unknown or resolved, none is acknowledged.
+    /// IDs of up to 1,000 incidents, or of clusters for all their open incidents. Write `cluster:ID` if a
+    /// cluster's ID is a number. If one is unknown or resolved, none is acknowledged.
     #[arg(value_name = "ID", required = true)]
-    ids: Vec<u64>,
+    ids: Vec<Reference>,
     /// A note for other operators, such as who is working on it. It replaces an earlier one.
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
@@ -125,22 +140,24 @@ pub(crate) struct Acknowledge {
 }
 
 impl Acknowledge {
-    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
-        self.ids.sort_unstable();
-        self.ids.dedup();
-        if self.ids.len() > INCIDENTS_PER_COMMAND_MAX {
-            return Err(Failure::new(format!("give at most {INCIDENTS_PER_COMMAND_MAX} IDs"))
-                .hint(format!("pass them through xargs -n {INCIDENTS_PER_COMMAND_MAX}"))
-                .exit(Exit::Usage));
-        }
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let references = BTreeSet::from_iter(self.ids);
+        check_count(references.len())?;
 
         let server = self.remote.connect(invocation).await?;
+        let mut ids = BTreeSet::new();
+        for reference in references {
+            ids.extend(reference.resolve(&server).await?);
+        }
+        check_count(ids.len())?;
+
+        let ids = Vec::from_iter(ids);
         let note = self.note.unwrap_or_default();
-        let request = AcknowledgeIncidentsRequest { ids: self.ids.clone(), note };
+        let request = AcknowledgeIncidentsRequest { ids: ids.clone(), note };
         let response = server.call(server.incident().acknowledge(request)).await;
         if let Err(status) = response {
             let failure = failure(&server, "cannot acknowledge incidents of", &status);
-            return Err(match self.ids.as_slice() {
+            return Err(match ids.as_slice() {
                 [id] if status.message().contains("resolved") => failure
                     .cause("an incident is resolved when the cluster recovers, or when you silence or mute the cluster")
                     .hint(format!("muster incident describe {id}")),
@@ -149,13 +166,22 @@ impl Acknowledge {
         }
 
         self.remote.output.print(
-            || match self.ids.as_slice() {
+            || match ids.as_slice() {
                 [id] => format!("acknowledged incident {id}\n"),
                 ids => format!("acknowledged {} incidents\n", ids.len()),
             },
-            || json!({ "acknowledged": self.ids }),
+            || json!({ "acknowledged": ids }),
         )
     }
+}
+
+fn check_count(incidents: usize) -> Result<(), Failure> {
+    if incidents <= INCIDENTS_PER_COMMAND_MAX {
+        return Ok(());
+    }
+    Err(Failure::new(format!("give at most {INCIDENTS_PER_COMMAND_MAX} IDs"))
+        .hint(format!("pass them through xargs -n {INCIDENTS_PER_COMMAND_MAX}"))
+        .exit(Exit::Usage))
 }
 
 /// Merges all pages into one response.

@@ -223,6 +223,7 @@ impl Add {
         let credentials = self.credentials.read()?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
         let request = SetReceiverRequest {
+            if_version: String::new(),
             receiver: Some(NotificationReceiver {
                 name: self.name.clone(),
                 kind: self.kind.to_message().into(),

@@ -1,6 +1,7 @@
 //! Metrics of the fleet from numbers that the state maintains: their cost does not depend on the
 //! number of clusters.
 
+mod conditions;
 mod former_labels;
 mod group_labels;
 mod incidents;

@@ -16,6 +16,7 @@ use muster_state::monitoring::status::Status;
 use muster_state::{LogTime, State};
 use tokio::time::Instant;
 
+use super::conditions::publish_conditions;
 use super::group_labels::{Group, GroupLabels};
 use super::incidents::publish_incidents;
 use super::replaced_series::{self, Source};
@@ -62,6 +63,7 @@ impl FleetScanner {
                 publish_incidents(&state);
                 replaced_series::replace(Source::Scan, || {
                     scan(&state, now).publish(&labels);
+                    publish_conditions(&state, now);
                     labels.versions.refresh(&state);
                 });
             })

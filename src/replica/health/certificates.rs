@@ -1,12 +1,13 @@
 //! Decides which expiring certificates are incidents. The certificates of an installation are issued
 //! together and expire together, so several of them share one incident.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use muster_log::{FleetEventKind, IncidentKind, RecordServerEvent, Severity};
+use muster_log::{IncidentKind, RecordServerEvent, Severity};
 use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::certificates::{Renewal, due_report};
 use tokio::time::Instant;
 
 use super::MemberHealth;
@@ -25,6 +26,11 @@ pub(super) struct ExpiringCertificate {
     name: String,
     #[prost(enumeration = "Severity", tag = "2")]
     severity: i32,
+    /// In seconds since the Unix epoch. Older releases do not send it.
+    #[prost(int64, optional, tag = "3")]
+    expires_at: Option<i64>,
+    #[prost(bool, tag = "4")]
+    has_expired: bool,
 }
 
 impl ExpiringCertificate {
@@ -37,7 +43,20 @@ impl ExpiringCertificate {
         } else {
             return None;
         };
-        Some(ExpiringCertificate { name: expiry.name.to_owned(), severity: severity.into() })
+        Some(ExpiringCertificate {
+            name: expiry.name.to_owned(),
+            severity: severity.into(),
+            expires_at: Some(expiry.expires_at),
+            has_expired: expiry.seconds_left <= 0,
+        })
+    }
+
+    fn renewal(&self) -> Renewal {
+        Renewal {
+            severity: self.severity(),
+            has_expired: self.has_expired,
+            expires_at: self.expires_at,
+        }
     }
 }
 
@@ -54,11 +73,11 @@ impl Certificate {
     }
 }
 
-type Severities = BTreeMap<Certificate, Severity>;
+type Renewals = BTreeMap<Certificate, Renewal>;
 
 #[derive(Default)]
 pub struct CertificateIncidents {
-    expiring: Severities,
+    expiring: Renewals,
     unchanged_since: Option<Instant>,
 }
 
@@ -80,24 +99,16 @@ impl CertificateIncidents {
         }
 
         let open = open_incidents(members, state);
-        let mut wanted = wanted(self.expiring.clone(), &open);
-        for certificate in open.keys() {
-            wanted.entry(certificate.clone()).or_insert(Severity::None);
-        }
-        wanted.retain(|certificate, severity| open.get(certificate) != Some(severity));
-
-        let report = |(certificate, severity): (Certificate, Severity)| RecordServerEvent {
-            kind: FleetEventKind::CertificateExpiring.into(),
-            replica: certificate.replica,
-            name: certificate.name,
-            severity: severity.into(),
-        };
-        wanted.into_iter().map(report).collect()
+        let wanted = wanted(self.expiring.clone(), &open);
+        let certificates: BTreeSet<&Certificate> = wanted.keys().chain(&open).collect();
+        let report =
+            |it: &Certificate| due_report(state, &it.replica, &it.name, wanted.get(it).copied());
+        certificates.into_iter().filter_map(report).collect()
     }
 }
 
-fn expiring(members: &[MemberHealth]) -> Severities {
-    let mut expiring = Severities::new();
+fn expiring(members: &[MemberHealth]) -> Renewals {
+    let mut expiring = Renewals::new();
     for member in members {
         for reported in member.observations.iter().flat_map(|own| &own.expiring) {
             let certificate = if reported.name == Expiry::PUBLIC_CERTIFICATE {
@@ -105,16 +116,20 @@ fn expiring(members: &[MemberHealth]) -> Severities {
             } else {
                 Certificate { replica: member.name.clone(), name: reported.name.clone() }
             };
-            let worst = expiring.entry(certificate).or_insert(Severity::None);
-            *worst = reported.severity().max(*worst);
+
+            let renewal = reported.renewal();
+            let most_urgent = expiring.entry(certificate).or_insert(renewal);
+            if renewal.urgency() > most_urgent.urgency() {
+                *most_urgent = renewal;
+            }
         }
     }
     expiring
 }
 
 /// Leaves out those of a replica that says nothing, or whose release reports them itself.
-fn open_incidents(members: &[MemberHealth], state: &State) -> Severities {
-    let mut open = Severities::new();
+fn open_incidents(members: &[MemberHealth], state: &State) -> BTreeSet<Certificate> {
+    let mut open = BTreeSet::new();
     for incident in state.incidents().open_of(IncidentKind::Certificate) {
         let event = incident.problem();
         let is_decided_here = if event.subject.is_empty() {
@@ -123,22 +138,25 @@ fn open_incidents(members: &[MemberHealth], state: &State) -> Severities {
             members.iter().any(|it| it.name == event.subject && it.observations.is_some())
         };
         if is_decided_here {
-            let certificate =
-                Certificate { replica: event.subject.clone(), name: event.current.clone() };
-            open.insert(certificate, incident.severity());
+            open.insert(Certificate {
+                replica: event.subject.clone(),
+                name: event.current.clone(),
+            });
         }
     }
     open
 }
 
-/// A certificate keeps its own incident. All others share one, unless there is only one of them.
-fn wanted(expiring: Severities, open: &Severities) -> Severities {
-    let (mut wanted, others): (Severities, Severities) =
-        expiring.into_iter().partition(|(certificate, _)| open.contains_key(certificate));
+/// A certificate keeps its own incident. All others share one, unless there is only one of them. The
+/// shared incident has the date of the most urgent certificate.
+fn wanted(expiring: Renewals, open: &BTreeSet<Certificate>) -> Renewals {
+    let (mut wanted, others): (Renewals, Renewals) =
+        expiring.into_iter().partition(|(certificate, _)| open.contains(certificate));
 
     let shared = Certificate::of_group(INSTALLATION);
-    if others.len() > 1 || open.contains_key(&shared) {
-        wanted.extend(others.into_values().max().map(|severity| (shared, severity)));
+    if others.len() > 1 || open.contains(&shared) {
+        let most_urgent = others.into_values().max_by_key(Renewal::urgency);
+        wanted.extend(most_urgent.map(|renewal| (shared, renewal)));
     } else {
         wanted.extend(others);
     }
@@ -149,24 +167,37 @@ fn wanted(expiring: Severities, open: &Severities) -> Severities {
 mod tests {
     use super::*;
 
-    fn severities(names: &[(&str, &str)]) -> Severities {
-        let certificate = |(replica, name): &(&str, &str)| Certificate {
-            replica: (*replica).to_owned(),
-            name: (*name).to_owned(),
+    /// Each certificate is given by its replica, its name and the time of its expiry.
+    fn renewals(certificates: &[(&str, &str, i64)]) -> Renewals {
+        let entry = |(replica, name, time): &(&str, &str, i64)| {
+            let certificate =
+                Certificate { replica: (*replica).to_owned(), name: (*name).to_owned() };
+            (
+                certificate,
+                Renewal {
+                    severity: Severity::Warning,
+                    has_expired: false,
+                    expires_at: Some(*time),
+                },
+            )
         };
-        names.iter().map(|it| (certificate(it), Severity::Warning)).collect()
+        certificates.iter().map(entry).collect()
     }
 
     #[test]
-    fn several_certificates_share_one_incident_until_the_last_is_renewed() {
-        let one = severities(&[("a", "peer")]);
-        let three = severities(&[("a", "peer"), ("b", "peer"), ("b", "api")]);
-        let shared = severities(&[("", INSTALLATION)]);
+    fn several_certificates_share_one_incident_with_the_first_date_until_the_last_is_renewed() {
+        let open = |renewals: &Renewals| renewals.keys().cloned().collect();
+        let one = renewals(&[("a", "peer", 1)]);
+        let three = renewals(&[("a", "peer", 1), ("b", "peer", 2), ("b", "api", 3)]);
+        let shared = renewals(&[("", INSTALLATION, 1)]);
 
-        assert_eq!(wanted(one.clone(), &Severities::new()), one);
-        assert_eq!(wanted(three.clone(), &Severities::new()), shared);
-        assert_eq!(wanted(one.clone(), &shared), shared);
-        assert_eq!(wanted(Severities::new(), &shared), Severities::new());
-        assert_eq!(wanted(three, &one), severities(&[("a", "peer"), ("", INSTALLATION)]));
+        assert_eq!(wanted(one.clone(), &BTreeSet::new()), one);
+        assert_eq!(wanted(three.clone(), &BTreeSet::new()), shared);
+        assert_eq!(wanted(one.clone(), &open(&shared)), shared);
+        assert_eq!(wanted(Renewals::new(), &open(&shared)), Renewals::new());
+        assert_eq!(
+            wanted(three, &open(&one)),
+            renewals(&[("a", "peer", 1), ("", INSTALLATION, 2)])
+        );
     }
 }

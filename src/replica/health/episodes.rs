@@ -49,6 +49,14 @@ impl Episodes {
         !self.is_present && now - last.last_seen > quiet
     }
 
+    pub(super) fn is_present(&self) -> bool {
+        self.is_present
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.episodes.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.episodes.is_empty()
     }

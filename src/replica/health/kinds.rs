@@ -466,16 +466,13 @@ impl ProblemKind {
 mod tests {
     use super::*;
 
+    /// `muster-notifications` checks the runbooks.
     #[test]
-    fn each_kind_is_documented_and_has_its_runbook() {
-        let read = |page| {
-            std::fs::read_to_string(format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR")))
-                .unwrap()
-        };
-        let (reference, runbooks) = (read("reference/problems.md"), read("runbooks.md"));
+    fn each_kind_is_documented() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/problems.md");
+        let reference = std::fs::read_to_string(path).unwrap();
         for kind in ProblemKind::ALL {
             assert!(reference.contains(&format!("`{}`", kind.label())), "{kind:?}");
-            assert!(runbooks.contains(&format!("# {}\n", kind.wording().runbook)), "{kind:?}");
         }
     }
 }

@@ -9,6 +9,7 @@
 //!
 //! `kinds.rs` has one row for each kind of problem.
 
+mod absences;
 mod certificates;
 mod clocks;
 mod copies;
@@ -30,15 +31,19 @@ mod states;
 mod watch;
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use muster_base::runtime::clock::{Clock as _, SystemClock};
-use muster_cluster::types::Timestamp;
+use muster_cluster::group::Group;
+use muster_cluster::types::{ReplicaId, Timestamp};
 use muster_log::IncidentKind;
+use muster_state::level::Feature;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+pub use self::absences::Absence;
+use self::absences::Absences;
 pub use self::certificates::{CertificateIncidents, INSTALLATION, PUBLIC_ADDRESS};
 pub use self::clocks::CLOCK_SKEW_MAX_MS;
 pub use self::delays::Delays;
@@ -54,7 +59,7 @@ use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
 pub use self::settings::lacks_majority;
 pub use self::watch::HealthWatch;
-use crate::Replica;
+use crate::{Machine, Replica};
 
 /// The line of `/healthz` after which `muster install` may replace the data key.
 pub const UNUSED_KEY_LINE: &str = "data key: opens no secret";
@@ -105,10 +110,24 @@ pub(crate) struct HealthResults {
     api_ports: Mutex<BTreeMap<String, u16>>,
     /// The content of this replica's last health update.
     published: Mutex<Option<MemberHealth>>,
-    /// When each peer announced its shutdown, by its name, unless it has reported again since.
-    shutdowns: Mutex<BTreeMap<String, Instant>>,
+    absences: Arc<Mutex<Absences>>,
     /// The last request through the public address while this replica could not reach that itself.
     last_public_request: Mutex<Option<Instant>>,
+}
+
+impl HealthResults {
+    pub(crate) fn listen_for_shutdowns(&self, group: &Group<Machine>) {
+        let absences = Arc::clone(&self.absences);
+        group.on_health_update(move |id, health_update| {
+            let mut peer = MemberHealth::default();
+            peer.read_health_update(health_update.clone());
+            if peer.has_kind(ProblemKind::Draining) {
+                absences.lock().note_shutdown(id, Instant::now());
+            } else {
+                absences.lock().note_running(id, Instant::now());
+            }
+        });
+    }
 }
 
 impl Replica {
@@ -267,7 +286,6 @@ impl Replica {
             if let Some(health_update) = self.group.health_update_of(other.member.id) {
                 peer.read_health_update(health_update);
                 self.flags.health.api_ports.lock().insert(peer.name.clone(), peer.api_port);
-                self.note_shutdown(&peer);
             }
             peers.push(peer);
         }
@@ -276,23 +294,28 @@ impl Replica {
 
     /// Tells the peers that this replica stops on purpose. Its timers send no further health update.
     pub fn announce_shutdown(&self) {
-        let Some(mut own) = self.flags.health.published.lock().clone() else { return };
+        // A replica that stops right after its start has published nothing yet.
+        let mut own = self.flags.health.published.lock().clone().unwrap_or_default();
+        own.api_port = self.identity.api_port;
         own.problems = self.known_problems();
-        self.group.publish_health_update(own.health_update());
+        self.publish_health(own);
     }
 
-    fn note_shutdown(&self, peer: &MemberHealth) {
-        let mut shutdowns = self.flags.health.shutdowns.lock();
-        if peer.has_kind(ProblemKind::Draining) {
-            shutdowns.insert(peer.name.clone(), Instant::now());
-        } else {
-            shutdowns.remove(&peer.name);
+    fn publish_health(&self, own: MemberHealth) {
+        // An older release would take a health update for a sign that Raft works.
+        if self.group.with_local(|state| state.has(Feature::ReplicaProblems)) {
+            self.group.publish_health_update(own.health_update());
+            *self.flags.health.published.lock() = Some(own);
         }
     }
 
-    /// When each peer was last known to be shutting down cleanly, by its name.
-    pub fn announced_shutdowns(&self) -> BTreeMap<String, Instant> {
-        self.flags.health.shutdowns.lock().clone()
+    pub fn absence_of(&self, peer: ReplicaId, delays: Delays) -> Absence {
+        self.flags.health.absences.lock().judge(peer, delays, Instant::now())
+    }
+
+    /// Records a shutdown that the peer has announced before this replica started.
+    pub fn assume_shutdown_of(&self, peer: ReplicaId) {
+        self.flags.health.absences.lock().note_shutdown(peer, Instant::now());
     }
 
     /// `HOST:PORT` of each member's API by its ID. The host comes from its peer address.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cluster::group::{GroupStatus, RaftRole};
 use muster_cluster::impairment::Impairment;
-use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::certificates::ExpiringCertificate;
@@ -58,6 +57,8 @@ impl HealthWatch {
             replica.report(Check::Secrets, replica.secret_problems());
         }
 
+        note_responses(replica, &status, delays, now);
+
         let mut members = replica.peers();
         let me = status.members.iter().find(|own| own.member.id == status.me);
         let own = MemberHealth {
@@ -85,11 +86,7 @@ impl HealthWatch {
         let problems = self.recent.weigh(&own.problems, status.role, delays, now);
         let link = self.weigh_link(&own, status.role, delays, now);
         replica.group.set_impairment([problems, link].into_iter().sum());
-        // An older release would take a health update for a sign that Raft works.
-        if replica.group.with_local(|state| state.has(Feature::ReplicaProblems)) {
-            replica.group.publish_health_update(own.health_update());
-            *replica.flags.health.published.lock() = Some(own);
-        }
+        replica.publish_health(own);
         members
     }
 
@@ -215,4 +212,14 @@ impl HealthWatch {
         replica.group.set_suspended(differs);
         replica.report(Check::State, problem);
     }
+}
+
+fn note_responses(replica: &Replica, status: &GroupStatus, delays: Delays, now: Instant) {
+    // Without a leader, this replica may be the one that is cut off.
+    let Some(leader) = status.leader else { return };
+
+    let peers = status.members.iter().filter(|it| it.member.id != status.me);
+    let responses =
+        peers.map(|it| (it.member.id, it.round_trip.is_some() || it.member.id == leader));
+    replica.flags.health.absences.lock().note_responses(&responses.collect(), delays, now);
 }

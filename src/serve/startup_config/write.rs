@@ -77,12 +77,12 @@ pub(super) async fn environment(
         parts.apply("the OIDC configuration", || apply_oidc_config(server, configuration)).await;
     }
     if let Some(roles) = &environment.cluster_roles {
-        let own_roles =
-            [("fleetViewer", Feature::FleetViewer), ("accessViewer", Feature::AccessReports)];
-        for (name, feature) in own_roles {
-            if roles.iter().flat_map(|(_, roles)| roles).any(|role| role == name) {
-                wait_for_feature(server, feature).await;
-            }
+        let named = roles
+            .iter()
+            .flat_map(|(_, names)| names)
+            .filter_map(|name| muster_state::auth::roles::role(name));
+        for feature in named.filter_map(muster_state::auth::roles::Role::feature) {
+            wait_for_feature(server, feature).await;
         }
         parts.apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
     }

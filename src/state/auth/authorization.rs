@@ -51,7 +51,10 @@ impl State {
         let permission = match rule {
             AccessRule::Open => return Ok(Principal::Unauthenticated),
             AccessRule::Internal => return Err(rejection::new(RejectionKind::InternalOnly)),
-            AccessRule::TokenIfAuthOn | AccessRule::PermissionIfAuthOn(_) | AccessRule::View(_)
+            AccessRule::TokenIfAuthOn
+            | AccessRule::PermissionIfAuthOn(_)
+            | AccessRule::View(_)
+            | AccessRule::Respond(_)
                 if !self.auth.is_on() =>
             {
                 return Ok(Principal::Unauthenticated);
@@ -59,21 +62,32 @@ impl State {
             AccessRule::Token | AccessRule::TokenIfAuthOn => None,
             AccessRule::Permission(permission)
             | AccessRule::PermissionIfAuthOn(permission)
-            | AccessRule::View(permission) => Some(permission),
+            | AccessRule::View(permission)
+            | AccessRule::Respond(permission) => Some(permission),
         };
 
         let token = self.find_valid_token(who, now)?;
         let principal = Principal::TokenOwner(Arc::clone(&token.subject));
-        // The role `fleetViewer` passes every `View` rule, whichever permission the rule names.
-        let is_viewer = matches!(rule, AccessRule::View(_))
-            && self
-                .auth
-                .roles_on(&Resource::Cluster, &token.subject)
-                .contains(&&roles::FLEET_VIEWER);
-        if !is_viewer && let Some(permission) = permission {
-            self.auth.require_permissions(&principal, &[permission], &Resource::Cluster)?;
+        let Some(permission) = permission else { return Ok(principal) };
+
+        // Muster's own roles pass some rules without having their permission.
+        let own_roles = self.auth.roles_on(&Resource::Cluster, &token.subject);
+        if !own_roles.iter().any(|role| role.passes(rule)) {
+            let required =
+                self.auth.require_permissions(&principal, &[permission], &Resource::Cluster);
+            required.map_err(|denial| self.with_sufficient_role(denial, rule))?;
         }
         Ok(principal)
+    }
+
+    /// The permission in a denial does not show that one of Muster's own roles would do.
+    fn with_sufficient_role(&self, mut denial: Rejection, rule: AccessRule) -> Rejection {
+        if self.has(Feature::OnCall)
+            && let Some(role) = roles::least_for_rule(rule)
+        {
+            role.name.clone_into(&mut denial.sufficient_role);
+        }
+        denial
     }
 
     /// The caller's valid token. The order of the checks is Pachyderm's. Fails if auth is off, the

@@ -9,7 +9,6 @@ use super::principal::Principal;
 use super::{bindings, principal};
 use crate::access::AccessRule;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::level::Feature;
 use crate::names::check_principal_visible;
 use crate::{State, limits, rejection};
 
@@ -38,13 +37,7 @@ impl ReplicatedCommand for ModifyRoleBinding {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        let role_set = if state.has(Feature::AccessReports) {
-            RoleSet::All
-        } else if state.has(Feature::FleetViewer) {
-            RoleSet::WithFleetViewer
-        } else {
-            RoleSet::Pachyderm
-        };
+        let role_set = RoleSet::AtLevel(state.level);
         let auth = &mut state.auth;
         auth.require_on()?;
         let resource = require_resource(self.resource.as_ref())?;

@@ -138,28 +138,27 @@ impl Bindings {
 pub(crate) enum RoleSet {
     /// Only the roles that Pachyderm has.
     Pachyderm,
-    /// Pachyderm's roles and Muster's `fleetViewer`.
-    WithFleetViewer,
-    /// These and `accessViewer`.
-    All,
+    /// Pachyderm's roles, and those that Muster has at this feature level.
+    AtLevel(u32),
 }
 
 impl RoleSet {
+    pub(crate) const ALL: RoleSet = RoleSet::AtLevel(crate::level::NEWEST);
+
     fn find(self, name: &str) -> Option<&'static Role> {
         let role = roles::role(name)?;
-        let is_excluded = match self {
-            RoleSet::Pachyderm => [&roles::FLEET_VIEWER, &roles::ACCESS_VIEWER].contains(&role),
-            RoleSet::WithFleetViewer => *role == roles::ACCESS_VIEWER,
-            RoleSet::All => false,
-        };
-        if is_excluded { None } else { Some(role) }
+        let Some(feature) = role.feature() else { return Some(role) };
+        match self {
+            RoleSet::AtLevel(level) if level >= feature.level() => Some(role),
+            RoleSet::AtLevel(_) | RoleSet::Pachyderm => None,
+        }
     }
 }
 
 /// Checks the spelling of a principal and its roles, as the newest feature level does.
 pub fn check_names_on_cluster(principal: &str, roles: &[String]) -> Result<(), Rejection> {
     super::principal::check_bindable(principal)?;
-    find_roles(roles, ResourceType::Cluster, RoleSet::All).map(drop)
+    find_roles(roles, ResourceType::Cluster, RoleSet::ALL).map(drop)
 }
 
 /// Finds roles by name. Rejects unknown ones and those that do not apply to this resource type.

@@ -114,7 +114,7 @@ impl AuthState {
                 self.bindings.create(resource);
                 continue;
             }
-            let roles = bindings::find_roles(&record.roles, resource.kind(), RoleSet::All)
+            let roles = bindings::find_roles(&record.roles, resource.kind(), RoleSet::ALL)
                 .map_err(|_| StateLoadError::FieldDamaged("roles"))?;
             self.bindings.set(&resource, &record.principal, roles);
         }

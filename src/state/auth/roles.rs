@@ -1,9 +1,12 @@
-//! Pachyderm's seventeen roles, Muster's `fleetViewer` and `accessViewer`, and their permissions.
+//! Pachyderm's seventeen roles, Muster's `fleetViewer`, `accessViewer` and `onCall`, and their permissions.
 
 use std::fmt;
 
 use muster_pachyderm::auth_v2::ResourceType::{Cluster, Project, Repo};
 use muster_pachyderm::auth_v2::{Permission as P, ResourceType};
+
+use crate::access::AccessRule;
+use crate::level::Feature;
 
 pub struct Role {
     /// Name of the role; case-sensitive.
@@ -19,7 +22,7 @@ pub struct Role {
 }
 
 /// All roles, ordered by name.
-pub static ROLES: [&Role; 19] = [
+pub static ROLES: [&Role; 20] = [
     &ACCESS_VIEWER,
     &CLUSTER_ADMIN,
     &DEBUGGER,
@@ -29,6 +32,7 @@ pub static ROLES: [&Role; 19] = [
     &LICENSE_ADMIN,
     &LOKI_LOG_READER,
     &OIDC_APP_ADMIN,
+    &ON_CALL,
     &PACHD_LOG_READER,
     &PROJECT_CREATOR,
     &PROJECT_OWNER,
@@ -45,7 +49,50 @@ pub fn role(name: &str) -> Option<&'static Role> {
     ROLES.iter().find(|role| role.name == name).copied()
 }
 
+/// The least powerful role that passes an access rule on the server.
+pub fn least_for_rule(rule: AccessRule) -> Option<&'static Role> {
+    least(|role| role.passes(rule))
+}
+
+/// The least powerful role that has all of these permissions.
+pub fn least_with(permissions: &[P]) -> Option<&'static Role> {
+    least(|role| permissions.iter().all(|permission| role.permits(*permission)))
+}
+
+fn least(is_sufficient: impl Fn(&Role) -> bool) -> Option<&'static Role> {
+    let sufficient = ROLES.into_iter().filter(|role| is_sufficient(role));
+    // `onCall` has the permissions of `fleetViewer`, which it includes, but passes more rules.
+    sufficient.min_by_key(|role| (role.permissions().len(), role.includes.len()))
+}
+
 impl Role {
+    /// For a role that Pachyderm does not have: the feature from which it can be bound.
+    pub fn feature(&self) -> Option<Feature> {
+        let own_roles = [
+            (&FLEET_VIEWER, Feature::FleetViewer),
+            (&ACCESS_VIEWER, Feature::AccessReports),
+            (&ON_CALL, Feature::OnCall),
+        ];
+        own_roles.into_iter().find(|(role, _)| *role == self).map(|(_, feature)| feature)
+    }
+
+    /// Whether a caller with a valid token and this role on the server passes the rule.
+    pub fn passes(&self, rule: AccessRule) -> bool {
+        match rule {
+            AccessRule::Open | AccessRule::Token | AccessRule::TokenIfAuthOn => true,
+            AccessRule::Permission(permission) | AccessRule::PermissionIfAuthOn(permission) => {
+                self.permits(permission)
+            }
+            AccessRule::View(permission) => self.permits(permission) || self.covers(&FLEET_VIEWER),
+            AccessRule::Respond(permission) => self.permits(permission) || self.covers(&ON_CALL),
+            AccessRule::Internal => false,
+        }
+    }
+
+    fn covers(&self, other: &Role) -> bool {
+        self == other || self.includes.iter().any(|role| role.covers(other))
+    }
+
     pub fn permits(&self, permission: P) -> bool {
         self.adds.contains(&permission) || self.includes.iter().any(|role| role.permits(permission))
     }
@@ -71,7 +118,7 @@ impl PartialEq for Role {
 impl Eq for Role {}
 
 /// For auditors and the help desk: reads who has access, and the audit log, but changes nothing.
-pub(super) static ACCESS_VIEWER: Role = Role {
+static ACCESS_VIEWER: Role = Role {
     name: "accessViewer",
     includes: &[],
     adds: &[P::ClusterGetBindings, P::ClusterLicenseListClusters, P::ClusterGetPachdLogs],
@@ -96,7 +143,7 @@ static DEBUGGER: Role = Role {
 };
 
 /// Can look at the fleet and the group, but neither change anything nor read a secret.
-pub(super) static FLEET_VIEWER: Role = Role {
+static FLEET_VIEWER: Role = Role {
     name: "fleetViewer",
     includes: &[],
     adds: &[P::ClusterLicenseListClusters],
@@ -159,6 +206,15 @@ static OIDC_APP_ADMIN: Role = Role {
         P::ClusterIdentityListOidcClients,
         P::ClusterIdentityGetOidcClient,
     ],
+    bindable: &[Cluster],
+    returned_for: &[Cluster],
+};
+
+/// Can also acknowledge incidents and manage silences: see [`AccessRule::Respond`].
+static ON_CALL: Role = Role {
+    name: "onCall",
+    includes: &[&FLEET_VIEWER],
+    adds: &[],
     bindable: &[Cluster],
     returned_for: &[Cluster],
 };
@@ -357,7 +413,7 @@ mod tests {
         assert_eq!(
             counts.join(", "),
             "accessViewer 3, clusterAdmin 71, debugger 3, fleetViewer 1, identityAdmin 2, idpAdmin 5, \
-             licenseAdmin 6, lokiLogReader 1, oidcAppAdmin 5, pachdLogReader 1, projectCreator 1, \
+             licenseAdmin 6, lokiLogReader 1, oidcAppAdmin 5, onCall 1, pachdLogReader 1, projectCreator 1, \
              projectOwner 21, projectViewer 1, projectWriter 2, repoOwner 16, repoReader 9, \
              repoWriter 14, robotUser 1, secretAdmin 4"
         );

@@ -6,13 +6,13 @@
 use muster_hooks::mutant;
 use muster_log::{
     AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
-    IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
+    IncidentUpdate, Label, Rejection, RejectionKind, Severity, reply,
 };
 use muster_types::component::Component;
 
 use super::pages::GroupingWindow;
 use super::{IncidentExt as _, UpdateExt as _};
-use crate::access::AccessRule;
+use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Cluster;
@@ -35,7 +35,11 @@ impl Monitoring {
         cluster: Option<&Cluster>,
     ) {
         if self.incidents.is_news(kind, subject, event.kind(), event.severity()) {
-            self.raise_again(kind, subject, event, cluster, false);
+            // Whoever has acknowledged that something will expire does not know yet that it has.
+            let is_expiry = [FleetEventKind::LicenseExpired, FleetEventKind::CertificateExpired]
+                .contains(&event.kind());
+            let has_new_trouble = is_expiry && self.has(Feature::ExpiryDates);
+            self.raise_again(kind, subject, event, cluster, has_new_trouble);
         }
     }
 
@@ -324,8 +328,7 @@ fn general_event(kind: FleetEventKind, incident: &Incident, reason: &str) -> Fle
 }
 
 impl ReplicatedCommand for AcknowledgeIncidents {
-    /// An acknowledgement hides less than muting a cluster, so the same permission suffices.
-    const ACCESS: AccessRule = SetClusterAttributes::ACCESS;
+    const ACCESS: AccessRule = INCIDENT_RESPONSE;
     const GROWS_STATE: bool = false;
 
     fn audited_resource(&self, _: &State) -> Option<String> {

@@ -29,7 +29,7 @@ use crate::monitoring::selector;
 use crate::monitoring::selector::Selector;
 use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
-use crate::{LogTime, State, limits, rejection};
+use crate::{LogTime, State, limits, rejection, versions};
 
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -320,6 +320,10 @@ impl ReplicatedCommand for SetAccessPolicy {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_management(state)?;
+        let name = self.policy.as_ref().map_or("", |policy| &policy.name);
+        let stored = state.management.policies.get(name);
+        versions::check("policy", stored.map(|it| &it.definition), &self.if_version)?;
+
         let record = PolicyRecord {
             policy: self.policy.clone(),
             updated_by: caller.name().to_owned(),

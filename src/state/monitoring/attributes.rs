@@ -7,9 +7,8 @@ use muster_log::{
     AgentReport, ClusterAttributes, Label, ProbeResult, Rejection, RejectionKind,
     SetClusterAttributes, reply,
 };
-use muster_pachyderm::auth_v2::Permission;
 
-use crate::access::AccessRule;
+use crate::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use crate::audit::command_records::sanitized;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -320,8 +319,32 @@ pub fn invalid(field: &str, problem: &'static str) -> Rejection {
 
 /// Changes attributes of clusters; all of them must exist.
 impl ReplicatedCommand for SetClusterAttributes {
-    const ACCESS: AccessRule =
-        AccessRule::PermissionIfAuthOn(Permission::ClusterLicenseUpdateCluster);
+    const ACCESS: AccessRule = INCIDENT_RESPONSE;
+
+    fn access(&self) -> AccessRule {
+        // Every field is named, so that a new one cannot be left to the on-call role by accident.
+        let SetClusterAttributes {
+            region,
+            tier,
+            set_labels,
+            remove_labels,
+            interval_ms,
+            clusters: _,
+            filter: _,
+            maintenance_until_us: _,
+            maintenance_name: _,
+            maintenance_reason: _,
+            muted: _,
+            muted_until_us: _,
+            mute_reason: _,
+        } = self;
+        let only_silences = region.is_none()
+            && tier.is_none()
+            && interval_ms.is_none()
+            && set_labels.is_empty()
+            && remove_labels.is_empty();
+        if only_silences { INCIDENT_RESPONSE } else { FLEET_CHANGE }
+    }
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         match self.clusters.as_slice() {

@@ -7,9 +7,8 @@ use muster_log::{
     ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
     RejectionKind, Severity, reply,
 };
-use muster_pachyderm::auth_v2::Permission;
 
-use crate::access::AccessRule;
+use crate::access::{AccessRule, FLEET_CHANGE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Fleet;
@@ -140,8 +139,7 @@ impl ReplicatedCommand for ConfigureMonitoring {
 }
 
 impl ReplicatedCommand for DeclareOutage {
-    const ACCESS: AccessRule =
-        AccessRule::PermissionIfAuthOn(Permission::ClusterLicenseUpdateCluster);
+    const ACCESS: AccessRule = FLEET_CHANGE;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let region = self.outage.as_ref().map(|it| it.region.as_str()).unwrap_or_default();

@@ -27,10 +27,11 @@ const LICENSE_NOTICES: [(u64, Severity); 4] = [
 ];
 
 /// The events of [`RecordServerEvent`].
-const SERVER_EVENTS: [(FleetEventKind, Severity); 4] = [
+const SERVER_EVENTS: [(FleetEventKind, Severity); 5] = [
     (FleetEventKind::BackupSucceeded, Severity::None),
     (FleetEventKind::BackupFailed, Severity::Warning),
     (FleetEventKind::CertificateExpiring, Severity::Warning),
+    (FleetEventKind::CertificateExpired, Severity::Critical),
     (FleetEventKind::AuditSinkFailed, Severity::Critical),
 ];
 
@@ -48,10 +49,12 @@ impl ReplicatedCommand for RecordServerEvent {
         let (_, severity) = known.ok_or_else(unknown)?;
         limits::check_text("replica", &self.replica, limits::TEXT_BYTES_MAX)?;
         limits::check_text("name", &self.name, limits::TEXT_BYTES_MAX)?;
+        limits::check_text("expires_at", &self.expires_at, limits::TEXT_BYTES_MAX)?;
 
         let event = FleetEvent {
             subject: self.replica.clone(),
             current: self.name.clone(),
+            reason: self.expires_at.clone(),
             ..plain_event(self.kind(), *severity)
         };
         let monitoring = &mut state.fleet.monitoring;
@@ -59,12 +62,12 @@ impl ReplicatedCommand for RecordServerEvent {
         match incident {
             None => monitoring.record_event(event),
             Some((kind, subject)) if self.severity() != Severity::None => {
-                monitoring.raise(
-                    kind,
-                    &subject,
-                    FleetEvent { severity: self.severity, ..event },
-                    None,
-                );
+                let problem = FleetEvent { severity: self.severity, ..event };
+                monitoring.raise(kind, &subject, problem.clone(), None);
+                // Another date alone notifies nobody.
+                if let Some(incident) = monitoring.incidents.find_open(kind, &subject) {
+                    monitoring.incidents.note_problem(incident.id, problem);
+                }
             }
             Some((kind, subject)) => {
                 if let Some(incident) = monitoring.incidents.find_open(kind, &subject) {
@@ -80,14 +83,12 @@ impl ReplicatedCommand for RecordServerEvent {
 /// The kind and subject of the incident that a report of a replica is about.
 pub fn server_incident(report: &RecordServerEvent) -> Option<(IncidentKind, String)> {
     let RecordServerEvent { replica, name, .. } = report;
+    let certificate = if replica.is_empty() { name.clone() } else { format!("{replica}: {name}") };
     let incidents = [
         // Whichever replica leads writes the backups.
         (FleetEventKind::BackupFailed, IncidentKind::Backup, String::new()),
-        (
-            FleetEventKind::CertificateExpiring,
-            IncidentKind::Certificate,
-            if replica.is_empty() { name.clone() } else { format!("{replica}: {name}") },
-        ),
+        (FleetEventKind::CertificateExpiring, IncidentKind::Certificate, certificate.clone()),
+        (FleetEventKind::CertificateExpired, IncidentKind::Certificate, certificate),
         (FleetEventKind::AuditSinkFailed, IncidentKind::AuditFile, replica.clone()),
     ];
     incidents.into_iter().find(|it| it.0 == report.kind()).map(|(_, kind, subject)| (kind, subject))

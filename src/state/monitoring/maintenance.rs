@@ -9,9 +9,8 @@ use imbl::OrdMap;
 use muster_log::{
     EndMaintenance, MaintenanceWindow, Rejection, RejectionKind, StartMaintenance, reply,
 };
-use muster_pachyderm::auth_v2::Permission;
 
-use crate::access::AccessRule;
+use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, cluster_unknown};
@@ -23,7 +22,7 @@ use crate::monitoring::sentences::format_seconds;
 use crate::names::{NoteRule, check_visible};
 use crate::snapshot::StateLoadError;
 use crate::time::LogTime;
-use crate::{State, limits, rejection};
+use crate::{State, limits, rejection, versions};
 
 /// The size limit of a cron expression, which suffices to list all minutes of an hour.
 pub const SCHEDULE_BYTES_MAX: usize = 256;
@@ -210,8 +209,7 @@ fn check_extensions(window: &MaintenanceWindow, state: &State) -> Result<(), Rej
 
 /// Starts or schedules a maintenance, or replaces the one with the same name.
 impl ReplicatedCommand for StartMaintenance {
-    const ACCESS: AccessRule =
-        AccessRule::PermissionIfAuthOn(Permission::ClusterLicenseUpdateCluster);
+    const ACCESS: AccessRule = INCIDENT_RESPONSE;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         let window = self.window.clone().unwrap_or_default();
@@ -239,6 +237,8 @@ impl ReplicatedCommand for StartMaintenance {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         let window = required(self.window.as_ref())?;
         let now = state.time;
+        let stored = state.fleet.monitoring.maintenance.get(&window.name);
+        versions::check("silence", stored.map(|it| &it.window), &self.if_version)?;
         let selector = check_window(window, state, now)?;
 
         let start_us = if window.is_waiting { window.start_us.max(now.0) } else { now.0 };

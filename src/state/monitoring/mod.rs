@@ -16,6 +16,7 @@ mod alarm_incident;
 pub mod attributes;
 pub mod availability;
 mod causes;
+pub mod certificates;
 pub mod changes;
 mod cluster_incidents;
 mod commands;

@@ -144,7 +144,8 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             let at = if reason.is_empty() { String::new() } else { format!(", at {reason}") };
             format!("the license ends in less than {current} days{at}: renew it")
         }
-        Kind::LicenseExpired => "the license has ended: renew it".to_owned(),
+        Kind::LicenseExpired if reason.is_empty() => "the license has ended: renew it".to_owned(),
+        Kind::LicenseExpired => format!("the license has ended, at {reason}: renew it"),
         Kind::MemberJoined => format!("replica {subject} joined the group"),
         Kind::MemberPromoted => format!("replica {subject} votes"),
         Kind::MemberRemoved => format!("replica {subject} was removed from the group"),
@@ -178,12 +179,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             format!("replica {subject} cannot write a backup: see its log")
         }
         Kind::BackupFailed => format!("replica {subject} cannot write a backup: {current}"),
-        Kind::CertificateExpiring if subject.is_empty() => {
-            format!("the certificate of {current} expires soon or has expired: renew it")
-        }
-        Kind::CertificateExpiring => {
-            format!("{current} of replica {subject} expires soon or has expired: renew it")
-        }
+        Kind::CertificateExpiring | Kind::CertificateExpired => certificate_sentence(event),
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
         Kind::ReceiverFailing => format!("receiver {subject} misses notifications{because}"),
         Kind::ReplicaProblem if subject.is_empty() => reason.clone(),
@@ -207,6 +203,23 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             let ends = if current.is_empty() { "is resolved" } else { "ends without a recovery" };
             format!("incident {incident} ({}) {ends} after {duration}{because}", topic(event))
         }
+    }
+}
+
+fn certificate_sentence(event: &FleetEvent) -> String {
+    let FleetEvent { subject, current, reason: date, .. } = event;
+    let certificate = if subject.is_empty() {
+        format!("the certificate of {current}")
+    } else {
+        format!("{current} of replica {subject}")
+    };
+
+    if date.is_empty() {
+        format!("{certificate} expires soon or has expired: renew it")
+    } else if event.kind() == Kind::CertificateExpired {
+        format!("{certificate} has expired, at {date}: renew it now")
+    } else {
+        format!("{certificate} expires soon, at {date}: renew it")
     }
 }
 

@@ -133,6 +133,8 @@ fn checked_settings<'a>(
     check(settings, UrlForm::of(state))?;
 
     let current = state.receivers.get(&settings.name);
+    let stored_settings = current.and_then(|it| it.settings.as_ref());
+    crate::versions::check("receiver", stored_settings, &command.if_version)?;
     let has_secret = match current {
         Some(_) if !command.replace => {
             return Err(rejection::with_subject(RejectionKind::ReceiverNameTaken, &settings.name));

@@ -67,48 +67,48 @@ fn rpcs_accept_only_callers_with_access() {
         let holders: Vec<&str> =
             tokens.filter(|token| check_access(&on, Some(token), *need).is_ok()).collect();
         match holders.len() {
-            20 => admitted.push("every token"),
+            count if count == roles::ROLES.len() + 2 => admitted.push("every token"),
             _ => admitted.extend(holders),
         }
         let _ = writeln!(table, "{path}: {}", admitted.join(" "));
     }
     expect![[r#"
-        /admin_v2.API/InspectCluster: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /auth_v2.API/Activate: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /auth_v2.API/Authenticate: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /auth_v2.API/Authorize: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /admin_v2.API/InspectCluster: anonymous every token
+        /auth_v2.API/Activate: anonymous every token
+        /auth_v2.API/Authenticate: anonymous every token
+        /auth_v2.API/Authorize: every token
         /auth_v2.API/Deactivate: clusterAdmin root
         /auth_v2.API/DeleteExpiredAuthTokens: clusterAdmin root
         /auth_v2.API/ExtractAuthTokens: clusterAdmin root
         /auth_v2.API/GetConfiguration: clusterAdmin root
-        /auth_v2.API/GetGroups: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/GetGroups: every token
         /auth_v2.API/GetGroupsForPrincipal: clusterAdmin root
-        /auth_v2.API/GetOIDCLogin: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /auth_v2.API/GetPermissions: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/GetOIDCLogin: anonymous every token
+        /auth_v2.API/GetPermissions: every token
         /auth_v2.API/GetPermissionsForPrincipal: clusterAdmin root
         /auth_v2.API/GetRobotToken: clusterAdmin robotUser root
-        /auth_v2.API/GetRoleBinding: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /auth_v2.API/GetRolesForPermission: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/GetRoleBinding: every token
+        /auth_v2.API/GetRolesForPermission: every token
         /auth_v2.API/GetUsers: clusterAdmin root
         /auth_v2.API/ModifyMembers: clusterAdmin root
-        /auth_v2.API/ModifyRoleBinding: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/ModifyRoleBinding: every token
         /auth_v2.API/RestoreAuthToken: clusterAdmin root
-        /auth_v2.API/RevokeAuthToken: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/RevokeAuthToken: every token
         /auth_v2.API/RevokeAuthTokensForUser: clusterAdmin root
         /auth_v2.API/RotateRootToken: clusterAdmin root
         /auth_v2.API/SetConfiguration: clusterAdmin root
         /auth_v2.API/SetGroupsForUser: clusterAdmin root
-        /auth_v2.API/WhoAmI: accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /auth_v2.API/WhoAmI: every token
         /enterprise_v2.API/Activate: (off) clusterAdmin root
         /enterprise_v2.API/Deactivate: (off) clusterAdmin root
         /enterprise_v2.API/GetActivationCode: (off) clusterAdmin root
-        /enterprise_v2.API/GetState: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /enterprise_v2.API/GetState: anonymous every token
         /enterprise_v2.API/Heartbeat: (off) clusterAdmin root
         /enterprise_v2.API/Pause: (off) clusterAdmin root
-        /enterprise_v2.API/PauseStatus: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /enterprise_v2.API/PauseStatus: (off) every token
         /enterprise_v2.API/Unpause: (off) clusterAdmin root
-        /grpc.health.v1.Health/Check: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /grpc.health.v1.Health/Watch: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /grpc.health.v1.Health/Check: anonymous every token
+        /grpc.health.v1.Health/Watch: anonymous every token
         /identity_v2.API/CreateIDPConnector: clusterAdmin idpAdmin root
         /identity_v2.API/CreateOIDCClient: clusterAdmin oidcAppAdmin root
         /identity_v2.API/DeleteAll: clusterAdmin root
@@ -127,50 +127,50 @@ fn rpcs_accept_only_callers_with_access() {
         /license_v2.API/DeleteAll: (off) clusterAdmin root
         /license_v2.API/DeleteCluster: (off) clusterAdmin licenseAdmin root
         /license_v2.API/GetActivationCode: (off) clusterAdmin licenseAdmin root
-        /license_v2.API/Heartbeat: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /license_v2.API/ListClusters: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /license_v2.API/ListUserClusters: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /license_v2.API/Heartbeat: anonymous every token
+        /license_v2.API/ListClusters: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /license_v2.API/ListUserClusters: (off) every token
         /license_v2.API/UpdateCluster: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Agent/SubmitAccess: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /muster.v1.Agent/SubmitSecrets: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
-        /muster.v1.Agent/Sync: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Agent/SubmitAccess: anonymous every token
+        /muster.v1.Agent/SubmitSecrets: anonymous every token
+        /muster.v1.Agent/Sync: anonymous every token
         /muster.v1.Audit/Export: (off) accessViewer clusterAdmin debugger pachdLogReader root
         /muster.v1.Audit/List: (off) accessViewer clusterAdmin debugger pachdLogReader root
         /muster.v1.Backup/Create: (off) clusterAdmin root
-        /muster.v1.Backup/List: (off) clusterAdmin debugger fleetViewer root
-        /muster.v1.Console/CreateLink: (off) accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Backup/List: (off) clusterAdmin debugger fleetViewer onCall root
+        /muster.v1.Console/CreateLink: (off) every token
         /muster.v1.Fleet/DeclareOutage: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/EndMaintenance: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Events: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/Report: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/SetAttributes: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/StartMaintenance: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Summary: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Fleet/Watch: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Incident/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Incident/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Fleet/EndMaintenance: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Fleet/Events: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Fleet/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Fleet/Report: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Fleet/SetAttributes: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Fleet/StartMaintenance: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Fleet/Summary: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Fleet/Watch: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Incident/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Incident/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/AnnounceCa: (off) clusterAdmin root
         /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
         /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/DecideRemovals: (off) clusterAdmin root
-        /muster.v1.Management/DescribeCa: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/DescribeLock: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/DescribeCa: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Management/DescribeLock: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/DescribeUser: (off) accessViewer clusterAdmin root
-        /muster.v1.Management/Enroll: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Management/Enroll: anonymous every token
         /muster.v1.Management/ForgetUsers: (off) clusterAdmin root
-        /muster.v1.Management/GetAccess: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/GetLicenseDelivery: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/GetAccess: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Management/GetLicenseDelivery: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/ListAccess: (off) accessViewer clusterAdmin root
         /muster.v1.Management/ListDirectories: (off) accessViewer clusterAdmin root
-        /muster.v1.Management/ListEnrollmentTokens: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/ListLocks: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /muster.v1.Management/ListPolicies: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListEnrollmentTokens: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Management/ListLocks: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Management/ListPolicies: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Management/ListUsers: (off) accessViewer clusterAdmin root
         /muster.v1.Management/LockUser: (off) clusterAdmin root
-        /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin onCall root
         /muster.v1.Management/RefreshAccess: (off) accessViewer clusterAdmin root
         /muster.v1.Management/ReleaseFromLock: (off) clusterAdmin root
         /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
@@ -181,7 +181,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
         /muster.v1.Membership/AcceptClock: (off) clusterAdmin root
         /muster.v1.Membership/Configure: (off) clusterAdmin root
-        /muster.v1.Membership/Join: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Membership/Join: anonymous every token
         /muster.v1.Membership/MintJoinToken: (off) clusterAdmin root
         /muster.v1.Membership/Promote: (off) clusterAdmin root
         /muster.v1.Membership/ReencryptSecrets: (off) clusterAdmin root
@@ -191,7 +191,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/SetTimeouts: (off) clusterAdmin root
         /muster.v1.Membership/FinalizeUpgrade: (off) clusterAdmin root
         /muster.v1.Notification/Check: (off) clusterAdmin root
-        /muster.v1.Notification/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Notification/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Notification/Remove: (off) clusterAdmin root
         /muster.v1.Notification/Retry: (off) clusterAdmin root
         /muster.v1.Notification/Set: (off) clusterAdmin root
@@ -207,17 +207,69 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Provider/RotateSigningKey: clusterAdmin identityAdmin root
         /muster.v1.Provider/UnlockPassword: clusterAdmin idpAdmin root
         /muster.v1.Replica/Diagnostics: (off) clusterAdmin debugger root
-        /muster.v1.Replica/Doctor: (off) clusterAdmin debugger fleetViewer root
+        /muster.v1.Replica/Doctor: (off) clusterAdmin debugger fleetViewer onCall root
         /muster.v1.Replica/FetchSnapshot: (off) clusterAdmin root
-        /muster.v1.Replica/Group: (off) clusterAdmin debugger fleetViewer root
+        /muster.v1.Replica/Group: (off) clusterAdmin debugger fleetViewer onCall root
         /muster.v1.Replica/SaveSnapshot: (off) clusterAdmin root
-        /muster.v1.Replica/Status: (off) clusterAdmin debugger fleetViewer root
+        /muster.v1.Replica/Status: (off) clusterAdmin debugger fleetViewer onCall root
         /muster.v1.Replica/TransferLeader: (off) clusterAdmin root
         /muster.v1.Restore/Confirm: (off) clusterAdmin root
-        /muster.v1.Restore/Status: (off) accessViewer clusterAdmin fleetViewer licenseAdmin root
-        /versionpb_v2.API/GetVersion: anonymous accessViewer clusterAdmin debugger fleetViewer identityAdmin idpAdmin licenseAdmin lokiLogReader oidcAppAdmin pachdLogReader projectCreator projectOwner projectViewer projectWriter repoOwner repoReader repoWriter robotUser secretAdmin none root
+        /muster.v1.Restore/Status: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /versionpb_v2.API/GetVersion: anonymous every token
     "#]]
     .assert_eq(&table);
+}
+
+#[test]
+fn the_on_call_role_adds_only_acknowledgements_and_silences_to_viewing() {
+    let mut replica = replica_with_a_robot_for_each_role();
+    let passes = |role, rpc: &Rpc| check_access(&replica, Some(role), rpc.access).is_ok();
+    let differences = RPCS.iter().filter(|rpc| passes("onCall", rpc) != passes("fleetViewer", rpc));
+    let differences: Vec<_> =
+        differences.map(|rpc| rpc.path.trim_start_matches("/muster.v1.")).collect();
+    assert_eq!(
+        differences,
+        [
+            "Fleet/EndMaintenance",
+            "Fleet/SetAttributes",
+            "Fleet/StartMaintenance",
+            "Incident/Acknowledge",
+            "Management/Plan"
+        ]
+    );
+
+    replica.run_line("add a grpc://a:1 secret=s as=root");
+    for change in ["muted=yes reason=r", "muted=no", "maintenance=100 name=n why=w"] {
+        assert_eq!(replica.run_line(&format!("attributes a {change} as=onCall")), "done");
+    }
+    for change in ["region=eu", "tier=test", "label=a:b", "unlabel=a", "interval=60"] {
+        let reply = replica.run_line(&format!("attributes a muted=yes {change} as=onCall"));
+        assert!(reply.starts_with("rejected: NOT_AUTHORIZED"), "{change}: {reply}");
+    }
+}
+
+#[test]
+fn a_denial_names_the_least_powerful_role_that_passes() {
+    let replica = replica_with_a_robot_for_each_role();
+    let recommended = |rpc: &Rpc| {
+        let denial =
+            replica.state.authorize_caller(Some(&caller(Some("none"))), rpc.access, LogTime(0));
+        denial.err().map(|denial| denial.sufficient_role)
+    };
+    for rpc in RPCS {
+        if let Some(role) = recommended(rpc) {
+            assert_eq!(check_access(&replica, Some(&role), rpc.access), Ok(()), "{}", rpc.path);
+        }
+    }
+
+    for (path, role) in [
+        ("/muster.v1.Fleet/List", "fleetViewer"),
+        ("/muster.v1.Replica/Group", "fleetViewer"),
+        ("/muster.v1.Incident/Acknowledge", "onCall"),
+        ("/muster.v1.Fleet/DeclareOutage", "licenseAdmin"),
+    ] {
+        assert_eq!(recommended(muster_state::rpcs::find(path).unwrap()).unwrap(), role);
+    }
 }
 
 #[test]
@@ -239,6 +291,7 @@ fn invalid_tokens_are_rejected_with_their_reason() {
             | AccessRule::TokenIfAuthOn
             | AccessRule::PermissionIfAuthOn(_)
             | AccessRule::View(_)
+            | AccessRule::Respond(_)
             | AccessRule::Internal => Ok(()),
         };
         assert_eq!(check_access(&off, None, *need), while_off, "{path}");

@@ -384,6 +384,41 @@ fn an_occurrence_that_two_leaders_send_starts_once() {
 }
 
 #[test]
+fn the_expiry_of_a_certificate_or_the_license_needs_a_new_acknowledgement_and_a_new_page() {
+    let certificate = [
+        "at=100 outage start=10 end=20",
+        "server-event CERTIFICATE_EXPIRING a name=api severity=3 date=first",
+        "ack 1",
+        // Another date alone is no news.
+        "server-event CERTIFICATE_EXPIRING a name=api severity=3 date=second",
+        "server-event CERTIFICATE_EXPIRED a name=api severity=3 date=second",
+    ];
+    let license = [
+        "activate code=a expires=1000",
+        "at=100 evaluate",
+        "ack 1",
+        "at=999 evaluate",
+        "at=1001 evaluate",
+    ];
+
+    for lines in [certificate, license] {
+        let mut replica = ScriptReplica::default();
+        let mut acknowledged = Vec::new();
+        for line in lines {
+            replica.run_line(&format!("{line} as=internal"));
+            acknowledged.push(
+                replica.state.incidents().get(1).is_some_and(|it| it.acknowledgement().is_some()),
+            );
+        }
+        assert_eq!(acknowledged, [false, false, true, true, false], "{lines:?}");
+
+        let updates = &replica.state.incidents().get(1).unwrap().updates;
+        assert_eq!(updates.len(), 3);
+        assert_ne!(updates[0].page, updates[2].page);
+    }
+}
+
+#[test]
 fn reports_of_replicas_open_and_resolve_incidents() {
     let mut replica = ScriptReplica::default();
     for (line, open) in [

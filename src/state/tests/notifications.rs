@@ -34,6 +34,7 @@ impl ScriptLine<'_> {
                 };
                 let severity = self.number("severity").unwrap_or(1);
                 Kind::SetReceiver(SetReceiver {
+                    if_version: String::new(),
                     settings: Some(ReceiverSettings {
                         name,
                         kind: kind.into(),

@@ -23,7 +23,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
         &["demo", "login", "doctor", "apply", "license", "backup", "replica", "upgrade"],
     ),
     ("Install", &["init", "install", "bundle", "serve", "agent", "tls", "data-key", "health"]),
-    ("Recover", &["snapshot", "restore", "recover", "migrate"]),
+    ("Recover", &["snapshot", "restore", "recover", "migrate", "runbook"]),
     ("Scripts", &["diff", "export", "token", "whoami", "logout"]),
     ("Tools", &["bench", "debug", "completion", "man"]),
     (

@@ -8,6 +8,7 @@ pub mod help;
 mod man;
 mod named_arguments;
 mod nouns;
+mod runbook;
 mod server_flags;
 mod suggestions;
 mod usage_error;
@@ -72,6 +73,8 @@ enum Command {
     Tool(Box<crate::Command>),
     Completion(completion::Completion),
     Man(man::Man),
+    #[command(alias = "runbooks")]
+    Runbook(runbook::Runbook),
 }
 
 /// Runs a replica. The binary provides it, so that the command line does not depend on the server.
@@ -104,7 +107,8 @@ fn change_leaves(
 }
 
 fn parse() -> Result<(Cli, Connection), clap::Error> {
-    let arguments = bool_flags::normalize(definitions, env::args_os().collect());
+    let arguments =
+        bool_flags::normalize(definitions, runbook::without_help(env::args_os().collect()));
     let mut program = definitions();
     let arguments = named_arguments::to_positions(&program, &arguments).unwrap_or(arguments);
     let mut matches = program.try_get_matches_from_mut(&arguments)?;
@@ -147,5 +151,6 @@ fn run(cli: Cli, connection: Connection, serve: Serve) -> Result<(), Failure> {
         Command::Tool(command) => crate::run(*command, &invocation),
         Command::Completion(command) => completion::run(&command),
         Command::Man(command) => man::run(&command),
+        Command::Runbook(command) => runbook::run(&command),
     }
 }

@@ -14,7 +14,9 @@ const HTMX: &str = include_str!("assets/htmx.min.js");
 
 /// The name, type and content of each asset. The style sheet extends the sign-in pages' style sheet.
 static ASSETS: LazyLock<[(&str, &str, String); 4]> = LazyLock::new(|| {
-    let style = theme().style.clone() + include_str!("assets/console.css");
+    let style = theme().style.clone()
+        + include_str!("assets/console.css")
+        + include_str!("assets/manual.css");
     [
         ("style.css", "text/css; charset=utf-8", style),
         ("htmx.js", "text/javascript; charset=utf-8", HTMX.to_owned()),

@@ -12,6 +12,7 @@ mod form;
 mod frame;
 mod inputs;
 mod live;
+mod manual;
 mod navigation;
 mod pages;
 mod plan;
@@ -164,7 +165,12 @@ pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext,
     if !server.config.console {
         return;
     }
-    let mut scope = web::scope(PREFIX).route("/assets/{name}", get_or_head().to(assets::serve));
+    let mut scope = web::scope(PREFIX)
+        .route("/assets/{name}", get_or_head().to(assets::serve))
+        .route("/runbooks", get_or_head().to(manual::all_runbooks))
+        .route("/runbooks/{name}", get_or_head().to(manual::runbook))
+        .route("/docs", get_or_head().to(manual::file))
+        .route("/docs/{path:.*}", get_or_head().to(manual::file));
     for route in ROUTES.iter().chain(NOT_FOUND) {
         let methods = guard::Any(guard::Get()).or(guard::Head());
         let methods = if route.kind == Kind::Page { methods } else { methods.or(guard::Post()) };

@@ -4,11 +4,8 @@ use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use askama::Template;
 use muster_log::RejectionKind;
-use muster_pachyderm::auth_v2::Permission;
 use muster_replica::status::rejection;
-use muster_state::access::AccessRule;
-use muster_state::auth::roles::ROLES;
-use muster_state::rpcs::{RPCS, Rpc};
+use muster_views::denials::role_to_ask_for;
 use tonic::{Code, Status};
 
 use super::Outcome;
@@ -66,7 +63,7 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
 
     match rejection(status) {
         Some(denial) if denial.kind() == RejectionKind::NotAuthorized => {
-            let role = needed_role(&denial.permissions);
+            let role = role_to_ask_for(status).unwrap_or("clusterAdmin");
             format!(
                 "You need the role {role}. An administrator can add it on the page Roles and \
                  tokens."
@@ -78,23 +75,6 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
         }
         _ => sentence(status.message()),
     }
-}
-
-/// The role to suggest to a visitor who lacks these permissions.
-fn needed_role(permissions: &[i32]) -> &'static str {
-    let is_view = |rpc: &Rpc| {
-        let AccessRule::View(permission) = rpc.access else { return false };
-        permissions == [i32::from(permission)]
-    };
-    if RPCS.iter().any(is_view) {
-        return "fleetViewer";
-    }
-
-    let needed = permissions.iter().filter_map(|number| Permission::try_from(*number).ok());
-    let sufficient =
-        ROLES.into_iter().filter(|role| needed.clone().all(|permission| role.permits(permission)));
-    let smallest = sufficient.min_by_key(|role| role.permissions().len());
-    smallest.map_or("clusterAdmin", |role| role.name)
 }
 
 /// A part of a response that the API always has.

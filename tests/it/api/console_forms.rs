@@ -81,7 +81,7 @@ async fn forms_change_only_what_the_user_meant() {
 
     let page =
         Visitor::sign_in(&server, &viewer).post("/cluster/mute?id=a", "seconds=3600").text(403);
-    assert!(page.contains("You need the role licenseAdmin."), "{page}");
+    assert!(page.contains("You need the role onCall."), "{page}");
     let page = Visitor::sign_in(&server, &viewer)
         .post("/access/roles", "principal=user:a&roles=debugger")
         .text(403);

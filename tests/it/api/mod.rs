@@ -12,6 +12,7 @@ mod metric_labels;
 mod rate_limits;
 mod receiver_credentials;
 mod request_limits;
+mod runbooks;
 mod shared_port;
 mod streams;
 mod tls;

@@ -131,7 +131,11 @@ async fn rpcs_apply_their_access_rules_on_all_replicas() {
                     role.is_some_and(|role| role.permits(permission))
                 }
                 AccessRule::View(permission) => {
-                    name == "fleetViewer" || role.is_some_and(|role| role.permits(permission))
+                    ["fleetViewer", "onCall"].contains(&name)
+                        || role.is_some_and(|role| role.permits(permission))
+                }
+                AccessRule::Respond(permission) => {
+                    name == "onCall" || role.is_some_and(|role| role.permits(permission))
                 }
                 _ => true,
             };

@@ -171,7 +171,7 @@ async fn d49_auth_output_matches_pachctl() {
         2| Set the roles of robot:b to none at SERVER.
         $ auth set cluster nonsense robot:r
         2| unknown role "nonsense"
-        2|   try:   one of these roles: accessViewer, clusterAdmin, debugger, fleetViewer, identityAdmin, idpAdmin, licenseAdmin, lokiLogReader, oidcAppAdmin, pachdLogReader, projectCreator, projectOwner, projectViewer, projectWriter, repoOwner, repoReader, repoWriter, robotUser, secretAdmin
+        2|   try:   one of these roles: accessViewer, clusterAdmin, debugger, fleetViewer, identityAdmin, idpAdmin, licenseAdmin, lokiLogReader, oidcAppAdmin, onCall, pachdLogReader, projectCreator, projectOwner, projectViewer, projectWriter, repoOwner, repoReader, repoWriter, robotUser, secretAdmin
         exit 1
         $ auth set cluster none pach:root
         2| cannot modify cluster role bindings for pach: users

@@ -225,6 +225,52 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_role_that_a_denial_recommends_suffices_for_on_call_duty_and_for_no_more() {
+    let replicas = start_with_auth(1).await;
+    let (client, cli) = (replicas.client(0), Cli::connected(&replicas.pachd_address(0)));
+    client.wait_newest_level().await;
+    let run = |line: &str| cli.run(&line.split(' ').collect::<Vec<_>>());
+    use_token(&cli, ROOT_TOKEN);
+    run("license add-cluster --id payroll --address grpc://127.0.0.1:1");
+    client.heartbeat("payroll", "wrong", "2.11.6").await.unwrap_err();
+
+    use_token(&cli, &create_robot_token(&client, "r", 0).await);
+    set_roles(&client, ROOT_TOKEN, "robot:r", &["fleetViewer"]).await.unwrap();
+    let described = wait::until("an incident", || {
+        Some(run("incident describe payroll")).filter(|it| it.code == 0)
+    });
+    assert!(described.out.contains("muster help runbook musterclusterrejected"), "{described:?}");
+
+    let duties = [
+        "incident ack payroll",
+        "cluster update payroll --mute --yes",
+        "silence create repair payroll --for 1h --yes",
+        "silence delete repair --yes",
+    ];
+    let recommended = |line: &str| {
+        let denied = run(line);
+        assert_ne!(denied.code, 0, "{line}");
+        denied.err
+    };
+    for line in &duties[..3] {
+        assert!(recommended(line).contains("ask for the role onCall"), "{line}");
+    }
+    assert!(
+        recommended("cluster update payroll --tier test").contains("ask for the role licenseAdmin")
+    );
+
+    set_roles(&client, ROOT_TOKEN, "robot:r", &["onCall"]).await.unwrap();
+    for line in duties.into_iter().chain(["replica list"]) {
+        let done = run(line);
+        assert_eq!(done.code, 0, "{line}: {done:?}");
+    }
+    for line in ["cluster update payroll --mute --tier test", "cluster delete payroll --yes"] {
+        assert!(recommended(line).contains("not authorized"), "{line}");
+    }
+    assert!(run("incident ack payroll").err.contains("has an open incident"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_shows_the_fleet_to_a_caller_who_may_not_see_the_group() {
     let replicas = start_with_auth(1).await;
     let (client, cli) = (replicas.client(0), Cli::connected(&replicas.pachd_address(0)));

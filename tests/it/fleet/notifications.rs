@@ -7,7 +7,6 @@ use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::{ClusterFilter, EventsRequest, SetAttributesRequest};
-use muster_state::level;
 use serde_json::{Value, json};
 
 use crate::support::alertmanager::Alertmanager;
@@ -32,7 +31,11 @@ async fn start_group(size: usize) -> Replicas {
     client.activate(&code()).await.unwrap();
     wait::until_ok("the newest feature level", || async {
         let level = client.status().await.map_err(|error| error.to_string())?.feature_level;
-        if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
+        if level == crate::support::replicas::level_of_new_groups() {
+            Ok(())
+        } else {
+            Err(format!("level {level}"))
+        }
     })
     .await;
     replicas

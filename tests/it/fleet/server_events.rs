@@ -39,6 +39,7 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
     let key = KeyPair::generate().unwrap();
     let mut certificate = CertificateParams::default();
     certificate.not_after = OffsetDateTime::now_utc() + Duration::days(5);
+    let date = muster_text::format_time(certificate.not_after.unix_timestamp(), 0).unwrap();
     fs::write(&file, certificate.self_signed(&key).unwrap().pem()).unwrap();
     fs::write(file.with_extension("key"), key.serialize_pem()).unwrap();
     replicas.launch(0);
@@ -66,6 +67,6 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
     assert!(client.status().await.unwrap().expiries[0].seconds_left < 6 * 86_400);
     assert_eq!(
         events(&client, "CertificateExpiring").await,
-        ["warning: the peer certificate of replica r0 expires soon or has expired: renew it"]
+        [format!("warning: the peer certificate of replica r0 expires soon, at {date}: renew it")]
     );
 }

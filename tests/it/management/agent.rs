@@ -86,7 +86,12 @@ async fn set_policy(management: &ManagementClient<Channel>, roles: &[&str]) {
         roles: owned(roles),
         ..AccessPolicy::default()
     });
-    let request = api::SetPolicyRequest { policy, dry_run: false, keep_newer: false };
+    let request = api::SetPolicyRequest {
+        policy,
+        dry_run: false,
+        keep_newer: false,
+        if_version: String::new(),
+    };
     wait::until_ok("a leader", || async {
         management.clone().set_policy(root(request.clone())).await
     })

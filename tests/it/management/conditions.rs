@@ -50,11 +50,16 @@ const DAMAGES: [Damage; 8] = [
     ),
 ];
 
-/// Nobody can sign in to the clusters with a damaged OIDC client, so they count as down.
-const DOWN: [&str; 2] = ["client.secret", "client.redirect"];
+/// Nobody can sign in to the clusters with a damaged OIDC client, so they count as down. Until an
+/// upgrade is finalized, they count as unprotected.
+fn down() -> &'static [&'static str] {
+    let has_timelines = crate::support::replicas::level_of_new_groups()
+        >= muster_state::level::Feature::Timelines.level();
+    if has_timelines { &["client.secret", "client.redirect"] } else { &[] }
+}
 
 fn wait_unprotected(admin: &Administrator, id: &str, text: &str) {
-    let problem = if DOWN.contains(&id) { "down: OIDC client" } else { "unprotected" };
+    let problem = if down().contains(&id) { "down: OIDC client" } else { "unprotected" };
     wait::until(&format!("an incident of {id} with {text:?}"), || {
         let listed = admin.json(&format!("incident list --cluster {id}"));
         let mut incidents = listed["incidents"].as_array()?.iter();
@@ -92,7 +97,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     for (id, _, text, locks_hold) in DAMAGES {
         wait_unprotected(&admin, id, text);
         admin.wait_json(&format!("fleet describe {id}"), "/management/locks_applied", locks_hold);
-        let remedy = if DOWN.contains(&id) {
+        let remedy = if down().contains(&id) {
             "which repairs the OIDC client"
         } else {
             muster_state::management::conditions::remedy(id.split('.').next().unwrap()).unwrap()
@@ -106,7 +111,8 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         });
     }
     confirmed(5);
-    assert!(admin.run("status").out.contains("6 clusters are UNPROTECTED"));
+    let unprotected = DAMAGES.len() - down().len();
+    assert!(admin.run("status").out.contains(&format!("{unprotected} clusters are UNPROTECTED")));
     assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
     // Muster itself is healthy, and would come before `login` and `token` by its ID.
     assert_eq!(
@@ -119,7 +125,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
             admin.replicas.metrics(0).contains(&format!("{series} {count}\n")).then_some(())
         });
     };
-    open(DAMAGES.len() - DOWN.len());
+    open(unprotected);
 
     for ((pachd, _), state) in clusters.iter().zip(before) {
         *pachd.state() = state;

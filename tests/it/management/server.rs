@@ -111,7 +111,12 @@ async fn tokens_and_secrets_of_clusters_open_only_what_they_are_for() {
         ..AccessPolicy::default()
     };
     for dry_run in [true, false] {
-        let request = SetPolicyRequest { policy: Some(policy.clone()), dry_run, keep_newer: false };
+        let request = SetPolicyRequest {
+            policy: Some(policy.clone()),
+            dry_run,
+            keep_newer: false,
+            if_version: String::new(),
+        };
         let plan = management.set_policy(root(request)).await.unwrap().into_inner();
         let added = plan.added.unwrap();
         assert_eq!((plan.previous, added.total, added.unmanaged), (None, 1, 1));
@@ -191,8 +196,12 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
     {
         let (principals, roles) = (vec![format!("user:{email}")], owned(&["repoReader"]));
         let policy = AccessPolicy { name: name.to_owned(), principals, roles, ..<_>::default() };
-        let request =
-            root(SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false });
+        let request = root(SetPolicyRequest {
+            policy: Some(policy),
+            dry_run: false,
+            keep_newer: false,
+            if_version: String::new(),
+        });
         let plan = management.set_policy(request).await.unwrap();
         assert_eq!(warning(plan.metadata()).as_ref(), expected);
     }

@@ -1,4 +1,4 @@
-//! Encryption of stored secrets with the data key, and its replacement as in `docs/runbooks.md`.
+//! Encryption of stored secrets with the data key, and its replacement as in `docs/runbooks/security.md`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

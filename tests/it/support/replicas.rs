@@ -151,6 +151,10 @@ impl Replicas {
         copy
     }
 
+    pub(crate) fn login_port(&self, at: usize) -> u16 {
+        self.members[at].login
+    }
+
     /// Chooses another port for peers, used from the next start on.
     pub(crate) fn change_peer_port(&mut self, at: usize) {
         self.members[at].peer = ports::free();

@@ -9,7 +9,7 @@ import { checkCommand } from './commands.mjs';
 import { MARKUP, button, enterToken, follow, link, menu, row } from './site.mjs';
 
 const LAPTOP = { width: 1280, height: 720 };
-const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
+export const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
 /// The crawl must find at least these.
 const EXPECTED = [
   '/cluster', '/cluster/delete', '/cluster/unmute', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
@@ -116,7 +116,7 @@ export function crawlScenarios(site, pictures) {
         if (status !== 200) found.push(`${url}: status ${status}`);
         found.push(...await check(page, kind || '/overview', pictures));
         for (const next of await page.locator('a[href]').evaluateAll((links) => links.map((it) => it.href))) {
-          const isPage = next.startsWith(site.url) && !kindOf(next).includes('.');
+          const isPage = next.startsWith(site.url) && !/\.|^\/runbooks/.test(kindOf(next));
           if (isPage && !queue.has(kindOf(next))) queue.set(kindOf(next), next);
         }
       }

@@ -12,6 +12,7 @@ import { dailyScenarios } from './daily.mjs';
 import { guardScenarios } from './guards.mjs';
 import { liveScenarios } from './live.mjs';
 import { managementScenarios } from './management.mjs';
+import { onCallScenarios } from './on-call.mjs';
 import { sessionScenarios } from './sessions.mjs';
 import { Site } from './site.mjs';
 import { taskScenarios } from './tasks.mjs';
@@ -34,6 +35,7 @@ await runScenarios({
   ...taskScenarios(site),
   ...managementScenarios(site, pictures),
   ...dailyScenarios(site, pictures),
+  ...onCallScenarios(site, pictures),
   ...crawlScenarios(site, pictures),
   ...commandScenarios,
   ...liveScenarios(site),

@@ -26,7 +26,14 @@ spec:
 {{- if .enabled }}
 {{- include "muster.requireAPI" (list $ "monitoring.coreos.com/v1" "monitoring.prometheusRule") }}
 {{- $example := "https://git.example/muster/docs/runbooks.md" }}
-{{- $runbooks := .runbookURL | default $example }}
+{{- $runbooks := $example }}
+{{- if .runbookURL }}
+  {{- $runbooks = .runbookURL }}
+{{- else if and $.Values.webConsole.enabled $.Values.webConsole.url }}
+  {{- $runbooks = printf "%s/console/docs/runbooks.md" ($.Values.webConsole.url | trimSuffix "/" | trimSuffix "/console") }}
+{{- else if and $.Values.webConsole.enabled (include "muster.loginHost" $) }}
+  {{- $runbooks = printf "%s/console/docs/runbooks.md" (include "muster.loginURL" (list $ "" "")) }}
+{{- end }}
 {{- $groups := list }}
 {{- range list "recording" "alerts" }}
   {{- $rules := $.Files.Get (printf "files/monitoring/%s.rules.yml" .) | replace $example $runbooks | fromYaml }}

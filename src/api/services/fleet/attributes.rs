@@ -6,6 +6,7 @@ use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use muster_replica::Call;
 use muster_replica::status::{id_without_spaces, partly_done, required};
+use muster_state::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::Attributes;
 use muster_state::{LogTime, State, limits};
@@ -19,6 +20,16 @@ use crate::times::check_time;
 
 /// IDs in a response.
 pub(super) const SHOWN_MAX: usize = 100;
+
+/// The rule of the request's command, so that a denial recommends a role that suffices for all of it.
+pub(super) fn access_rule(request: &SetAttributesRequest) -> AccessRule {
+    let only_silences = request.region.is_none()
+        && request.tier.is_none()
+        && request.interval.is_none()
+        && request.set_labels.is_empty()
+        && request.remove_labels.is_empty();
+    if only_silences { INCIDENT_RESPONSE } else { FLEET_CHANGE }
+}
 
 /// The command without the IDs of the clusters.
 fn command(

@@ -16,11 +16,12 @@ use muster_replica::{Call, CallError};
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::{Attributes, invalid};
 use muster_state::monitoring::maintenance::is_extended;
-use muster_state::{LogTime, State};
+use muster_state::{LogTime, State, versions};
 use tonic::Status;
 
 use super::attributes::{Change, log_time, milliseconds};
 use super::{FleetService, require_incidents};
+use crate::conditions;
 use crate::dry_run::DryRun;
 use crate::search::Search;
 
@@ -66,11 +67,14 @@ pub(crate) fn rehearse_start(
 ) -> Result<Start, Status> {
     let state = &run.after;
     let now = run.now;
+    let if_version = request.if_version.clone();
     let window = requested_window(request, now)?;
     if is_extended(&window) {
         require_incidents(state, "a maintenance with a later start, a schedule or IDs")?;
     }
     let old = state.fleet().monitoring().maintenance().get(&window.name);
+    let if_version =
+        conditions::for_command(state, "silence", old.map(|it| &it.window), if_version)?;
     if window.schedule.is_empty() && old.is_some_and(|it| !it.window.schedule.is_empty()) {
         let problem = "a recurring maintenance already has this name; use another name, or delete that \
              maintenance first";
@@ -78,7 +82,7 @@ pub(crate) fn rehearse_start(
     }
 
     let replaced = end_of_single_clusters(run, &window.name);
-    let command = log::StartMaintenance { window: Some(window.clone()) };
+    let command = log::StartMaintenance { window: Some(window.clone()), if_version };
     run.execute(command.clone())?;
     replaced.rehearse(run)?;
 
@@ -257,6 +261,7 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         },
         clusters: window.clusters.clone(),
         waiting: window.is_waiting,
+        version: versions::of(window),
         next_start: next.and_then(LogTime::to_proto),
         next_start_local: next.and_then(|it| zone.format(it.0)).unwrap_or_default(),
     }

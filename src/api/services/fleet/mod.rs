@@ -120,8 +120,10 @@ impl fleet_server::Fleet for FleetService {
         request: Request<SetAttributesRequest>,
     ) -> Result<Response<SetAttributesResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let state = self.monitored_state(&call).await?;
         let request = request.into_inner();
+        let state =
+            self.admission.current_state_under(&call, attributes::access_rule(&request)).await?;
+        require_monitoring(&state)?;
 
         let is_dry_run = request.dry_run;
         let rehearse = move |run: &mut DryRun<'_>| {

@@ -14,12 +14,13 @@ use muster_replica::status::{require_feature, required};
 use muster_replica::{Call, CallError, Command};
 use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
-use muster_state::{LogTime, State};
+use muster_state::{LogTime, State, versions};
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
+use crate::conditions;
 use crate::dry_run::DryRun;
 
 pub(super) async fn set(
@@ -50,12 +51,13 @@ pub(super) fn command(
         require_feature(state, Feature::PolicyTakeover, "taking over roles")?;
     }
 
+    let stored = state.management().policies().get(&name).map(|policy| &policy.definition);
+    let if_version = conditions::for_command(state, "policy", stored, request.if_version)?;
+
     let end_us = match end {
         Some(end) => end_time(state, end)?,
         // This client does not know that a policy can end, so it has not asked to remove the end.
-        None if call.is_client_before(Release::V0_6) => {
-            state.management().policies().get(&name).map_or(0, |stored| stored.definition.end_us)
-        }
+        None if call.is_client_before(Release::V0_6) => stored.map_or(0, |stored| stored.end_us),
         None => 0,
     };
     let policy = log::AccessPolicy {
@@ -70,6 +72,7 @@ pub(super) fn command(
     };
     Ok(SetAccessPolicy {
         policy: Some(policy),
+        if_version,
         keep_newer: request.keep_newer && state.has(Feature::KeptPolicies),
     })
 }
@@ -220,6 +223,7 @@ pub(super) fn list(
     let sample = || (!request.definitions_only).then(ClusterSample::default);
     let status = |policy: &Policy| PolicyStatus {
         policy: Some(policy.message()),
+        version: versions::of(&policy.definition),
         updated_by: policy.updated_by.clone(),
         updated_at: LogTime(policy.updated_us).to_proto(),
         clusters: sample(),

@@ -21,11 +21,12 @@ use muster_state::level::Feature;
 use muster_state::notifications::{
     audited_resource, bit_of, has_new_destination, needs_incidents, queue_len, urls_of,
 };
-use muster_state::{LogTime, State};
+use muster_state::{LogTime, State, versions};
 use tonic::{Request, Response, Status};
 
 use self::settings::StoredCredentials;
 use super::fleet::{event_message, require_monitoring};
+use crate::conditions;
 use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
 
@@ -159,9 +160,12 @@ pub(super) fn command(
         replace,
         credentials,
         reset_credentials,
+        if_version,
     } = request;
     let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
     let mut settings = settings::from_message(receiver)?;
+    let current = state.receivers().get(&settings.name).and_then(|it| it.settings.as_ref());
+    let if_version = conditions::for_command(state, "receiver", current, if_version)?;
     let given = settings::given_credentials(credentials.unwrap_or_default())?;
     if (needs_incidents(&settings) || !given.is_empty()) && !state.has(Feature::Incidents) {
         return Err(Status::failed_precondition(
@@ -201,8 +205,13 @@ pub(super) fn command(
             .map_err(|error| Status::failed_precondition(error.to_string()))?
     };
 
-    let command =
-        log::SetReceiver { settings: Some(settings), secret_sealed, replace, credentials_sealed };
+    let command = log::SetReceiver {
+        settings: Some(settings),
+        secret_sealed,
+        replace,
+        credentials_sealed,
+        if_version,
+    };
     Ok((command, generated))
 }
 
@@ -234,6 +243,7 @@ fn status_message(
 
     Some(ReceiverStatus {
         receiver: Some(settings::to_message(settings, urls.clone())),
+        version: versions::of(settings),
         disabled: receiver.disabled,
         queue: queue_len(receiver, state),
         failed: failed.collect(),

@@ -94,6 +94,8 @@ pub static METRICS: &[(&str, &[Metric])] = &[
     ("Clusters", &[
         metric("muster_clusters", Gauge, &["state", "region", "tier"], "Registered clusters: `healthy`, `pending`, `recovering`, `late`, `missing`, `lost`"),
         metric("muster_clusters_alerted", Gauge, &["state", "region", "tier"], "Clusters with an incident because their heartbeats are missing: `missing`, `lost`, or `pending` for too long; not those that are muted or in maintenance"),
+        metric("muster_clusters_down", Gauge, &["state", "region", "tier", "component", "severity"], "Clusters with an incident about a failure that their agent reports. Those that are `missing` or `lost` also count in `muster_clusters_alerted`"),
+        metric("muster_cluster_conditions", Gauge, &["condition", "component", "region"], "Clusters that are `up`, `down` with a failing `component`, `unknown`, or not up during a maintenance (`planned`)"),
         metric("muster_clusters_overlay", Gauge, &["overlay"], "Clusters that are in `maintenance`, `muted` or `flapping`, or have a `suppressed` problem or a `rejected` secret"),
         metric("muster_cluster_transitions_total", Counter, &["from", "to"], "Changes of the state of clusters, by previous and new state"),
         metric("muster_region_disrupted", Gauge, &["region"], "1 while most clusters of the region have problems"),

@@ -164,6 +164,11 @@ impl Maintenance {
             ..MaintenanceWindow::default()
         };
         let start_at = time("start", self.start.as_deref())?;
-        Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at })
+        Ok(StartMaintenanceRequest {
+            window: Some(window),
+            dry_run: false,
+            start_at,
+            if_version: String::new(),
+        })
     }
 }

@@ -90,8 +90,12 @@ impl Kind for Policy {
             end,
         };
 
-        let check =
-            SetPolicyRequest { policy: Some(policy.clone()), dry_run: true, keep_newer: false };
+        let check = SetPolicyRequest {
+            policy: Some(policy.clone()),
+            dry_run: true,
+            keep_newer: false,
+            if_version: String::new(),
+        };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
         if loses_end(&policy, &plan) {
             return Err(EntryProblem::new("until", NO_ENDS));
@@ -102,7 +106,12 @@ impl Kind for Policy {
 
         let old = target.stored.map(Policy::exported);
         let new = Policy::exported(plan.current.as_ref().unwrap_or(&policy));
-        let request = SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false };
+        let request = SetPolicyRequest {
+            policy: Some(policy),
+            dry_run: false,
+            keep_newer: false,
+            if_version: String::new(),
+        };
         let mut change = Change::new(Request::SetPolicy(request)).compare(old.as_ref(), &new);
         if !change.fields.is_empty() {
             change.notes.extend(old_agents_text(&plan));

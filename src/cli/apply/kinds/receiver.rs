@@ -233,6 +233,7 @@ impl Receiver {
             headers: vec![read(self.headers.as_ref(), "headers", directory)?],
         };
         Ok(SetReceiverRequest {
+            if_version: String::new(),
             receiver: Some(receiver),
             secret,
             new_secret: false,

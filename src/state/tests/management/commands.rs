@@ -45,6 +45,7 @@ impl ScriptLine<'_> {
                 Kind::RevokeEnrollmentToken(RevokeEnrollmentToken { id: id_of(&token_digest(&id)) })
             }
             "policy" => Kind::SetAccessPolicy(SetAccessPolicy {
+                if_version: String::new(),
                 policy: Some(AccessPolicy {
                     name: id,
                     selector: self.text("where"),

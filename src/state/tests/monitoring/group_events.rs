@@ -29,7 +29,7 @@ fn changes_of_replicas_and_the_end_of_the_license_are_events() {
         replica c was removed from the group
         replica b responds to the leader again
         the license ends in less than 3 days, at 1970-01-31T00:00:01Z: renew it
-        the license has ended: renew it"#]]
+        the license has ended, at 1970-01-31T00:00:01Z: renew it"#]]
     .assert_eq(&events_after(&replica, 0).join("\n"));
 }
 

@@ -63,6 +63,7 @@ impl ScriptLine<'_> {
                 }),
             }),
             "maintenance" => Kind::StartMaintenance(StartMaintenance {
+                if_version: self.text("version"),
                 window: Some(MaintenanceWindow {
                     name: self.word(1),
                     selector: self.text("selector").replace(':', "="),
@@ -77,6 +78,7 @@ impl ScriptLine<'_> {
                 }),
             }),
             "server-event" => Kind::RecordServerEvent(RecordServerEvent {
+                expires_at: self.text("date"),
                 kind: FleetEventKind::from_str_name(&format!("FLEET_EVENT_KIND_{}", self.word(1)))
                     .unwrap()
                     .into(),

@@ -111,8 +111,9 @@ async fn tokens(context: &RequestContext) -> Result<Section, Status> {
 }
 
 /// Pachyderm's other roles allow nothing at Muster.
-const ROLES: [(&str, &str); 10] = [
+const ROLES: [(&str, &str); 11] = [
     ("fleetViewer", "Has read-only access to the fleet and the replicas."),
+    ("onCall", "Reads the fleet and the replicas, acknowledges incidents, and manages silences."),
     ("accessViewer", "Reads who has access, users, locks, directories and the audit log."),
     ("licenseAdmin", "Activates licenses, and registers, changes and deletes clusters."),
     ("pachdLogReader", "Reads the audit log."),

@@ -25,6 +25,7 @@ use super::section::{Cell, Row, Section, column};
 use super::status_card::{StatusCard, worst_open};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
+use crate::console::manual::runbook_url;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, count_of, or_dash, sentence, span};
@@ -237,14 +238,14 @@ fn next(
     if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
         let step = incident.and_then(next_step);
         let (tone, headline, detail) = match step.as_deref() {
-            Some(step) => (Tone::Info, "Check the cluster", step),
+            Some(step) => (Tone::Info, "Follow the runbook", step),
             None => {
                 (Tone::Idle, "Wait for a heartbeat", "The state changes when a heartbeat arrives.")
             }
         };
         return StatusCard {
             subject: "What to do",
-            url,
+            url: incident.map_or(url, |incident| runbook_url(&incident.runbook)),
             tone,
             headline: headline.to_owned(),
             detail: detail.to_owned(),

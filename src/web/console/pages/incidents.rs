@@ -15,6 +15,7 @@ use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
+use crate::console::manual::runbook_url;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, own_page, url};
@@ -187,6 +188,7 @@ struct Incident<'a> {
     frame: Frame<'a>,
     row: Row,
     next_step: Option<String>,
+    runbook_url: String,
     /// The page of the thing that the incident is about.
     subject: Link,
     facts: Vec<(&'static str, String)>,
@@ -207,6 +209,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         frame: context.frame(&incident.title, muster("incident describe").argument(id)),
         row: Row::new(context, &incident, context.may(ACKNOWLEDGE)),
         next_step: next_step(&incident),
+        runbook_url: runbook_url(&incident.runbook),
         subject: Link { text, url: incident.page.clone() },
         facts: vec![
             ("Incident", incident.id.to_string()),

@@ -261,7 +261,12 @@ fn entered_window(
         reason: context.get("reason").trim().to_owned(),
         ..MaintenanceWindow::default()
     };
-    Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at })
+    Ok(StartMaintenanceRequest {
+        window: Some(window),
+        dry_run: false,
+        start_at,
+        if_version: String::new(),
+    })
 }
 
 pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
@@ -294,7 +299,12 @@ pub(in crate::console) async fn extend(context: &RequestContext) -> Outcome {
     }
     let window =
         MaintenanceWindow { name, selector, end, reason, clusters, ..MaintenanceWindow::default() };
-    let request = StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None };
+    let request = StartMaintenanceRequest {
+        window: Some(window),
+        dry_run: false,
+        start_at: None,
+        if_version: String::new(),
+    };
     form.run("Extend", async { context.fleet().start_maintenance(request).await.map(|_| notice) })
         .await
 }

@@ -82,7 +82,12 @@ fn entered(context: &RequestContext) -> Result<StartMaintenanceRequest, Status> 
         duration: Some(prost_types::Duration { seconds, nanos: 0 }),
         ..MaintenanceWindow::default()
     };
-    Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None })
+    Ok(StartMaintenanceRequest {
+        window: Some(window),
+        dry_run: false,
+        start_at: None,
+        if_version: String::new(),
+    })
 }
 
 fn notice(context: &RequestContext, started: StartMaintenanceResponse) -> Result<String, Status> {

@@ -159,6 +159,7 @@ fn entered(context: &RequestContext, kind: Kind) -> SetReceiverRequest {
         headers: Vec::new(),
     };
     SetReceiverRequest {
+        if_version: String::new(),
         receiver: Some(receiver),
         credentials: Some(credentials),
         ..Default::default()

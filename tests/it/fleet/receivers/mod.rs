@@ -10,7 +10,6 @@ mod slack;
 mod teams;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use muster_state::level;
 use serde_json::{Value, json};
 
 use self::pagerduty::{ROUTING_KEY, Status};
@@ -36,7 +35,11 @@ impl Group {
         client.activate(&code()).await.unwrap();
         wait::until_ok("the newest feature level", || async {
             let level = client.status().await.map_err(|error| error.to_string())?.feature_level;
-            if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
+            if level == crate::support::replicas::level_of_new_groups() {
+                Ok(())
+            } else {
+                Err(format!("level {level}"))
+            }
         })
         .await;
         group

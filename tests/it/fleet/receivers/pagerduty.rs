@@ -49,7 +49,8 @@ fn check(request: &ReceivedRequest) -> Result<Response, Response> {
     };
     let event =
         json_object(request).filter(|_| request.text.len() <= BYTES_MAX).unwrap_or_default();
-    let keys = ["routing_key", "event_action", "dedup_key", "payload", "client", "client_url"];
+    let keys =
+        ["routing_key", "event_action", "dedup_key", "payload", "client", "client_url", "links"];
     require(has_only(&event, &keys), "event")?;
     require(event["routing_key"] == ROUTING_KEY, "routing_key")?;
     let (action, key) = (&event["event_action"], &event["dedup_key"]);

@@ -136,9 +136,9 @@ cases! {
         fault: Fault::ExpiredCertificate,
         label: "certificate_expired",
         is_ready: false,
-        told: "certificate of replica r0 expires soon or has expired",
+        told: "certificate of replica r0 has expired, at 20",
         remaining: EVERYTHING,
-        common_incident: Some("certificates of the installation"),
+        common_incident: Some("Certificates of the installation have expired"),
     };
     altered_state: Case {
         fault: Fault::AlteredState,

@@ -141,6 +141,7 @@ impl World {
                 let policy =
                     log::AccessPolicy { name, principals, roles, project, ..Default::default() };
                 self.commit(Kind::SetAccessPolicy(log::SetAccessPolicy {
+                    if_version: String::new(),
                     policy: Some(policy),
                     keep_newer: false,
                 }));
@@ -259,7 +260,11 @@ fn a_removal_does_not_wait_for_many_additions() {
         let principals = (0..users).map(|n| format!("user:{name}{n}@x.example")).collect();
         let (name, roles) = (name.to_owned(), vec!["debugger".to_owned()]);
         let policy = Some(log::AccessPolicy { name, principals, roles, ..Default::default() });
-        world().commit(Kind::SetAccessPolicy(log::SetAccessPolicy { policy, keep_newer: false }));
+        world().commit(Kind::SetAccessPolicy(log::SetAccessPolicy {
+            policy,
+            keep_newer: false,
+            if_version: String::new(),
+        }));
     }
     let (first, last) = ("user:few0@x.example", "user:s9@x.example");
     run_until(&|binding| binding.contains_key(first));

@@ -162,6 +162,9 @@ fn access(rule: AccessRule) -> String {
         AccessRule::View(it) => {
             format!("`{}` or the role `fleetViewer`, if auth is active", it.as_str_name())
         }
+        AccessRule::Respond(it) => {
+            format!("`{}` or the role `onCall`, if auth is active", it.as_str_name())
+        }
         AccessRule::PermissionIfAuthOn(it) => format!("`{}`, if auth is active", it.as_str_name()),
         AccessRule::Internal => panic!("no caller may use this RPC"),
     }

@@ -20,6 +20,25 @@ groups:
           max by (job, state, region, tier)
           (muster_clusters_alerted and on (job, instance) muster_raft_is_leader == 1)
           or (muster:clusters_alerted and on (job) muster:leaderless)
+      - record: muster:clusters_down
+        expr: >-
+          max by (job, state, region, tier, component, severity)
+          (muster_clusters_down and on (job, instance) muster_raft_is_leader == 1)
+          or (muster:clusters_down and on (job) muster:leaderless)
+      # The clusters with an incident whose agent does not report a failure.
+      - record: muster:clusters_silent
+        expr: >-
+          muster:clusters_alerted - on (job, state, region, tier) sum by (job, state, region, tier) (muster:clusters_down)
+          or muster:clusters_alerted
+      - record: muster:cluster_conditions
+        expr: >-
+          max by (job, condition, component, region)
+          (muster_cluster_conditions and on (job, instance) muster_raft_is_leader == 1)
+      - record: muster:incidents
+        expr: >-
+          max by (job, alert, severity) (sum by (job, instance, alert, severity)
+          (muster_incidents and on (job, instance) muster_raft_is_leader == 1))
+          or (muster:incidents and on (job) muster:leaderless)
       - record: muster:clusters_overlay
         expr: >-
           max by (job, overlay) (muster_clusters_overlay and on (job, instance) muster_raft_is_leader == 1)
@@ -36,6 +55,30 @@ groups:
         expr: >-
           max by (job) (muster_notification_queue and on (job, instance) muster_raft_is_leader == 1)
           or (muster:notification_queue and on (job) muster:leaderless)
+
+  # The problems that the alert MusterReplicaProblem reports. docs/reference/problems.md describes them.
+  - name: muster-problems
+    rules:
+      # Notices are left out, and so are the problems that have an alert of their own, always or at the moment.
+      - record: muster:replica_problems
+        expr: >-
+          muster_replica_problem{
+            problem!~"previous_key_used|settings_changing|backups_unscheduled|deliveries_failing|connector_check_unreliable|directory_unreachable|drill",
+            problem!~"clock_off|lagging|no_leader|cut_off|unheard|superseded|unregistered|audit_file_failing|backups_failing",
+            problem!~"certificate_expired|peer_certificate_expired|certificate_reload_failed"
+          } == 1
+          unless (muster_replica_problem{problem="starting"} and on (job) max by (job) (muster_raft_has_leader) == 0)
+          unless (muster_replica_problem{problem="connector_failing"} and on (job) muster:incidents{alert="MusterConnectorFailing"} > 0)
+          unless (muster_replica_problem{problem="receiver_unreachable"} and on (job) ALERTS{alertname="MusterNotificationsFailing"})
+          unless (muster_replica_problem{problem=~"backups_unwritable|backups_missing"} and on (job) ALERTS{alertname=~"MusterBackup.*"})
+      # The first list is always critical, and the second one if all replicas have the problem.
+      - record: muster:replica_problems:critical
+        expr: >-
+          muster:replica_problems{problem=~"state_differs|states_disagree|time_behind|public_address_failing|public_certificate_invalid|removals_held|account_state_unreadable"}
+          or (
+            muster:replica_problems{problem=~"api_blocked|secrets_closed|disk_full|disk_low|connector_failing|issuer_keys_missing"}
+            unless on (job, problem) muster_replica_problem == 0
+          )
 
   # The part of the heartbeats that failed because of Muster. Heartbeats with a wrong secret are not errors of Muster.
   - name: muster-heartbeats

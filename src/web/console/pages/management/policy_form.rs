@@ -149,7 +149,12 @@ pub(super) fn entered_request(context: &RequestContext) -> Result<SetPolicyReque
         return Err(Status::invalid_argument("add a user or a group"));
     }
     check_scope(context)?;
-    Ok(SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false })
+    Ok(SetPolicyRequest {
+        policy: Some(policy),
+        dry_run: false,
+        keep_newer: false,
+        if_version: String::new(),
+    })
 }
 
 pub(super) fn back(context: &RequestContext) -> String {

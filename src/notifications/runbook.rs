@@ -1,0 +1,16 @@
+//! References to runbooks.
+
+/// A runbook, identified by its heading in `docs/runbooks.md` or `docs/runbooks/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Runbook(pub &'static str);
+
+impl Runbook {
+    pub fn title(self) -> &'static str {
+        self.0
+    }
+
+    /// Its name in URLs and in `muster help runbook`.
+    pub fn name(self) -> String {
+        muster_text::heading_anchor(self.0)
+    }
+}

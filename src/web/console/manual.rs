@@ -1,0 +1,70 @@
+//! The manual, and each runbook as a page of its own.
+//!
+//! These pages read nothing from the state, so they need neither a login nor a quorum: operators need
+//! them most when neither is available.
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpRequest, HttpResponse};
+use askama::Template;
+use muster_manual::{Page, Section};
+
+use super::download::compressed;
+use super::problem;
+use crate::page::Message;
+
+/// The paths below it are those of the repository, so links to the repository need only another start.
+const DOCS_URL: &str = "/console/docs";
+
+#[derive(Template)]
+#[template(path = "console/manual.html")]
+struct ManualPage<'a> {
+    section: &'a Section,
+    html: String,
+}
+
+/// The URL of the runbook with this heading.
+pub(super) fn runbook_url(heading: &str) -> String {
+    format!("/console/runbooks/{}", muster_text::heading_anchor(heading))
+}
+
+pub(super) async fn runbook(request: HttpRequest) -> HttpResponse {
+    show(&request, muster_manual::find(request.match_info().query("name")))
+}
+
+pub(super) async fn all_runbooks(request: HttpRequest) -> HttpResponse {
+    show(&request, whole_page(muster_manual::RUNBOOKS_PAGE))
+}
+
+pub(super) async fn file(request: HttpRequest) -> HttpResponse {
+    let path = match request.match_info().query("path") {
+        "" => "README.md",
+        path => path,
+    };
+    let content_type = match path.rsplit('.').next() {
+        Some("png") => "image/png",
+        Some("svg") => "image/svg+xml",
+        Some("json") => "application/json",
+        _ => return show(&request, whole_page(path)),
+    };
+    match muster_manual::file(path) {
+        Some(content) => HttpResponse::Ok().content_type(content_type).body(content),
+        None => not_found(),
+    }
+}
+
+fn whole_page(path: &str) -> Option<Section> {
+    Page::at(path)?.sections().into_iter().next()
+}
+
+fn show(request: &HttpRequest, section: Option<Section>) -> HttpResponse {
+    let Some(section) = section else { return not_found() };
+    let page = ManualPage { html: section.to_html(DOCS_URL), section: &section };
+    let Ok(html) = page.render() else { return HttpResponse::InternalServerError().finish() };
+    compressed(request, HttpResponse::Ok().content_type("text/html; charset=utf-8"), html)
+}
+
+fn not_found() -> HttpResponse {
+    let text = "The manual of this release has no page at this address.";
+    let advice = "The page /console/runbooks lists all runbooks.";
+    problem::bare(&Message::new(StatusCode::NOT_FOUND, "Not found", text, advice))
+}
