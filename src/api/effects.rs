@@ -141,7 +141,7 @@ impl<'a> Comparison<'a> {
         let old_with_roles = if is_enrolled(before) == is_enrolled(after) { old } else { None };
         let is_changed = old_with_roles.is_none_or(|old| old.attributes != new.attributes);
         let is_touched =
-            is_changed || self.changed_policies.iter().any(|policy| policy.selects(new));
+            is_changed || self.changed_policies.iter().any(|policy| policy.selects(id, new));
 
         let roles = ClusterRoles { id, before, after, old: old_with_roles, new, is_touched };
         let mut effects = roles.effects();
@@ -149,7 +149,7 @@ impl<'a> Comparison<'a> {
         let incidents =
             if is_changed || !effects.is_empty() { self.incidents(id) } else { Vec::new() };
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
-            effects.extend(routes.effect(old, new));
+            effects.extend(routes.effect(id, old, new));
         }
         if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
             effects.push(named(EffectKind::SimilarTier, new.tier()));
@@ -233,10 +233,10 @@ impl<'a> Routes<'a> {
         }
     }
 
-    fn effect(&self, old: Option<&Cluster>, new: &Cluster) -> Option<Effect> {
+    fn effect(&self, id: &str, old: Option<&Cluster>, new: &Cluster) -> Option<Effect> {
         let change = |severity| {
             let gets = |route: &Route<'_>, cluster| {
-                route.gets_loss_of(cluster) && route.selects(cluster, severity)
+                route.gets_loss_of(id, cluster) && route.selects(id, cluster, severity)
             };
             let had = self.before.as_ref().zip(old).is_some_and(|(route, old)| gets(route, old));
             let has = self.after.as_ref().is_some_and(|route| gets(route, new));

@@ -63,12 +63,12 @@ impl ClusterRoles<'_> {
 
     /// The changes if the cluster had the policies that the server stores for it.
     fn changes_at_server(&self) -> Vec<Effect> {
-        let had = self.old.map(|old| policies(self.before, old)).unwrap_or_default();
+        let had = self.old.map(|old| policies(self.before, self.id, old)).unwrap_or_default();
         self.changes_from(&had)
     }
 
     fn changes_from(&self, had: &[&AccessPolicy]) -> Vec<Effect> {
-        let has = policies(self.after, self.new);
+        let has = policies(self.after, self.id, self.new);
         let unmanaged = u64::from(self.after.management().clusters().report(self.id).is_none());
         let unbound = not_bound_by_agent(self.before, self.id, had);
         let unbound: Vec<&AccessPolicy> = unbound.iter().collect();
@@ -92,7 +92,7 @@ fn is_report_conclusive(state: &State, id: &str) -> bool {
     let Some(report) = state.management().clusters().report(id) else { return false };
     let Some(cluster) = state.fleet().get(id) else { return false };
 
-    let is_applied = report.policies == version(state.management().policies().of(cluster));
+    let is_applied = report.policies == version(state.management().policies().of(id, cluster));
     let bytes: usize = report.bound_roles.iter().map(|role| role.encoded_len() + 2).sum();
     is_applied && report.observation.is_some() && bytes < BOUND_ROLES_BYTES_MAX - ROLE_BYTES
 }
@@ -128,8 +128,14 @@ fn not_bound_by_agent(state: &State, id: &str, policies: &[&AccessPolicy]) -> Ve
     found
 }
 
-fn policies<'a>(state: &'a State, cluster: &Cluster) -> Vec<&'a AccessPolicy> {
-    state.management().policies().of(cluster).into_iter().map(|policy| &policy.definition).collect()
+fn policies<'a>(state: &'a State, id: &str, cluster: &Cluster) -> Vec<&'a AccessPolicy> {
+    state
+        .management()
+        .policies()
+        .of(id, cluster)
+        .into_iter()
+        .map(|policy| &policy.definition)
+        .collect()
 }
 
 /// Policies without a name that grant what an agent has bound.

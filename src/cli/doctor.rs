@@ -4,7 +4,6 @@ use clap::Args;
 use muster_base::release::Release;
 use muster_proto::v1::{DoctorCheck, DoctorFinding, DoctorRequest};
 use muster_text::escape::escape_line;
-use muster_views::spellings;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -102,9 +101,9 @@ fn lines(check: &DoctorCheck) -> Vec<String> {
     let mut lines = Vec::new();
     for finding in &check.findings {
         lines.push(row(&finding.severity.to_uppercase(), &check.name, &finding.text));
-        lines.push(row("", "", &spellings::current(&finding.remedy)));
+        lines.push(row("", "", &finding.remedy));
         if !finding.command.is_empty() {
-            lines.push(row("", "", &format!("try: {}", spellings::current(&finding.command))));
+            lines.push(row("", "", &format!("try: {}", finding.command)));
         }
     }
     lines

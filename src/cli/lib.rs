@@ -1,16 +1,19 @@
 //! The commands that are clients of a server, and what all commands share: connections, input and
 //! output.
 
+mod access;
 mod apply;
 pub mod arguments;
 mod audit;
 pub mod client;
+pub mod cluster;
+mod compat;
+mod connector;
 pub mod console;
 mod data_key;
 mod directory;
 mod doctor;
 pub mod environment;
-pub mod fleet;
 pub mod format;
 mod health;
 mod incident;
@@ -19,12 +22,14 @@ mod job;
 pub mod key_files;
 pub mod license_authority;
 mod login;
-mod notification;
 pub mod output;
 mod pachctl;
+mod policy;
 pub mod progress;
+mod receiver;
 pub mod replica;
 mod restore;
+mod silence;
 pub mod status;
 mod tls;
 mod upgrade;
@@ -79,14 +84,26 @@ pub enum Command {
     #[command(subcommand)]
     Restore(restore::Restore),
     #[command(subcommand)]
-    Fleet(fleet::Fleet),
+    Cluster(cluster::Cluster),
+    #[command(subcommand)]
+    Policy(policy::Policy),
+    #[command(subcommand)]
+    Access(access::Access),
+    #[command(subcommand)]
+    Silence(silence::Silence),
+    #[command(subcommand)]
+    Receiver(receiver::Receiver),
+    #[command(subcommand)]
+    Connector(connector::Connector),
+    #[command(subcommand, hide = true)]
+    Fleet(compat::Fleet),
     Apply(apply::ApplyArgs),
     Diff(apply::DiffArgs),
     Export(apply::ExportArgs),
     #[command(subcommand)]
     Incident(incident::Incident),
-    #[command(subcommand)]
-    Notification(notification::Notification),
+    #[command(subcommand, hide = true)]
+    Notification(compat::Notification),
     #[command(subcommand)]
     Audit(audit::Audit),
 }
@@ -119,12 +136,18 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Replica(command) => block_on(replica::run(command, &invocation)),
         Command::DataKey(command) => block_on(data_key::run(command, &invocation)),
         Command::Restore(command) => block_on(restore::run(command, &invocation)),
-        Command::Fleet(command) => block_on(fleet::run(command, &invocation)),
+        Command::Cluster(command) => block_on(cluster::run(command, &invocation)),
+        Command::Policy(command) => block_on(policy::run(command, &invocation)),
+        Command::Access(command) => block_on(access::run(command, &invocation)),
+        Command::Silence(command) => block_on(silence::run(command, &invocation)),
+        Command::Receiver(command) => block_on(receiver::run(command, &invocation)),
+        Command::Connector(command) => block_on(connector::run(command, &invocation)),
+        Command::Fleet(command) => block_on(command.run(&invocation)),
         Command::Apply(command) => block_on(apply::apply(command, &invocation)),
         Command::Diff(command) => block_on(apply::diff(command, &invocation)),
         Command::Export(command) => block_on(apply::export(command, &invocation)),
         Command::Incident(command) => block_on(incident::run(command, &invocation)),
-        Command::Notification(command) => block_on(notification::run(command, &invocation)),
+        Command::Notification(command) => block_on(receiver::run(command.into(), &invocation)),
         Command::Audit(command) => block_on(audit::run(command, &invocation)),
     }
 }

@@ -60,6 +60,9 @@ struct Hint {
     is_for_scripts: bool,
 }
 
+const ROLE_HINT: &str = "ask for the role ";
+const READING_ROLES: [&str; 2] = ["fleetViewer", "accessViewer"];
+
 impl Failure {
     /// A failure of one of Muster's own commands; `what` names what failed.
     pub fn new(what: impl Into<String>) -> Self {
@@ -117,6 +120,24 @@ impl Failure {
     #[must_use]
     pub fn next_step(self, text: impl Into<String>) -> Self {
         self.with_hint(Hint { text: text.into(), is_for_scripts: true })
+    }
+
+    /// Recommends a role instead of any that was recommended before.
+    #[must_use]
+    pub fn ask_for_role(mut self, role: &str) -> Self {
+        self.hints.retain(|hint| !hint.text.starts_with(ROLE_HINT));
+        self.hint(format!("{ROLE_HINT}{role}"))
+    }
+
+    /// For a change that reads first. If that is denied, a role that can only read would not be enough.
+    #[must_use]
+    pub fn of_change_by(self, role: &str) -> Self {
+        let mut roles = self.hints.iter().filter_map(|hint| hint.text.strip_prefix(ROLE_HINT));
+        if roles.any(|recommended| READING_ROLES.contains(&recommended)) {
+            self.ask_for_role(role)
+        } else {
+            self
+        }
     }
 
     fn with_hint(mut self, hint: Hint) -> Self {

@@ -14,13 +14,12 @@ use muster_proto::v1::{
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::{STATES, state_name, subtract_own_registration};
 use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
-use muster_views::spellings;
 use muster_views::upgrade::PendingUpgrade;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
-use super::fleet::cluster::cluster_json;
-use super::fleet::overview::ManagementOverview;
+use super::cluster::json::cluster_json;
+use super::cluster::overview::ManagementOverview;
 use super::incident::format::list_json;
 use super::incident::summary::incident_problems;
 use super::output::{self, Exit, Failure};
@@ -162,7 +161,7 @@ impl ShowStatus {
                 },
             )?;
         }
-        Err(failure.hint("ask for the role fleetViewer, which shows the group and the fleet"))
+        Err(failure.ask_for_role("fleetViewer"))
     }
 
     async fn observe(
@@ -231,7 +230,7 @@ fn problems_text(problems: &[StatusProblem]) -> String {
     for problem in problems {
         text.extend(["\n", &problem.text, "\n"]);
         if !problem.command.is_empty() {
-            text.extend(["  try: ", &spellings::current(&problem.command), "\n"]);
+            text.extend(["  try: ", &problem.command, "\n"]);
         }
     }
     text
@@ -426,9 +425,9 @@ mod tests {
     use expect_test::expect;
     use muster_proto::v1::{ClusterCount, Disruption, Expiry, FleetIncident, IncidentCount};
 
-    use super::super::fleet::cluster::tests::{NOW, ago, late, lost};
     use super::super::replica::health::tests::{group, report};
     use super::*;
+    use crate::cluster::json::tests::{NOW, ago, late, lost};
 
     fn fleet() -> SummaryResponse {
         let count = |state: ClusterState, region: &str, clusters| ClusterCount {
@@ -471,7 +470,7 @@ mod tests {
             clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of them in maintenance
 
             c does not respond: no connection
-              try: muster replica status
+              try: muster replica describe
 
             most clusters of region us have problems: check its network
               try: muster cluster list --state late,missing,lost --region us

@@ -50,8 +50,7 @@ pub(super) fn events(message: &Message, routing_key: &str, origin: &Origin) -> V
         }
         Message::Page { action: PageAction::Resolve, key, .. } => vec![change("resolve", key)],
         Message::Test(id) => {
-            let payload =
-                json!({"summary": TEST_SENTENCE, "source": group_name, "severity": "info"});
+            let payload = json!({"summary": origin.headline(TEST_SENTENCE), "source": group_name, "severity": "info"});
             vec![trigger(id, payload), change("resolve", id)]
         }
         Message::Events(_)

@@ -70,9 +70,9 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::ClusterUnobserved, "MusterClusterUnobserved", "unobserved", "Check the cluster directly, and repair the Muster replicas that it connects to."),
     (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Read the causes in the events of the cluster. If it was only silent, check its network and its expected interval."),
     (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If pachd is not restarting repeatedly, set the expected heartbeat \
-         interval with muster fleet set --interval."),
+         interval with muster cluster update --interval."),
     (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
-    (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Run muster fleet describe, and fix the condition that it shows as failed."),
+    (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Run muster cluster describe, and fix the condition that it shows as failed."),
     (Kind::ClusterProbeWarning, "MusterClusterProbeWarning", "probe warning", "Read the warning. Renew the certificate of the cluster or repair its proxy, or give the agent a valid token."),
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
@@ -80,7 +80,7 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
     (Kind::QuorumLost, "MusterQuorumLost", "quorum lost", "Start the missing replicas, or repair the network between them. muster status shows which respond."),
     (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Follow the advice in the problem description, then check muster replica list."),
-    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity \
+    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster connector list, and repair the connector or its identity \
          provider. If it has followDirectory set, users removed from LDAP keep their access until \
          it is repaired."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
@@ -93,8 +93,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 27] = [
     (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
     (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, reapply the user locks and other changes that the restore \
          lost, then run muster restore confirm."),
-    (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Run muster notification list to see the error, fix its cause, then run muster \
-         notification retry."),
+    (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Run muster receiver list to see the error, fix its cause, then run muster \
+         receiver retry."),
 ];
 
 impl ProblemDescription {
@@ -289,7 +289,7 @@ mod tests {
             (Kind::ClusterMissing, "a", LOCKED_OUT, "Register the cluster again"),
             (Kind::CertificateExpiring, "a", "", "The replica reloads it"),
             (Kind::CertificateExpiring, "", "", "muster connector update"),
-            (Kind::ReceiverFailing, "a", "HTTP status 500", "muster notification list"),
+            (Kind::ReceiverFailing, "a", "HTTP status 500", "muster receiver list"),
         ] {
             let mut incident = incident(1, subject);
             let event = incident.updates[0].event.as_mut().unwrap();

@@ -62,8 +62,8 @@ pub(crate) enum ServeError {
     /// Writing the data of a new group failed.
     #[error(transparent)]
     NewGroup(#[from] OfflineError),
-    #[error("this data directory belongs to a recovery drill: set --drill, or delete {} to enable \
-         notifications and backups on this copy", .0.display())]
+    #[error("this data directory belongs to a recovery drill: set --drill. Only if the original \
+         group is lost, delete {} to enable notifications and backups on this copy", .0.display())]
     DataOfDrill(PathBuf),
     #[error("a replica has used {} before, so it cannot be used for a drill: restore a backup into an \
          empty directory", .0.display())]

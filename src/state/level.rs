@@ -128,6 +128,8 @@ pub enum Feature {
     ExpiryDates,
     /// A change can require the version of the object that it replaces.
     ConditionalChanges,
+    /// The selectors of policies and receivers can name clusters by their IDs.
+    NamedClusters,
 }
 
 impl Feature {
@@ -180,7 +182,8 @@ impl Feature {
             | Self::YearOfHistory
             | Self::OnCall
             | Self::ExpiryDates
-            | Self::ConditionalChanges => 8,
+            | Self::ConditionalChanges
+            | Self::NamedClusters => 8,
         }
     }
 }

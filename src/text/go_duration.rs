@@ -1,6 +1,6 @@
 //! The syntax of all durations in flags, settings and documents: Go's format, `d` for 24 hours,
 //! and `w` for 7 days.
-//! For example `1h30m`, `1.5s`, `300ms` and `7d`.
+//! For example `1h30m`, `1.5s`, `300ms` and `7d`. Units may also be words, as in `30min` and `2 hours`.
 
 use std::time::Duration;
 
@@ -25,15 +25,15 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         let unit_end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(unit_end);
 
-        let unit_nanos = match unit {
+        let unit_nanos = match unit.trim_matches(' ') {
             "ns" => 1,
             "us" | "µs" | "μs" => 1_000,
             "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            "d" => 86_400_000_000_000,
-            "w" => 604_800_000_000_000,
+            "s" | "sec" | "secs" | "second" | "seconds" => 1_000_000_000,
+            "m" | "min" | "mins" | "minute" | "minutes" => 60_000_000_000,
+            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000_000_000,
+            "d" | "day" | "days" => 86_400_000_000_000,
+            "w" | "week" | "weeks" => 604_800_000_000_000,
             "" if !number.is_empty() => {
                 return Err(format!("time: missing unit in duration {text:?}"));
             }
@@ -51,9 +51,10 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(u64::try_from(nanos).map_or(LONGEST, Duration::from_nanos))
 }
 
-/// The same duration without days and weeks, for texts that Pachyderm and older replicas read.
+/// The same duration without days, weeks, words and spaces, for texts that Pachyderm and older replicas read.
 pub fn without_days(text: String) -> String {
-    if !text.contains(['d', 'w']) {
+    // Go's own units have none of these characters, and every other unit has one.
+    if !text.contains(['d', 'w', 'e', 'i', 'r', ' ']) {
         return text;
     }
     let Ok(span) = parse(&text) else { return text };
@@ -108,7 +109,7 @@ mod tests {
             assert_eq!(parse(days), parse(hours));
             assert_eq!(without_days(days.to_owned()), hours);
         }
-        for text in ["", "90m", "1day"] {
+        for text in ["", "90m", "1fortnight"] {
             assert_eq!(without_days(text.to_owned()), text);
         }
     }

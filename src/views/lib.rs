@@ -12,7 +12,6 @@ pub mod label;
 pub mod management;
 pub mod review;
 pub mod shell;
-pub mod spellings;
 pub mod upgrade;
 pub mod urgency;
 pub mod users;

@@ -158,6 +158,6 @@ fn unreachable_problem(receiver: &ReceiverRecord) -> HealthProblem {
 
 fn failing_problem(receiver: &ReceiverRecord) -> HealthProblem {
     HealthProblem::about(ProblemKind::DeliveriesFailing, name_of(receiver), |name| {
-        format!("deliveries to the receiver {name} have failed: see muster notification list")
+        format!("deliveries to the receiver {name} have failed: see muster receiver list")
     })
 }

@@ -107,7 +107,7 @@ pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
             "",
         )];
     }
-    vec![advice(text, "Add your identity provider.", "muster idp create-connector --config FILE")]
+    vec![advice(text, "Add your identity provider.", "muster connector create --config FILE")]
 }
 
 /// A new issuer moves the logins of clusters, but not the redirect of Muster's own login.
@@ -159,9 +159,9 @@ pub(super) fn address_locks(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
             &format!(
                 "A directory has locked {user} only because an inactive entry has that address."
             ),
-            "If the person has left, confirm the lock with muster auth lock. Otherwise unlock the \
+            "If the person has left, confirm the lock with muster user lock. Otherwise unlock the \
              user.",
-            &format!("muster auth unlock {}", quote(user)),
+            &format!("muster user unlock {}", quote(user)),
         )
     };
     state.locks_by_address_only().into_iter().map(finding).collect()
@@ -177,7 +177,7 @@ pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFin
                 &format!("Connector {}: {text}.", record.id),
                 "Correct the connector's configuration, and check in the audit log who has signed \
                  in through it.",
-                &format!("muster idp get-connector {}", quote(&record.id)),
+                &format!("muster connector describe {}", quote(&record.id)),
             ));
         }
     }
@@ -242,7 +242,7 @@ pub(super) fn agents(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
         &format!("No agent applies locks and policies in {}.", clusters(&ids)),
         "Install the agent, or read its log if it is installed. This command prints the \
          installation steps.",
-        &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
+        &format!("muster cluster enrollment-token create --reusable --cluster={}", quote(first)),
     )]
 }
 
@@ -257,6 +257,6 @@ pub(super) fn enrollments(Facts { state, now, .. }: &Facts) -> Vec<DoctorFinding
         ),
         "Give the agent a new token. Locking a user revokes their enrollment tokens, so create it \
          with a robot account or as root.",
-        &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
+        &format!("muster cluster enrollment-token create --reusable --cluster={}", quote(first)),
     )]
 }

@@ -18,7 +18,7 @@ use muster_views::group_health::findings;
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
 
-const ADD_RECEIVER: &str = "muster notification add slack NAME URL";
+const ADD_RECEIVER: &str = "muster receiver create slack NAME URL";
 
 fn routes(state: &State) -> Vec<Route<'_>> {
     let enabled = state.receivers().iter().filter(|receiver| !receiver.disabled);
@@ -41,7 +41,7 @@ pub(super) fn losses(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
     let routes = routes(state);
     let watched = state.fleet().iter().filter(|(id, cluster)| *id != OWN_ID && !cluster.is_muted());
     let unheard =
-        watched.filter(|(_, cluster)| !routes.iter().any(|route| route.gets_loss_of(cluster)));
+        watched.filter(|(id, cluster)| !routes.iter().any(|route| route.gets_loss_of(id, cluster)));
     let ids: Vec<String> = unheard.map(|(id, _)| id.to_owned()).collect();
     if ids.is_empty() {
         return Vec::new();
@@ -66,7 +66,7 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
         advice(
             &format!("A loss is only a warning in the tier {tier}, which has {}.", clusters(ids)),
             "Move these clusters to the tier production, and update your selectors to match.",
-            &format!("muster fleet set --selector tier={tier} --tier production"),
+            &format!("muster cluster update --selector tier={tier} --tier production"),
         )
     });
     findings.collect()
@@ -82,7 +82,7 @@ pub(super) fn watchdog(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
         "Nobody would learn that all replicas have stopped.",
         "Add a watchdog: an external service that raises an alarm when it stops receiving \
          Muster's periodic pings.",
-        "muster notification add watchdog NAME URL",
+        "muster receiver create watchdog NAME URL",
     )]
 }
 

@@ -186,8 +186,8 @@ pub(super) fn addresses(Facts { state, single_addresses, .. }: &Facts) -> Vec<Do
             ),
             "Configure the agents of these clusters with the address of a load balancer in front \
              of all replicas. For a manually enrolled cluster, run this command in the directory \
-             where you first ran muster fleet enroll, and give its agent the new credentials.",
-            "muster fleet enroll ID --cluster PACHD --enterprise-server-address BALANCER",
+             where you first ran muster cluster enroll, and give its agent the new credentials.",
+            "muster cluster create ID --cluster PACHD --enterprise-server-address BALANCER",
         )
     };
     single_addresses.iter().map(finding).collect()

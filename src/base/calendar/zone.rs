@@ -54,6 +54,12 @@ impl Zone {
         format!("{} {minutes} ({})", local.weekday(), self.name())
     }
 
+    /// The short name of the zone at this time, such as `CET`, or its offset if it has none.
+    pub fn abbreviation(self, seconds: i64) -> String {
+        let local = DateTime::from_timestamp(seconds, 0).unwrap_or_default().with_timezone(&self.0);
+        local.offset().to_string()
+    }
+
     /// The moment at which the clocks of this zone show `local`, a date and time counted as in UTC.
     /// A repeated time resolves to its first occurrence, and a skipped one to the clock change.
     pub fn resolve(self, local: i64) -> Option<i64> {

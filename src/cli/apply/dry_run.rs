@@ -13,7 +13,7 @@ use super::problem::{Problems, SourceLocation};
 use super::request::{Request, attributes, batches};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::fleet::effects::{is_unsupported, warn_about_unknown_effects};
+use crate::cluster::effects::{is_unsupported, warn_about_unknown_effects};
 use crate::output::Failure;
 
 /// The changes of clusters in one request. With the other steps, it must fit the limit without auth.

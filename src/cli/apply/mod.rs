@@ -35,7 +35,7 @@ use self::plan::{Action, Plan};
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
-use crate::fleet::side_effects::ExplicitChanges;
+use crate::cluster::side_effects::ExplicitChanges;
 use crate::output::{self, Exit, Failure};
 
 /// Update the server's configuration to match the given files.

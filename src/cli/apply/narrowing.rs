@@ -10,7 +10,7 @@ use muster_proto::v1::{
     AccessPolicy, FleetCluster, RemovePolicyRequest, SetAttributesRequest, SetPolicyRequest,
 };
 use muster_state::limits;
-use muster_state::monitoring::selector::{REGION, Selector, TIER};
+use muster_state::monitoring::selector::{CLUSTER_ID, REGION, Selector, TIER};
 use prost::Message as _;
 
 use super::plan::Change;
@@ -101,6 +101,7 @@ fn intersection(old: &AccessPolicy, new: &AccessPolicy) -> Option<AccessPolicy> 
 /// A label as policies see it: without what the agent reports.
 fn label<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
     match key {
+        CLUSTER_ID => Some(&cluster.id),
         REGION if cluster.region_reported => None,
         REGION => non_empty(&cluster.region),
         TIER => non_empty(&cluster.tier),

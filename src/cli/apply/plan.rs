@@ -16,7 +16,7 @@ use super::secret::HIDDEN;
 use super::{dry_run, narrowing, restore};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::fleet::effects;
+use crate::cluster::effects;
 use crate::output::Failure;
 
 #[derive(Debug, Default)]

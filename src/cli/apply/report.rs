@@ -4,7 +4,7 @@ use muster_text::escape::escape_line;
 use serde_json::{Value, json};
 
 use super::plan::{Action, FieldChange, Plan, Skipped};
-use crate::fleet::effects;
+use crate::cluster::effects;
 use crate::output;
 
 pub(super) fn text(plan: &Plan) -> String {

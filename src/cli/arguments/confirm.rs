@@ -33,6 +33,12 @@ impl ConfirmOptions {
         Ok(())
     }
 
+    /// Warns of something that the arguments may not have meant. Only a person at a terminal is asked,
+    /// because scripts rely on it.
+    pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
+        ask_or_warn_unless(self.yes || self.dry_run, effect)
+    }
+
     /// See [`require_yes_to`]. `shown` is the text that [`Self::show_plan`] got. None with `--yes`.
     pub(crate) async fn confirm<P>(
         &self,
@@ -96,7 +102,11 @@ pub(crate) fn is_interactive() -> bool {
 
 /// For a harmful side effect of one of pachctl's commands, which have no flag to confirm it.
 pub(crate) fn ask_or_warn(effect: &str) -> Result<(), Failure> {
-    if is_interactive() {
+    ask_or_warn_unless(false, effect)
+}
+
+pub(crate) fn ask_or_warn_unless(is_confirmed: bool, effect: &str) -> Result<(), Failure> {
+    if is_interactive() && !is_confirmed {
         return require_yes(effect, "");
     }
     output::write_stderr_line(&format!("warning: {effect}"));

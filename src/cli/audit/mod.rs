@@ -14,10 +14,11 @@ use serde_json::{Value, json};
 
 use self::export_stream::ExportStream;
 use super::output::{self, Failure};
+use crate::access::review::ReviewFormat;
+use crate::arguments::listing::{Headers, table_rows};
 use crate::arguments::times::{note_empty_period, past_period};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Remote, request_failure};
-use crate::fleet::review::ReviewFormat;
 use crate::format::go_format;
 use crate::format::table::{or_dash, table};
 
@@ -75,6 +76,8 @@ pub(crate) struct List {
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
     output: ReviewFormat,
+    #[command(flatten)]
+    headers: Headers,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -126,6 +129,11 @@ impl List {
         records.truncate(limit);
         records.reverse();
         output::data(&match self.output {
+            ReviewFormat::Name => output::lines(records.iter().map(|record| record.sequence)),
+            ReviewFormat::Csv if self.headers.no_headers => records.iter().map(csv_line).collect(),
+            ReviewFormat::Table if self.headers.no_headers => {
+                table_rows(&format_records(&records, last.total), records.len())
+            }
             ReviewFormat::Table => format_records(&records, last.total),
             ReviewFormat::Json => format!("{:#}\n", records_json(&records, &last)),
             ReviewFormat::Csv => csv_header() + &records.iter().map(csv_line).collect::<String>(),

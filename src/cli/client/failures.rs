@@ -48,7 +48,7 @@ pub(super) fn with_next_step(failure: Failure, status: &Status) -> Failure {
         ));
     }
     match role_to_ask_for(status) {
-        Some(role) => failure.hint(format!("ask for the role {role}")),
+        Some(role) => failure.ask_for_role(role),
         None => failure,
     }
 }
@@ -73,7 +73,7 @@ fn hint(status: &Status) -> Option<&'static str> {
     }
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]
     match status.code() {
-        Code::Unavailable => Some("check muster replica status, then retry"),
+        Code::Unavailable => Some("check muster replica describe, then retry"),
         Code::DeadlineExceeded => {
             Some("check whether the request succeeded, then retry with a longer --rpc-timeout")
         }

@@ -89,6 +89,7 @@ pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure 
         Failure::new(format!("{what} {}", server.address)).cause(go_format::rpc_error(status));
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]
     match status.code() {
+        Code::Aborted => failure.hint("repeat the command, which reads the current settings"),
         Code::Unimplemented if is_auth_inactive(status) => {
             failure.hint("run muster auth activate --enterprise")
         }

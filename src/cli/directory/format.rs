@@ -9,7 +9,7 @@ use muster_views::shell::quote;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::fleet::cluster::time_json;
+use crate::cluster::json::time_json;
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 

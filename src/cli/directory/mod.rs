@@ -10,16 +10,17 @@ use muster_views::shell::quote;
 use serde_json::{Value, json};
 
 use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
-use crate::fleet::fleet_failure;
+use crate::cluster::fleet_failure;
 use crate::output::{self, Failure};
 
 /// Show users removed by LDAP or SCIM, and review mass removals.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Directory {
     /// List the connectors that follow a directory.
-    List(Remote),
+    List(ListOptions),
     /// Print the last check, the removals, and the access that a removal from the directory would
     /// not revoke.
     Describe(Describe),
@@ -75,15 +76,15 @@ async fn fetch(server: &Server, connector: &str) -> Result<ListDirectoriesRespon
     found.map_err(|status| fleet_failure(server, "cannot read the directories of", &status))
 }
 
-async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+async fn list(remote: &ListOptions, invocation: &Invocation) -> Result<(), Failure> {
     let found = fetch(&remote.connect(invocation).await?, "").await?;
-    remote.output.print(
-        || format::list(&found),
-        || {
-            let directories: Value = found.directories.iter().map(format::directory_json).collect();
-            json!({ "directories": directories })
-        },
-    )
+    let ids = found.directories.iter().map(|directory| directory.connector.clone()).collect();
+    let directories: Value = found.directories.iter().map(format::directory_json).collect();
+    remote.print(Listing::of_table(
+        ids,
+        format::list(&found),
+        json!({ "directories": directories }),
+    ))
 }
 
 impl Describe {

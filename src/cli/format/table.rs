@@ -23,6 +23,10 @@ impl<const COLUMNS: usize> GrowingTable<COLUMNS> {
         GrowingTable { header: Some(header), widths: header.map(|name| name.chars().count()) }
     }
 
+    pub(crate) fn omit_header(&mut self) {
+        self.header = None;
+    }
+
     /// Formats the next rows; the first ones with the header.
     pub(crate) fn append(&mut self, rows: &[[String; COLUMNS]]) -> String {
         let rows: Vec<_> =

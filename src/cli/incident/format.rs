@@ -6,11 +6,10 @@ use muster_proto::v1::{
 };
 use muster_text::format_duration;
 use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
-use muster_views::spellings;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::fleet::event::event_json;
+use crate::cluster::event::event_json;
 use crate::format::go_format;
 use crate::format::relative_time::{ago, milliseconds_between, whole_seconds};
 use crate::format::table::{or_dash, properties, table};
@@ -130,9 +129,9 @@ fn property_lines(
         ("tier", incident.tier.clone()),
         ("labels", marked_labels(&incident.labels, &incident.reported_labels)),
         ("address", incident.address.clone()),
-        ("next step", spellings::current(next_step)),
+        ("next step", next_step.to_owned()),
         ("runbook", runbook_reference(incident)),
-        ("see also", spellings::current(&incident.command)),
+        ("see also", incident.command.clone()),
     ];
     lines.retain(|(_, value)| !value.is_empty());
     lines

@@ -12,16 +12,18 @@ use muster_proto::v1::{
     ListIncidentsResponse,
 };
 use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
-use muster_state::monitoring::selector::{REGION, Selector, TIER};
+use muster_state::monitoring::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_views::fleet::is_about_cluster;
 use serde_json::json;
 use tonic::{Code, Status};
 
 use self::format::{description_json, format_description, format_list, list_json};
 use self::reference::Reference;
+use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::is_auth_inactive;
 use crate::client::remote::{Remote, request_failure};
-use crate::fleet::no_match;
+use crate::cluster::no_match;
 use crate::output::{self, Exit, Failure};
 
 /// Show and acknowledge incidents. An incident is a persistent problem of a cluster, a region or
@@ -42,7 +44,9 @@ pub(crate) async fn run(command: Incident, invocation: &Invocation) -> Result<()
     match command {
         Incident::List(command) => command.run(invocation).await,
         Incident::Describe(command) => command.run(invocation).await,
-        Incident::Ack(command) => command.run(invocation).await,
+        Incident::Ack(command) => {
+            command.run(invocation).await.map_err(|it| it.of_change_by("onCall"))
+        }
     }
 }
 
@@ -61,13 +65,14 @@ pub(crate) struct List {
     #[arg(short = 'l', long)]
     selector: Option<String>,
     #[command(flatten)]
-    remote: Remote,
+    remote: ListOptions,
 }
 
 fn label_of<'a>(incident: &'a FleetIncident, key: &str) -> Option<&'a str> {
     let attribute = match key {
         REGION => &incident.region,
         TIER => &incident.tier,
+        CLUSTER_ID if is_about_cluster(incident) => &incident.subject,
         _ => return incident.labels.get(key).map(String::as_str),
     };
     if attribute.is_empty() { None } else { Some(attribute) }
@@ -91,7 +96,8 @@ impl List {
             no_match::warn_of_selector(&server, text).await;
             response.incidents.retain(|incident| selector.matches(|key| label_of(incident, key)));
         }
-        self.remote.output.print(|| format_list(&response), || list_json(&response))
+        let ids = response.incidents.iter().map(|incident| incident.id.to_string()).collect();
+        self.remote.print(Listing::of_table(ids, format_list(&response), list_json(&response)))
     }
 }
 
@@ -211,7 +217,9 @@ fn failure(server: &Server, what: &str, status: &Status) -> Failure {
     let failure = request_failure(server, what, status);
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes have the usual text")]
     match status.code() {
-        Code::NotFound => Failure::new(status.message()).hint("muster incident list --all"),
+        Code::NotFound => Failure::new(status.message())
+            .hint("muster incident list --all")
+            .hint("write cluster:ID if you mean a cluster whose ID is a number"),
         Code::FailedPrecondition => Failure::new(status.message()),
         Code::InvalidArgument => failure.exit(Exit::Usage),
         Code::Unimplemented if !is_auth_inactive(status) => {

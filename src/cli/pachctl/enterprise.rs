@@ -19,7 +19,7 @@ use super::contexts::IgnoredArgs;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::raw;
-use crate::fleet::single_replica;
+use crate::cluster::single_replica;
 use crate::format::go_format;
 use crate::output::{self, Failure};
 

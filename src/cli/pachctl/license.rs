@@ -48,6 +48,8 @@ pub(crate) enum License {
     DeleteAll,
     /// Print the license with its activation code.
     GetState(ShownWithIgnored),
+    /// Print the license with its activation code, as `get-state` does.
+    Describe(ShownWithIgnored),
     #[command(flatten)]
     Authority(LicenseAuthority),
 }
@@ -102,7 +104,8 @@ pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(),
         | License::DeleteCluster(_)
         | License::ListClusters(_)
         | License::DeleteAll
-        | License::GetState(_)) => {
+        | License::GetState(_)
+        | License::Describe(_)) => {
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
             send(command, &server).await
         }
@@ -135,7 +138,7 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
             // pachctl prints no newline at the end.
             output::data("All data deleted from license server.")
         }
-        License::GetState(args) => print_state(server, args.shown).await,
+        License::GetState(args) | License::Describe(args) => print_state(server, args.shown).await,
         License::Activate { .. } | License::Authority(_) => Ok(()),
     }
 }

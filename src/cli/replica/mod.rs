@@ -11,6 +11,7 @@ use serde_json::json;
 
 use self::health::{health_of, require_healthy};
 use super::output::{Exit, Failure};
+use crate::arguments::listing::{ListOptions, Listing};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Remote, request_failure};
 
@@ -19,8 +20,11 @@ use crate::client::remote::{Remote, request_failure};
 pub(crate) enum Replica {
     /// List the replicas of the group, including unreachable ones. The exit code is 0 if the group
     /// is healthy, 7 if it is degraded and 8 if it is down.
-    List(Remote),
+    List(ListOptions),
     /// Print the status of the group and of each replica. The exit codes are those of `list`.
+    Describe(Remote),
+    /// Runs `muster replica describe`.
+    #[command(hide = true)]
     Status(Remote),
     /// Create a join token and print the command that starts the new replica.
     Add(membership::Add),
@@ -56,8 +60,8 @@ pub(crate) struct TransferLeader {
 
 pub(crate) async fn run(command: Replica, invocation: &Invocation) -> Result<(), Failure> {
     match command {
-        Replica::List(remote) => print_group(&remote, invocation, format::members_table).await,
-        Replica::Status(remote) => print_group(&remote, invocation, format::group_properties).await,
+        Replica::List(options) => list(&options, invocation).await,
+        Replica::Describe(remote) | Replica::Status(remote) => describe(&remote, invocation).await,
         Replica::Add(command) => command.run(invocation).await,
         Replica::Token(command) => command.run(invocation).await,
         Replica::Promote(command) => command.run(invocation).await,
@@ -78,16 +82,35 @@ pub async fn fetch_group(server: &Server) -> Result<GroupStatus, Failure> {
         .map_err(|status| request_failure(server, "cannot get the status of the group of", &status))
 }
 
+async fn list(options: &ListOptions, invocation: &Invocation) -> Result<(), Failure> {
+    print_group(&options.connection, invocation, |group| {
+        let names = group.replicas.iter().map(|report| report.name.clone()).collect();
+        options.print(Listing::of_table(
+            names,
+            format::members_table(group),
+            format::group_json(group),
+        ))
+    })
+    .await
+}
+
+async fn describe(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+    print_group(&remote.connection, invocation, |group| {
+        remote.output.print(|| format::group_properties(group), || format::group_json(group))
+    })
+    .await
+}
+
 /// Prints the group. Fails with the exit code for its health if it is not healthy.
 async fn print_group(
-    remote: &Remote,
+    connection: &crate::client::remote::Connection,
     invocation: &Invocation,
-    table: fn(&GroupStatus) -> String,
+    print: impl FnOnce(&GroupStatus) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let server = remote.connect(invocation).await;
+    let server = connection.connect(invocation).await;
     let server = server.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
     let group = fetch_group(&server).await?;
-    remote.output.print(|| table(&group), || format::group_json(&group))?;
+    print(&group)?;
     let health = health_of(&group);
     require_healthy(&health)
         .map_err(|failure| health.problems.into_iter().fold(failure, Failure::cause))

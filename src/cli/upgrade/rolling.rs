@@ -77,7 +77,7 @@ impl Run {
         if is_stable {
             return Ok(group);
         }
-        Err(not_healthy(obstacles(&group, None)).hint("muster replica status"))
+        Err(not_healthy(obstacles(&group, None)).hint("muster replica describe"))
     }
 
     async fn execute(&self, replica: &Report) -> Result<(), Failure> {

@@ -3,9 +3,9 @@
 use muster_proto::v1::{DescribeUserResponse, GetAccessResponse, ListAccessRequest};
 
 use super::format::person_text;
+use crate::access::access_text;
+use crate::access::review::ReportedRoles;
 use crate::client::connect::Server;
-use crate::fleet::access::access_text;
-use crate::fleet::review::ReportedRoles;
 
 pub(crate) struct Description {
     pub(crate) text: String,

@@ -11,7 +11,7 @@ use super::all_accounts;
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Format;
-use crate::fleet::fleet_failure;
+use crate::cluster::fleet_failure;
 use crate::output::{self, Failure};
 
 /// Addresses in one sentence.

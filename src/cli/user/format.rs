@@ -5,12 +5,12 @@ use muster_views::users::{account_name, account_state, fields};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
+use crate::access::access_json;
+use crate::cluster::json::time_json;
 use crate::directory::format::removal_json;
-use crate::fleet::access::access_json;
-use crate::fleet::cluster::time_json;
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
-use crate::pachctl::auth::locks::lock_json;
+use crate::user::locks::lock_json;
 
 pub(super) fn accounts_table(accounts: &[UserAccount], now: Option<&Timestamp>) -> String {
     if accounts.is_empty() {

@@ -3,6 +3,8 @@
 pub(crate) mod description;
 pub(crate) mod forget;
 mod format;
+pub(crate) mod locks;
+pub(crate) mod sessions;
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
@@ -14,12 +16,16 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use self::description::Description;
+use self::locks::{LockCommand, lock_json};
+use self::sessions::Session;
+use crate::access::review::ReportedRoles;
+use crate::arguments::listing::{ListOptions, Listing};
+use crate::arguments::name::UserName;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
-use crate::fleet::fleet_failure;
-use crate::fleet::review::ReportedRoles;
+use crate::cluster::fleet_failure;
+use crate::format::table::or_dash;
 use crate::output::{self, Failure};
-use crate::pachctl::auth::locks::lock_json;
 
 /// Show what users can access, and lock those who leave.
 #[derive(Debug, Subcommand)]
@@ -33,6 +39,10 @@ pub(crate) enum User {
     Release(Release),
     /// Revoke the tokens of a deleted connector's users, and delete their accounts.
     Forget(forget::Forget),
+    #[command(flatten)]
+    Locks(LockCommand),
+    #[command(subcommand)]
+    Session(Session),
 }
 
 #[derive(Debug, Args)]
@@ -43,13 +53,13 @@ pub(crate) struct List {
     #[arg(long, value_name = "ID")]
     connector: Option<String>,
     #[command(flatten)]
-    remote: Remote,
+    remote: ListOptions,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// Address, earlier address or login name of the user, or `user:CONNECTOR:ID` of an account.
-    user: String,
+    #[command(flatten)]
+    user: UserName,
     #[command(flatten)]
     remote: Remote,
 }
@@ -71,6 +81,8 @@ pub(crate) async fn run(command: User, invocation: &Invocation) -> Result<(), Fa
         User::Describe(command) => command.run(invocation).await,
         User::Release(command) => command.run(invocation).await,
         User::Forget(command) => Box::pin(command.run(invocation)).await,
+        User::Locks(command) => Box::pin(command.run(invocation)).await,
+        User::Session(command) => command.run(invocation).await,
     }
 }
 
@@ -103,26 +115,26 @@ impl List {
         let found =
             found.map_err(|status| fleet_failure(&server, "cannot list the users of", &status))?;
 
-        self.remote.output.print(
-            || format::accounts_table(&found.accounts, found.time.as_ref()),
-            || {
-                let accounts: Vec<_> = found.accounts.iter().map(format::account_json).collect();
-                json!({ "accounts": accounts })
-            },
-        )
+        let addresses = found.accounts.iter().map(|account| or_dash(&account.address)).collect();
+        let text = format::accounts_table(&found.accounts, found.time.as_ref());
+        let accounts: Vec<_> = found.accounts.iter().map(format::account_json).collect();
+        self.remote.print(Listing::of_table(addresses, text, json!({ "accounts": accounts })))
     }
 }
 
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let request = DescribeUserRequest { user: self.user.clone() };
+        let request = DescribeUserRequest { user: self.user.get().to_owned() };
         let user = match server.call(server.management().describe_user(request)).await {
             Ok(user) => user,
             Err(status) => return Err(Describe::failure(&server, &status)),
         };
 
-        let request = ListAccessRequest { principals: vec![self.user], ..Default::default() };
+        let request = ListAccessRequest {
+            principals: vec![self.user.get().to_owned()],
+            ..Default::default()
+        };
         let Description { text, reported } =
             Description::fetch(&server, Some(&user), &user.access, request).await;
         self.remote.output.print(|| text, || reported.added_to(format::description_json(&user)))

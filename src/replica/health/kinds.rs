@@ -59,7 +59,7 @@ const CHECK_DIRECTORY: &str = "Run muster directory describe to see the cause, t
 const CHECK_DESTINATION: &str = "Check that every replica can reach the same backup destination, and that any network share \
      is mounted.";
 const WAIT: &str = "Wait for it to finish.";
-const CHECK_ISSUER: &str = "Run muster idp list-connector to see the error, then check the platform that issues the job \
+const CHECK_ISSUER: &str = "Run muster connector list to see the error, then check the platform that issues the job \
      tokens and the network connection to it.";
 
 // A replica that lacks contact or entries needs no impairment: Raft does not let it take over.
@@ -68,118 +68,118 @@ kinds! {
         scope: Summarized, alarm: Status, readiness: Unready, impairment: FAILS_ALL_REQUESTS,
         title: "A shutdown is in progress on REPLICA",
         remedy: WAIT,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     StateDiffers = "state_differs" {
         scope: Replica, alarm: Critical, readiness: Unready, impairment: FAILS_ALL_REQUESTS,
         title: "The state of REPLICA differs from that of the majority",
         remedy: "Replace the replica, and report this as a bug.",
-        concern: Replica, command: "muster replica status", runbook: "A replica lost its disk",
+        concern: Replica, command: "muster replica describe", runbook: "A replica lost its disk",
     }
     /// Nothing was committed since the start.
     Starting = "starting" {
         scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
         title: "Startup is in progress on REPLICA",
         remedy: WAIT,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     /// Peers of a release before 0.6.0 have accepted a copy of its data folder instead.
     Superseded = "superseded" {
         scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
         title: "A copy has taken the place of REPLICA",
         remedy: "Stop the copy, and restart the replica.",
-        concern: Replica, command: "muster replica status", runbook: "Restored volumes",
+        concern: Replica, command: "muster replica describe", runbook: "Restored volumes",
     }
     ApiBlocked = "api_blocked" {
         scope: Replica, alarm: Outage, readiness: Unready, impairment: FAILS_SOME_REQUESTS,
         title: "The API is blocked on REPLICA",
         remedy: "Check the CPU load, or restart the replica.",
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     NoLeader = "no_leader" {
         scope: Summarized, alarm: Status, readiness: Unready, impairment: NONE,
         title: "The leader cannot be reached from REPLICA",
         remedy: CHECK_PEER_PORT,
-        concern: Replica, command: "muster replica status", runbook: "MusterNoLeader",
+        concern: Replica, command: "muster replica describe", runbook: "MusterNoLeader",
     }
     /// The other voters are silent or serve, so their failure must not be assumed.
     CutOff = "cut_off" {
         scope: Replica, alarm: Status, readiness: Ready, impairment: NONE,
         title: "The other voters cannot be reached from REPLICA",
         remedy: "First run muster status in another region. If Muster is available there, repair the network and do not recover the group.",
-        concern: Replica, command: "muster replica status", runbook: "MusterQuorumLost",
+        concern: Replica, command: "muster replica describe", runbook: "MusterQuorumLost",
     }
     /// The leader receives nothing from this replica.
     Unheard = "unheard" {
         scope: Replica, alarm: Status, readiness: Unready, impairment: NONE,
         title: "The leader receives nothing from REPLICA",
         remedy: CHECK_PEER_PORT,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaUnreachable",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaUnreachable",
     }
     Lagging = "lagging" {
         scope: Summarized, alarm: Warning, readiness: Unready, impairment: NONE,
         title: "Log replication is lagging on REPLICA",
         remedy: CHECK_LOG,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaLagging",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaLagging",
     }
     /// A new group serves no client until its settings have activated auth.
     AuthPending = "auth_pending" {
         scope: Group, alarm: Status, readiness: Unready, impairment: NONE,
         title: "The new group cannot activate auth",
         remedy: "Check that the root token file contains a token, and search the replica's log for an invalid license.",
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     LogStuck = "log_stuck" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: FAILS_SOME_REQUESTS,
         title: "Log replication is stalled on REPLICA",
         remedy: CHECK_LOG,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaLagging",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaLagging",
     }
     LicenseUndecryptable = "secrets_closed" {
         scope: Summarized, alarm: Outage, readiness: UnreadyIfAnyServes, impairment: FAILS_ALL_REQUESTS,
         title: "The data key is wrong on REPLICA",
         remedy: RIGHT_KEY,
-        concern: Replica, command: "muster replica status", runbook: "Data key rotation",
+        concern: Replica, command: "muster replica describe", runbook: "Data key rotation",
     }
     /// Clients refuse a certificate that is in use.
     CertificateExpired = "certificate_expired" {
         scope: Summarized, alarm: Status, readiness: UnreadyIfAnyServes, impairment: MINOR,
         title: "A certificate for clients has expired on REPLICA",
         remedy: RENEW,
-        concern: Replica, command: "muster replica status", runbook: "Certificate renewal",
+        concern: Replica, command: "muster replica describe", runbook: "Certificate renewal",
     }
     DiskStalled = "disk_hangs" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: DELAYS_REQUESTS,
         title: "Disk writes are stalled on REPLICA",
         remedy: CHECK_DISK,
-        concern: Replica, command: "muster replica status", runbook: "MusterSlowDisk",
+        concern: Replica, command: "muster replica describe", runbook: "MusterSlowDisk",
     }
     /// The replica has started with a configuration that would harm the group.
     ConfigurationRefused = "configuration_refused" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: NONE,
         title: "The configuration is invalid on REPLICA",
         remedy: CORRECT_VARIABLE,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     /// States differ, and none of them has a majority.
     StatesDisagree = "states_disagree" {
         scope: Group, alarm: GroupCritical, readiness: Ready, impairment: NONE,
         title: "The replicas have different states",
         remedy: "Start the missing voters. If a majority still does not agree on the state, restore a backup.",
-        concern: Replica, command: "muster replica status", runbook: "Restore from a snapshot",
+        concern: Replica, command: "muster replica describe", runbook: "Restore from a snapshot",
     }
     /// The group's time waits until an operator accepts the clocks. Only the leader knows it.
     TimeBehind = "time_behind" {
         scope: Group, alarm: GroupCritical, readiness: Ready, impairment: NONE,
         title: "The group's time is far behind the system clocks of the voters",
         remedy: "If the clocks are right, run muster replica configure --accept-clock.",
-        concern: Replica, command: "muster replica status", runbook: "Accept the clocks",
+        concern: Replica, command: "muster replica describe", runbook: "Accept the clocks",
     }
     SecretsUndecryptable = "other_secrets_closed" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: FAILS_TASK,
         title: "Some secrets cannot be decrypted on REPLICA",
         remedy: "Pass the key that encrypted them as --previous-data-key-file, or set the secrets again.",
-        concern: Replica, command: "muster replica status", runbook: "Data key rotation",
+        concern: Replica, command: "muster replica describe", runbook: "Data key rotation",
     }
     PreviousKeyUsed = "previous_key_used" {
         scope: Replica, alarm: Status, readiness: Ready, impairment: NONE,
@@ -191,52 +191,52 @@ kinds! {
         scope: Replica, alarm: Outage, readiness: Ready, impairment: FAILS_ALL_REQUESTS,
         title: "The disk is full on REPLICA",
         remedy: FREE_SPACE,
-        concern: Replica, command: "muster replica status", runbook: "Full disk",
+        concern: Replica, command: "muster replica describe", runbook: "Full disk",
     }
     DiskLow = "disk_low" {
         scope: Replica, alarm: Outage, readiness: Ready, impairment: FAILS_SOME_REQUESTS,
         title: "The disk is almost full on REPLICA",
         remedy: FREE_SPACE,
-        concern: Replica, command: "muster replica status", runbook: "Full disk",
+        concern: Replica, command: "muster replica describe", runbook: "Full disk",
     }
     DiskFilling = "disk_filling" {
         scope: Replica, alarm: Forecast, readiness: Ready, impairment: NONE,
         title: "Disk space is running out on REPLICA",
         remedy: FREE_SPACE,
-        concern: Replica, command: "muster replica status", runbook: "Full disk",
+        concern: Replica, command: "muster replica describe", runbook: "Full disk",
     }
     DiskSlow = "disk_slow" {
         scope: Replica, alarm: Warning, readiness: UnreadyIfMostServe, impairment: DELAYS_REQUESTS,
         title: "The disk is slow on REPLICA",
         remedy: CHECK_DISK,
-        concern: Replica, command: "muster replica status", runbook: "MusterSlowDisk",
+        concern: Replica, command: "muster replica describe", runbook: "MusterSlowDisk",
     }
     ConnectorFailing = "connector_failing" {
         scope: ExternalFromReplica, alarm: Outage, readiness: UnreadyIfMostServe, impairment: MINOR,
         title: "Signing in through NAME fails on REPLICA",
-        remedy: "Read the error in muster idp list-connector, and check the route from the replica to the identity provider.",
-        concern: Connector, command: "muster idp list-connector", runbook: "MusterConnectorFailing",
+        remedy: "Read the error in muster connector list, and check the route from the replica to the identity provider.",
+        concern: Connector, command: "muster connector list", runbook: "MusterConnectorFailing",
     }
     /// The issuer of job tokens does not respond, and no cached keys are usable.
     IssuerKeysMissing = "issuer_keys_missing" {
         scope: ExternalFromReplica, alarm: Outage, readiness: UnreadyIfMostServe, impairment: MINOR,
         title: "Jobs with the token issuer of NAME cannot sign in at REPLICA",
         remedy: CHECK_ISSUER,
-        concern: Connector, command: "muster idp list-connector", runbook: "MusterConnectorFailing",
+        concern: Connector, command: "muster connector list", runbook: "MusterConnectorFailing",
     }
     /// Jobs still sign in with the cached keys.
     IssuerUnreachable = "issuer_unreachable" {
         scope: ExternalFromReplica, alarm: Forecast, readiness: Ready, impairment: NONE,
         title: "The token issuer of NAME cannot be reached from REPLICA",
         remedy: CHECK_ISSUER,
-        concern: Connector, command: "muster idp list-connector", runbook: "MusterReplicaProblem",
+        concern: Connector, command: "muster connector list", runbook: "MusterReplicaProblem",
     }
     /// The check of a connector fails with an error that successful logins have disproved.
     ConnectorCheckUnreliable = "connector_check_unreliable" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
         title: "The check of a connector fails, but its logins work",
         remedy: "Nothing needs to be done.",
-        concern: Connector, command: "muster idp list-connector", runbook: "MusterReplicaProblem",
+        concern: Connector, command: "muster connector list", runbook: "MusterReplicaProblem",
     }
     /// No replica gets an answer at the address of the clients, although they did before.
     PublicAddressFailing = "public_address_failing" {
@@ -256,14 +256,14 @@ kinds! {
         scope: Group, alarm: GroupWarning, readiness: Ready, impairment: NONE,
         title: "A copy of a replica is running",
         remedy: STOP_COPY,
-        concern: Replica, command: "muster replica status", runbook: "Restored volumes",
+        concern: Replica, command: "muster replica describe", runbook: "Restored volumes",
     }
     /// The same for a folder that has gone back in time, while no original answers.
     OldData = "old_data" {
         scope: Group, alarm: GroupWarning, readiness: Ready, impairment: NONE,
         title: "A replica was started with old data",
         remedy: STOP_COPY,
-        concern: Replica, command: "muster replica status", runbook: "Restored volumes",
+        concern: Replica, command: "muster replica describe", runbook: "Restored volumes",
     }
     /// The brake holds a mass removal of users.
     RemovalsHeld = "removals_held" {
@@ -311,14 +311,14 @@ kinds! {
         scope: Replica, alarm: WarningUnlessAll, readiness: Ready, impairment: FAILS_TASK,
         title: "The receiver NAME cannot be reached from REPLICA",
         remedy: "Check the replica's firewall, proxy and DNS, and that it trusts the receiver's CA.",
-        concern: Receiver, command: "muster notification list", runbook: "MusterNotificationsFailing",
+        concern: Receiver, command: "muster receiver list", runbook: "MusterNotificationsFailing",
     }
     /// A receiver has accepted nothing from this replica as the leader, nor from a later leader.
     DeliveriesFailing = "deliveries_failing" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
         title: "Deliveries to the receiver NAME fail from REPLICA",
-        remedy: "Run muster notification list to see the error.",
-        concern: Receiver, command: "muster notification list", runbook: "MusterNotificationsFailing",
+        remedy: "Run muster receiver list to see the error.",
+        concern: Receiver, command: "muster receiver list", runbook: "MusterNotificationsFailing",
     }
     /// This replica's last attempt to write a backup has failed.
     BackupsUnwritable = "backups_unwritable" {
@@ -332,65 +332,65 @@ kinds! {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: FAILS_TASK,
         title: "No backups are scheduled on REPLICA",
         remedy: SAME_SETTINGS,
-        concern: Backups, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Backups, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     /// A changed file has a mistake, or the group has rejected a part of the configuration.
     ConfigurationPending = "configuration_pending" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
         title: "A configuration change could not be applied on REPLICA",
         remedy: CORRECT_VARIABLE,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     SettingsDiffer = "settings_differ" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: MINOR,
         title: "Settings differ on REPLICA",
         remedy: SAME_SETTINGS,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     /// Settings differ, but not for longer than a rolling change takes.
     SettingsChanging = "settings_changing" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: MINOR,
         title: "Settings are being changed on REPLICA",
         remedy: SAME_SETTINGS,
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     PeerCertificateExpired = "peer_certificate_expired" {
         scope: Summarized, alarm: Status, readiness: Ready, impairment: MINOR,
         title: "The peer certificate has expired on REPLICA",
         remedy: RENEW,
-        concern: Replica, command: "muster replica status", runbook: "Certificate renewal",
+        concern: Replica, command: "muster replica describe", runbook: "Certificate renewal",
     }
     /// The files of a certificate have changed and are unusable, so the next start would fail.
     CertificateReloadFailed = "certificate_reload_failed" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: NONE,
         title: "A new certificate is unusable on REPLICA",
         remedy: "Install the certificate together with its key, before the next restart.",
-        concern: Replica, command: "muster replica status", runbook: "Certificate renewal",
+        concern: Replica, command: "muster replica describe", runbook: "Certificate renewal",
     }
     AuditFileFailing = "audit_file_failing" {
         scope: Replica, alarm: Status, readiness: Ready, impairment: MINOR,
         title: "The audit file cannot be written on REPLICA",
         remedy: "Read the log of the replica, and check the disk of its audit file.",
-        concern: Replica, command: "muster replica status", runbook: "MusterAuditLag",
+        concern: Replica, command: "muster replica describe", runbook: "MusterAuditLag",
     }
     ClockSkew = "clock_off" {
         scope: Replica, alarm: LateWarning, readiness: Ready, impairment: MINOR,
         title: "The clock on REPLICA disagrees with other voters",
         remedy: "Compare the clocks of all voters with a time server, and correct those that are wrong.",
-        concern: Replica, command: "muster replica status", runbook: "Clock errors",
+        concern: Replica, command: "muster replica describe", runbook: "Clock errors",
     }
     TaskRestarted = "task_restarted" {
         scope: Replica, alarm: Warning, readiness: Ready, impairment: MINOR,
         title: "A task has crashed on REPLICA",
         remedy: "Report the panic in the replica's log as a bug.",
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     /// The settings ask for auth, but cannot activate it.
     AuthOff = "auth_off" {
         scope: Group, alarm: Status, readiness: Ready, impairment: NONE,
         title: "Auth is off, although the configuration enables it",
         remedy: "Activate the license and auth.",
-        concern: License, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: License, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
     /// The group refuses users for lack of its own registration.
     Unregistered = "unregistered" {
@@ -424,7 +424,7 @@ kinds! {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
         title: "This group is a restored copy for a recovery drill",
         remedy: "Stop it when the drill is over.",
-        concern: Replica, command: "muster replica status", runbook: "MusterReplicaProblem",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
 }
 

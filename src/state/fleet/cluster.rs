@@ -186,8 +186,9 @@ impl Cluster {
         labels.map(|(key, value)| (key.as_str(), value.as_str())).chain(attributes)
     }
 
-    pub fn matches(&self, selector: &Selector) -> bool {
-        selector.matches(|key| self.label(key))
+    /// `id` is the ID of this cluster.
+    pub fn matches(&self, id: &str, selector: &Selector) -> bool {
+        selector.matches(|key| if key == selector::CLUSTER_ID { Some(id) } else { self.label(key) })
     }
 
     /// Why the cluster is not available although heartbeats may arrive; empty = no such reason.

@@ -48,6 +48,7 @@ fn require_no_problem(problem: &str) -> Check {
 
 pub(super) struct Checks<'a> {
     state: &'a State,
+    id: &'a str,
     cluster: &'a Cluster,
     row: &'a ManagedCluster,
     report: &'a SyncReport,
@@ -56,10 +57,11 @@ pub(super) struct Checks<'a> {
 
 impl<'a> Checks<'a> {
     /// Returns none unless the cluster is managed.
-    pub(super) fn new(state: &'a State, id: &str, now: LogTime) -> Option<Checks<'a>> {
+    pub(super) fn new(state: &'a State, id: &'a str, now: LogTime) -> Option<Checks<'a>> {
         let row = state.management.clusters.get(id)?;
         Some(Checks {
             state,
+            id,
             cluster: state.fleet.get(id)?,
             row,
             report: row.report.as_ref()?,
@@ -207,7 +209,8 @@ impl<'a> Checks<'a> {
 
     fn has_current_policies(&self) -> bool {
         let applied_version = self.report.policies;
-        let current_version = policies::version(self.state.management.policies.of(self.cluster));
+        let current_version =
+            policies::version(self.state.management.policies.of(self.id, self.cluster));
         applied_version == current_version
     }
 

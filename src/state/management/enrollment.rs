@@ -455,9 +455,9 @@ impl Enrollment<'_> {
             return Ok(());
         }
 
-        let selection_differs = state.management.policies.selection_differs(old, &new);
+        let selection_differs = state.management.policies.selection_differs(id, old, &new);
         if self.token.is_none() {
-            state.check_policy_selection(&self.caller, cluster, &new)?;
+            state.check_policy_selection(&self.caller, id, cluster, &new)?;
         } else if let AttributeSource::Caller { token_change } = source
             && (selection_differs || contradict(token_change, change))
         {

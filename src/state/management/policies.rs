@@ -109,13 +109,13 @@ impl Policy {
         v1::AccessPolicy { selector: String::new(), description: String::new(), ..self.message() }
     }
 
-    pub fn selects(&self, cluster: &Cluster) -> bool {
-        !cluster.enterprise_server && self.matches(cluster.attributes.as_deref())
+    pub fn selects(&self, id: &str, cluster: &Cluster) -> bool {
+        !cluster.enterprise_server && self.matches(id, cluster.attributes.as_deref())
     }
 
     /// Only the attributes that operators set count: an agent must not choose its policies.
-    fn matches(&self, attributes: Option<&Attributes>) -> bool {
-        self.selector.matches(labels(attributes))
+    fn matches(&self, id: &str, attributes: Option<&Attributes>) -> bool {
+        self.selector.matches(labels(attributes).chain([(selector::CLUSTER_ID, id)]))
     }
 }
 
@@ -231,13 +231,14 @@ impl Policies {
     }
 
     /// The policies that select a cluster, ordered by name.
-    pub fn of(&self, cluster: &Cluster) -> Vec<&Policy> {
-        self.iter().filter(|policy| policy.selects(cluster)).collect()
+    pub fn of(&self, id: &str, cluster: &Cluster) -> Vec<&Policy> {
+        self.iter().filter(|policy| policy.selects(id, cluster)).collect()
     }
 
     /// Whether this change of attributes changes the set of policies that select a cluster.
     pub(super) fn selection_differs(
         &self,
+        id: &str,
         before: Option<&Attributes>,
         after: &Attributes,
     ) -> bool {
@@ -249,7 +250,8 @@ impl Policies {
         let mut affected_policies = self
             .iter()
             .filter(|policy| changed_labels.iter().any(|(key, _)| policy.selector.names(key)));
-        affected_policies.any(|policy| policy.matches(before) != policy.matches(Some(after)))
+        affected_policies
+            .any(|policy| policy.matches(id, before) != policy.matches(id, Some(after)))
     }
 
     pub(super) fn set(&mut self, policy: Policy) {
@@ -272,11 +274,12 @@ impl State {
     pub(crate) fn check_policy_selection(
         &self,
         caller: &Principal,
+        id: &str,
         cluster: &Cluster,
         new: &Attributes,
     ) -> Result<bool, Rejection> {
         let selection_differs =
-            self.management.policies.selection_differs(cluster.attributes.as_deref(), new);
+            self.management.policies.selection_differs(id, cluster.attributes.as_deref(), new);
         if selection_differs {
             self.require_permissions(caller, &[Permission::ClusterModifyBindings])?;
         }
@@ -330,6 +333,7 @@ impl ReplicatedCommand for SetAccessPolicy {
             updated_us: state.time.0,
         };
         let policy = Policy::new(record, NoteRule::of(state))?;
+        selector::check_level(&policy.definition.selector, state)?;
 
         if policy.definition.end_us > 0 {
             state.require(Feature::ExpiringAccess)?;

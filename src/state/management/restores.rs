@@ -150,7 +150,7 @@ impl State {
         let Some(report) = &row.report else { return AgentPolicies::Unknown };
 
         if report.has_newer_state
-            && report.policies != policies::version(management.policies.of(cluster))
+            && report.policies != policies::version(management.policies.of(id, cluster))
         {
             return AgentPolicies::Newer(&report.bound_roles);
         }

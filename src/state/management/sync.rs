@@ -131,7 +131,7 @@ impl State {
         id: &str,
         received: &SyncRevisions,
     ) -> Option<ClusterPolicies> {
-        let current = self.management.policies.of(self.fleet.get(id)?);
+        let current = self.management.policies.of(id, self.fleet.get(id)?);
         if policies::version(current.iter().copied()) != received.policies {
             return None;
         }
@@ -147,7 +147,7 @@ impl State {
         report: Option<&'a SyncReport>,
         received: &SyncRevisions,
     ) -> PolicyUpdate<'a> {
-        let cluster_policies = self.management.policies.of(cluster);
+        let cluster_policies = self.management.policies.of(id, cluster);
         let version = policies::version(cluster_policies.iter().copied());
         let is_current = version == received.policies;
         let is_discarded = self.management.are_policies_discarded(id, received.policies_time);
@@ -182,7 +182,7 @@ impl State {
     /// Whether the agent has received changes that a restore has discarded here.
     pub(super) fn has_newer_state(&self, id: &str, received: &SyncRevisions) -> bool {
         let management = &self.management;
-        let version = |cluster| policies::version(management.policies.of(cluster));
+        let version = |cluster| policies::version(management.policies.of(id, cluster));
         management.clusters.report(id).is_some_and(|report| report.has_newer_state)
             || management.is_discarded(received.locks)
             || (management.are_policies_discarded(id, received.policies_time)

@@ -380,7 +380,7 @@ impl ReplicatedCommand for SetClusterAttributes {
         for id in &self.clusters {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
             let attributes = change.apply_to(cluster, &state.fleet)?;
-            changes_policies |= state.check_policy_selection(caller, cluster, &attributes)?;
+            changes_policies |= state.check_policy_selection(caller, id, cluster, &attributes)?;
 
             // Consecutive clusters with equal attributes share one allocation.
             let attributes = match changed.last() {

@@ -49,7 +49,7 @@ impl ParsedWindow {
     pub fn selects(&self, id: &str, cluster: &Cluster) -> bool {
         let ids = &self.window.clusters;
         if ids.is_empty() {
-            cluster.matches(&self.selector)
+            cluster.matches(id, &self.selector)
         } else {
             ids.iter().any(|listed| listed == id)
         }
@@ -170,7 +170,7 @@ fn check_window(
     }
     check_texts(&window.name, &window.reason, NoteRule::of(state))?;
 
-    let selector = Selector::parse(&window.selector)?;
+    let selector = Selector::parse_labels(&window.selector)?;
     if window.end_us <= now.0 {
         return Err(invalid("end", "it is in the past"));
     }

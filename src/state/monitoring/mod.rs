@@ -35,6 +35,7 @@ mod level2;
 mod level7;
 pub mod maintenance;
 mod maintenance_by_id;
+pub mod named_clusters;
 mod occurrences;
 pub mod outages;
 mod own_timeline;

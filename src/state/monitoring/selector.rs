@@ -4,12 +4,17 @@ use std::collections::BTreeSet;
 
 use muster_log::Rejection;
 
-use crate::limits;
+use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
+use crate::monitoring::named_clusters;
+use crate::{State, limits};
 
 /// Keys of selectors for the attributes with these names, which no label can have.
 pub const REGION: &str = "region";
 pub const TIER: &str = "tier";
+/// The key for a cluster's ID. It is no valid key of a label, so no label can imitate it, and a release
+/// that does not know it refuses the selector instead of ignoring the term.
+pub const CLUSTER_ID: &str = "cluster:id";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
@@ -32,21 +37,27 @@ pub(super) enum Condition {
 }
 
 impl Selector {
+    /// As [`Selector::parse`], but without [`CLUSTER_ID`].
+    pub(crate) fn parse_labels(text: &str) -> Result<Selector, Rejection> {
+        let selector = Selector::parse(text)?;
+        if selector.names_clusters() { Err(syntax_error()) } else { Ok(selector) }
+    }
+
     /// Parses a selector; an empty one matches everything.
     pub fn parse(text: &str) -> Result<Selector, Rejection> {
         limits::check_text("selector", text, limits::SELECTOR_BYTES_MAX)?;
         let requirements = split_requirements(text).into_iter().map(str::trim);
         let requirements = requirements.filter(|part| !part.is_empty());
-        let parsed = requirements.map(|part| {
-            Requirement::parse(part).ok_or_else(|| {
-                invalid("selector", "it must be like team=data,env in (prod, test),!legacy")
-            })
-        });
+        let parsed = requirements.map(|part| Requirement::parse(part).ok_or_else(syntax_error));
         Ok(Selector { requirements: parsed.collect::<Result<_, _>>()? })
     }
 
     pub fn is_empty(&self) -> bool {
         self.requirements.is_empty()
+    }
+
+    pub fn names_clusters(&self) -> bool {
+        self.requirements.iter().any(|requirement| requirement.key == CLUSTER_ID)
     }
 
     /// Whether a set of labels matches. `value` returns the value of a key, or `None` if the label
@@ -87,6 +98,12 @@ impl Requirement {
         };
 
         let key = key.trim();
+        if key == CLUSTER_ID {
+            return Some(Requirement {
+                key: key.to_owned(),
+                condition: condition.with_decoded_ids()?,
+            });
+        }
         let are_valid = match &condition {
             Condition::Exists | Condition::Absent => true,
             Condition::In(values) | Condition::NotIn(values) => {
@@ -97,8 +114,39 @@ impl Requirement {
     }
 }
 
+impl Condition {
+    /// Every cluster has an ID, so a condition without values would be a mistake that selects all or none.
+    fn with_decoded_ids(self) -> Option<Condition> {
+        let decode = |ids: BTreeSet<String>| {
+            ids.iter().map(|id| named_clusters::decode(id)).collect::<Option<_>>()
+        };
+        match self {
+            Condition::In(ids) => decode(ids).map(Condition::In),
+            Condition::NotIn(ids) => decode(ids).map(Condition::NotIn),
+            Condition::Exists | Condition::Absent => None,
+        }
+    }
+}
+
+fn syntax_error() -> Rejection {
+    invalid("selector", "it must be like team=data,env in (prod, test),!legacy")
+}
+
+/// Fails as a release without [`Feature::NamedClusters`] does, unless the group has that feature.
+pub(crate) fn check_level(text: &str, state: &State) -> Result<(), Rejection> {
+    let names_clusters = Selector::parse(text).is_ok_and(|selector| selector.names_clusters());
+    if names_clusters && !state.has(Feature::NamedClusters) { Err(syntax_error()) } else { Ok(()) }
+}
+
+/// The selector without its terms about a key.
+pub fn without_key(text: &str, key: &str) -> String {
+    let is_other = |term: &&str| Requirement::parse(term).is_none_or(|it| it.key != key);
+    let terms = split_requirements(text).into_iter().map(str::trim).filter(|term| !term.is_empty());
+    terms.filter(is_other).collect::<Vec<_>>().join(",")
+}
+
 /// Splits at commas outside of parentheses.
-fn split_requirements(text: &str) -> Vec<&str> {
+pub(super) fn split_requirements(text: &str) -> Vec<&str> {
     let mut depth = 0_u32;
     text.split(move |character| {
         match character {

@@ -17,7 +17,7 @@ use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::evaluation::loss_severity;
 use crate::monitoring::events::is_about_cluster;
-use crate::monitoring::selector::Selector;
+use crate::monitoring::selector::{CLUSTER_ID, Selector};
 
 /// The filter of a receiver: its minimum severity, its regions and its selector of labels.
 #[derive(Debug)]
@@ -39,7 +39,13 @@ impl Route<'_> {
     /// Whether the receiver gets an incident. If the incident's `cluster` is given, its current
     /// labels and region are used instead of the copies in the incident.
     pub fn matches(&self, incident: &Incident, cluster: Option<&Cluster>) -> bool {
-        let label = |key: &str| cluster.map_or_else(|| incident.label(key), |it| it.label(key));
+        let label = |key: &str| match cluster {
+            _ if key == CLUSTER_ID => {
+                incident.is_about_cluster().then_some(incident.subject.as_str())
+            }
+            Some(cluster) => cluster.label(key),
+            None => incident.label(key),
+        };
         // The kinds about a cluster or a region precede `FleetDisrupted` in the enum.
         let has_region = incident.kind() < IncidentKind::FleetDisrupted;
         let region = cluster.map_or(incident.region.as_str(), Cluster::region);
@@ -53,15 +59,15 @@ impl Route<'_> {
     }
 
     /// Whether the receiver gets the incidents of a cluster with this severity.
-    pub fn selects(&self, cluster: &Cluster, severity: Severity) -> bool {
+    pub fn selects(&self, id: &str, cluster: &Cluster, severity: Severity) -> bool {
         self.is_severe_enough(severity)
             && self.is_in_region(cluster.region())
-            && cluster.matches(&self.selector)
+            && cluster.matches(id, &self.selector)
     }
 
     /// Whether the receiver gets the most severe incidents of a cluster: lost and unprotected.
-    pub fn gets_loss_of(&self, cluster: &Cluster) -> bool {
-        self.selects(cluster, loss_severity(cluster.tier()))
+    pub fn gets_loss_of(&self, id: &str, cluster: &Cluster) -> bool {
+        self.selects(id, cluster, loss_severity(cluster.tier()))
     }
 
     /// Whether the receiver gets the warnings about Muster itself, which have no labels.
@@ -75,11 +81,15 @@ impl Route<'_> {
         let has_region = is_cluster
             || !event.region.is_empty()
             || [RegionDisrupted, RegionRecovered].contains(&event.kind());
-        let cluster = || if is_cluster { state.fleet.get(&event.subject) } else { None };
+        let label = |key: &str| match key {
+            _ if !is_cluster => None,
+            CLUSTER_ID => Some(event.subject.as_str()),
+            _ => state.fleet.get(&event.subject)?.label(key),
+        };
 
         self.is_severe_enough(event.severity())
             && (!has_region || self.is_in_region(&event.region))
-            && self.selector.matches(|key| cluster()?.label(key))
+            && self.selector.matches(label)
     }
 
     fn is_severe_enough(&self, severity: Severity) -> bool {

@@ -12,9 +12,9 @@ use muster_agent::{
 };
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial::TrustedCertificates;
+use muster_cli::cluster::enroll::redirect_uri;
+use muster_cli::cluster::enroll::unattended::{ClusterUrl, ConsoleLogin, UnattendedEnrollment};
 use muster_cli::environment::Environment;
-use muster_cli::fleet::enroll::redirect_uri;
-use muster_cli::fleet::enroll::unattended::{ClusterUrl, ConsoleLogin, UnattendedEnrollment};
 use muster_cli::output::{Exit, Failure};
 use muster_log as log;
 use muster_pachyderm::versionpb_v2::Version;

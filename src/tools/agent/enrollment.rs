@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use muster_base::runtime::backoff::Backoff;
 use muster_cli::client::connect::Invocation;
-use muster_cli::fleet::enroll::unattended::UnattendedEnrollment;
+use muster_cli::cluster::enroll::unattended::UnattendedEnrollment;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 

@@ -3,8 +3,9 @@
 use clap::Args;
 use muster_backup::{BackupKind, BackupName, StoredBackup};
 use muster_base::runtime::clock;
+use muster_cli::arguments::listing::{ListOptions, Listing};
 use muster_cli::client::connect::Invocation;
-use muster_cli::client::remote::{Remote, request_failure};
+use muster_cli::client::remote::request_failure;
 use muster_cli::format::relative_time::whole_seconds;
 use muster_cli::format::table::table;
 use muster_cli::output::{self, Failure};
@@ -25,7 +26,7 @@ pub(crate) struct List {
     #[arg(long, value_name = "ID", value_parser = parse_group, requires = "from")]
     group: Option<String>,
     #[command(flatten)]
-    remote: Remote,
+    remote: ListOptions,
 }
 
 impl List {
@@ -37,21 +38,16 @@ impl List {
             ask_server(&self.remote, invocation).await?
         };
 
-        self.remote.output.print(
-            || {
-                let rows: Vec<_> = backups.iter().map(row).collect();
-                table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows)
-            },
-            || {
-                let backups: Vec<Value> = backups.iter().map(object).collect();
-                json!({ "backups": backups })
-            },
-        )
+        let names = backups.iter().map(|backup| backup.name.to_string()).collect();
+        let rows: Vec<_> = backups.iter().map(row).collect();
+        let text = table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows);
+        let backups: Vec<Value> = backups.iter().map(object).collect();
+        self.remote.print(Listing::of_table(names, text, json!({ "backups": backups })))
     }
 }
 
 async fn ask_server(
-    remote: &Remote,
+    remote: &ListOptions,
     invocation: &Invocation,
 ) -> Result<Vec<StoredBackup>, Failure> {
     let server = remote.connect(invocation).await?;

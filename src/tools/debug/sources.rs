@@ -9,7 +9,7 @@ use muster_cli::client::connect::{Invocation, Server, with_timeout};
 use muster_cli::client::other_replicas;
 use muster_cli::client::remote::{Connection, request_failure};
 use muster_cli::client::target::Target;
-use muster_cli::fleet::event::event_json;
+use muster_cli::cluster::event::event_json;
 use muster_cli::output::Failure;
 use muster_cli::replica::fetch_group;
 use muster_cli::replica::health::health_of;

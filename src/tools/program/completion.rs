@@ -1,6 +1,6 @@
 //! `muster completion SHELL`.
 
-use clap::{Args, ValueEnum};
+use clap::{Args, Command, ValueEnum};
 use clap_complete::Shell;
 use muster_cli::output;
 use muster_cli::output::Failure;
@@ -26,6 +26,20 @@ pub(crate) fn run(command: &Completion) -> Result<(), Failure> {
     output::data(&script(command.shell))
 }
 
+/// clap would offer hidden commands too, and cannot remove a command, so the visible ones are copied.
+fn without_hidden(command: &Command) -> Command {
+    if !command.has_subcommands() {
+        return command.clone();
+    }
+    let visible = command.get_subcommands().filter(|it| !it.is_hide_set()).map(without_hidden);
+    // clap takes only static names. The program exits after printing the script.
+    let name: &'static str = command.get_name().to_owned().leak();
+    Command::new(name)
+        .about(command.get_about().cloned().unwrap_or_default())
+        .args(command.get_arguments())
+        .subcommands(visible)
+}
+
 fn script(shell: ShellName) -> String {
     let shell = match shell {
         ShellName::Bash => Shell::Bash,
@@ -33,7 +47,12 @@ fn script(shell: ShellName) -> String {
         ShellName::Fish => Shell::Fish,
     };
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut crate::program::definitions(), "muster", &mut script);
+    clap_complete::generate(
+        shell,
+        &mut without_hidden(&crate::program::definitions()),
+        "muster",
+        &mut script,
+    );
     String::from_utf8_lossy(&script).into_owned()
 }
 

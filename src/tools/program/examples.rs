@@ -24,7 +24,7 @@ const EXAMPLES: &[&str] = &[
     "backup test --from s3://backups/muster --data-key-file data-key --backup-key-file backup-key",
     "console --context test",
     "license activate < license.txt",
-    "license get-state -o json",
+    "license describe -o json",
     "cluster list --selector team=data",
     "cluster list --unhealthy",
     "cluster list --watch",
@@ -46,22 +46,29 @@ const EXAMPLES: &[&str] = &[
     "silence create payroll --until 08:00",
     "silence create upgrade --selector tier=staging --for 2h",
     "silence create patch-day --region eu --schedule '0 2 * * SAT' --for 4h --time-zone Europe/Berlin",
+    "silence update upgrade --for 3h",
+    "silence update patch-day --schedule '0 4 * * SAT'",
     "silence list",
     "silence end upgrade",
     "policy create readers --selector team=data --group data --role repoReader",
     "policy create staging --selector tier=staging --user ann@example.com --role repoReader --until friday",
+    "policy create help --cluster payroll-us --user bob@example.com --role clusterAdmin --for 4h",
     "policy update staging --for 1w",
+    "policy update staging --permanent",
     "policy list",
     "policy describe readers",
     "policy delete readers",
     "access describe user:ann@example.com",
     "incident list -o json",
     "incident describe 12",
+    "incident describe payroll",
     "incident ack 12 --note restarting",
     "receiver create webhook ops https://hooks.example/muster",
     "receiver create slack ops https://hooks.slack.com/services/T000/B000/XXXX",
     "receiver create email ops smtp://mail.example:587 --from muster@example.com --to ops@example.com",
-    "receiver update webhook ops https://hooks.example/muster --min-severity critical",
+    "receiver update ops --min-severity critical",
+    "receiver update pager --routing-key-file new-key",
+    "receiver update ops --selector ''",
     "receiver test ops",
     "receiver list",
     "user list example.com",
@@ -84,11 +91,11 @@ const EXAMPLES: &[&str] = &[
     "diff -f fleet.yaml",
     "export > fleet.yaml",
     "replica list --address grpcs://a.example:31650,grpcs://b.example:31650",
-    "replica status",
+    "replica describe",
     "snapshot save muster.snap",
 ];
 
-/// `path` is the name of the command, such as `fleet list`.
+/// `path` is the name of the command, such as `cluster list`.
 pub(crate) fn add(command: Command, path: &str) -> Command {
     let is_for_command = |example: &&str| {
         example.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))

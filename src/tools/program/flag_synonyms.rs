@@ -2,7 +2,19 @@
 
 use clap::{Arg, Command};
 
-const COMMANDS: [&str; 5] = ["fleet ", "notification ", "incident ", "audit list", "auth lock"];
+const COMMANDS: [&str; 11] = [
+    "cluster ",
+    "policy ",
+    "access ",
+    "silence ",
+    "receiver ",
+    "incident ",
+    "audit list",
+    "user lock",
+    "fleet ",
+    "notification ",
+    "auth lock",
+];
 
 const SYNONYMS: [(&str, &[&str]); 11] = [
     ("at", &["start", "from"]),

@@ -8,9 +8,6 @@ use clap::Command;
 pub(super) const PACHCTL_COMMANDS: [&str; 8] =
     ["auth", "config", "connect", "enterprise", "idp", "inspect", "license", "version"];
 
-/// Commands whose subcommands all have a noun of their own. They work, but no help lists them.
-pub const ORIGINAL_NAMES: [&str; 2] = ["fleet", "notification"];
-
 const TOPIC: &str = "pachctl";
 
 /// The headings of the reference, each with its commands. `muster --help` describes the commands of the
@@ -36,6 +33,8 @@ const FOOTER: &str = "
 Options: -v, --verbose  --rpc-timeout DURATION  --staleness DURATION  -V, --version
 
 Most commands have the verbs list, describe, create, update and delete.
+Grant a role at Muster itself:  muster auth set enterprise ROLE PRINCIPAL
+Create the token of a robot:    muster auth get-robot-token NAME --enterprise
 Run `muster help COMMAND` for the details of a command, and `muster help pachctl`
 for contexts, tokens, OIDC clients and the other commands shared with pachctl.";
 

@@ -6,12 +6,11 @@ mod examples;
 mod flag_synonyms;
 pub mod help;
 mod man;
-mod named_arguments;
-mod nouns;
 mod runbook;
 mod server_flags;
 mod suggestions;
 mod usage_error;
+mod verb_synonyms;
 
 use std::env;
 use std::process::ExitCode;
@@ -84,11 +83,20 @@ pub type Serve = fn(Flags) -> Result<(), Failure>;
 pub fn definitions() -> clap::Command {
     let program = change_leaves(Cli::command(), "", |command, path| {
         let command = flag_synonyms::add(server_flags::add(command, path), path);
-        nouns::accept_yes(command, path)
+        verb_synonyms::accept_yes(command, path)
     });
-    let program = help::add_topic(change_leaves(nouns::add(program), "", examples::add));
+    let program = program.mut_subcommand("auth", hide_user_commands);
+    let program = help::add_topic(change_leaves(verb_synonyms::add(program), "", examples::add));
     let template = help::template(&program);
     program.help_template(template)
+}
+
+/// `auth` shares these definitions with `user`, where the help lists them.
+fn hide_user_commands(auth: clap::Command) -> clap::Command {
+    let names = ["lock", "unlock", "describe-lock", "list-locks", "session"];
+    names
+        .into_iter()
+        .fold(auth, |auth, name| auth.mut_subcommand(name, |command| command.hide(true)))
 }
 
 /// Adds what is defined for many commands in one place.
@@ -109,12 +117,7 @@ fn change_leaves(
 fn parse() -> Result<(Cli, Connection), clap::Error> {
     let arguments =
         bool_flags::normalize(definitions, runbook::without_help(env::args_os().collect()));
-    let mut program = definitions();
-    let arguments = named_arguments::to_positions(&program, &arguments).unwrap_or(arguments);
-    let mut matches = program.try_get_matches_from_mut(&arguments)?;
-    if let Some(translated) = nouns::translate(&program, &arguments) {
-        matches = program.try_get_matches_from_mut(translated)?;
-    }
+    let matches = definitions().try_get_matches_from(arguments)?;
     Ok((Cli::from_arg_matches(&matches)?, server_flags::read(&matches)?))
 }
 

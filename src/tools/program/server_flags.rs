@@ -3,7 +3,8 @@
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
 use muster_cli::client::connection::{Connection, SERVER_ADDRESS};
 
-const CONNECTING: [&str; 6] = ["auth", "enterprise", "idp", "inspect", "license", "version"];
+const CONNECTING: [&str; 7] =
+    ["auth", "connector", "enterprise", "idp", "inspect", "license", "version"];
 const OFFLINE: [&str; 5] =
     ["auth logout", "auth use-auth-token", "license inspect", "license issue", "license keygen"];
 

@@ -2,8 +2,6 @@
 
 use clap::Command;
 
-use super::help::ORIGINAL_NAMES;
-
 const SUGGESTIONS_MAX: usize = 5;
 const SIMILARITY_MIN: f64 = 0.7;
 
@@ -26,7 +24,7 @@ const KEYWORDS: &[(&str, &[&str])] = &[
     ("ldap oidc saml sso provider", &["connector create"]),
     ("log logs history changes", &["audit list", "cluster events"]),
     ("node nodes member members leader", &["replica list"]),
-    ("robot robots", &["auth get-robot-token"]),
+    ("robot robots", &["auth get-robot-token --enterprise", "auth set enterprise"]),
 ];
 
 /// Verbs that a noun lacks on purpose, and what to do instead.
@@ -63,7 +61,8 @@ pub(super) fn find(program: &Command, parent: &str, word: &str, next: Option<&st
     let by_keyword = KEYWORDS.iter().filter(|(words, _)| has_word(words));
     let mut found: Vec<String> =
         by_keyword.flat_map(|(_, commands)| *commands).map(|it| (*it).to_owned()).collect();
-    let is_usual_verb = super::nouns::SYNONYMS.iter().any(|names| names.contains(&word.as_str()));
+    let is_usual_verb =
+        super::verb_synonyms::SYNONYMS.iter().any(|names| names.contains(&word.as_str()));
     for (path, command) in all_commands(program, "") {
         let (above, name) = path.rsplit_once(' ').unwrap_or(("", &path));
         let is_sibling = above == parent;
@@ -73,9 +72,8 @@ pub(super) fn find(program: &Command, parent: &str, word: &str, next: Option<&st
 
         // `backup delete` must not suggest `cluster delete`.
         let may_be_elsewhere = parent.is_empty() || !(is_usual_verb || is_destructive);
-        let is_current = !ORIGINAL_NAMES.iter().any(|it| path.starts_with(it));
         let is_named = name == word || command.get_all_aliases().any(|alias| alias == word);
-        if (is_similar || (is_named && may_be_elsewhere && is_current)) && !found.contains(&path) {
+        if (is_similar || (is_named && may_be_elsewhere)) && !found.contains(&path) {
             found.push(path);
         }
     }

@@ -199,7 +199,7 @@ impl<'a> ParsedCommand<'a> {
 }
 
 /// Whether the value of this flag is the next argument.
-pub(super) fn takes_next_argument(command: &Command, flag: &str) -> bool {
+fn takes_next_argument(command: &Command, flag: &str) -> bool {
     let matches_flag = |arg: &&Arg| match flag.strip_prefix("--") {
         Some(long) => {
             arg.get_long() == Some(long)

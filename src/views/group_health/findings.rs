@@ -42,7 +42,7 @@ fn command(kind: &str) -> &'static str {
         PUBLIC_CERTIFICATE_EXPIRY => "muster doctor",
         QUARANTINE => "muster restore status",
         label => ProblemKind::with_label(label)
-            .map_or("muster replica status", |it| it.wording().command),
+            .map_or("muster replica describe", |it| it.wording().command),
     }
 }
 

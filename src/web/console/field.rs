@@ -15,6 +15,8 @@ pub(super) struct Field {
     options: Vec<(String, String)>,
     control: Control,
     pub(super) is_required: bool,
+    /// The browser must not remember the value, not even for its back button.
+    is_private: bool,
 }
 
 #[derive(Default)]
@@ -37,12 +39,20 @@ impl Field {
         Field { name, label: label.to_owned(), value: value.to_owned(), ..Field::default() }
     }
 
+    pub(super) fn label(self, label: &str) -> Field {
+        Field { label: label.to_owned(), ..self }
+    }
+
     pub(super) fn hint(self, hint: &'static str) -> Field {
         Field { hint, ..self }
     }
 
     pub(super) fn required(self) -> Field {
         Field { is_required: true, ..self }
+    }
+
+    pub(super) fn private(self) -> Field {
+        Field { is_private: true, ..self }
     }
 
     pub(super) fn hidden(name: &'static str, value: &str) -> Field {

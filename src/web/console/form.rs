@@ -24,6 +24,10 @@ pub(super) struct Form<'a> {
     tabs: Vec<Tab>,
     effects: Vec<String>,
     fields: Vec<Field>,
+    /// Fields that most users leave as they are.
+    further_fields: Vec<Field>,
+    /// Whether they are shown without a click.
+    is_unfolded: bool,
     button: &'static str,
     is_destructive: bool,
     /// What the user must type to confirm.
@@ -47,6 +51,8 @@ impl<'a> Form<'a> {
             tabs: Vec::new(),
             effects: Vec::new(),
             fields: Vec::new(),
+            further_fields: Vec::new(),
+            is_unfolded: false,
             button: "",
             is_destructive: false,
             name: None,
@@ -73,6 +79,11 @@ impl<'a> Form<'a> {
         self
     }
 
+    /// Adds fields that are folded away, unless one of them `is_in_use`.
+    pub(super) fn further_fields(self, further_fields: Vec<Field>, is_in_use: bool) -> Form<'a> {
+        Form { further_fields, is_unfolded: is_in_use, ..self }
+    }
+
     /// Adds links to the variants of this form.
     pub(super) fn with_tabs(self, tabs: Vec<Tab>) -> Form<'a> {
         Form { tabs, ..self }
@@ -93,7 +104,8 @@ impl<'a> Form<'a> {
 
     /// For what cannot be undone: the user must type this name.
     pub(super) fn confirm_name(self, name: &str) -> Form<'a> {
-        let field = Field::new("confirmation", &format!("Type {name} to confirm"), "").required();
+        let field =
+            Field::new("confirmation", &format!("Type {name} to confirm"), "").required().private();
         Form { name: Some(name.trim().to_owned()), ..self.destructive().field(field) }
     }
 
@@ -169,7 +181,7 @@ impl<'a> Form<'a> {
         };
 
         self.set_error(status, error);
-        for field in &mut self.fields {
+        for field in self.fields.iter_mut().chain(&mut self.further_fields) {
             field.keep_entered_value(context);
         }
         Ok(context.respond(status, self.render()))
@@ -182,7 +194,8 @@ impl<'a> Form<'a> {
 
         let has_no_break_space = |field: &&Field| context.get(field.name).contains(NO_BREAK_SPACES);
         if status == StatusCode::BAD_REQUEST
-            && let Some(field) = self.fields.iter().find(has_no_break_space)
+            && let Some(field) =
+                self.fields.iter().chain(&self.further_fields).find(has_no_break_space)
         {
             self.error =
                 format!("{} The field “{}” has a no-break space.", self.error, field.label);

@@ -20,6 +20,7 @@ mod problem;
 mod request_context;
 mod sign_in;
 mod text;
+mod visitor_zone;
 mod wording;
 
 use actix_web::http::{Method, StatusCode, header};
@@ -38,8 +39,8 @@ use self::pages::management::{
 };
 use self::pages::{
     access, audit, availability_report, backups, checklist, cluster, cluster_actions, clusters,
-    events, identity, incidents, license, maintenance, maintenance_schedule, new_receiver,
-    notifications, overview, replicas,
+    events, identity, incidents, license, notifications, overview, receiver_form, replicas,
+    silence_actions, silence_form, silence_schedule, silences,
 };
 use self::request_context::RequestContext;
 pub(super) use self::sign_in::continue_login;
@@ -102,13 +103,15 @@ static ROUTES: &[Route] = routes! {
     Page "/incidents/{id}" => incidents::describe,
     Page "/events" => events::page,
     Page "/events.csv" => events::export,
-    Page "/maintenance" => maintenance::page,
-    Form "/maintenance/start" => maintenance::start,
-    Form "/maintenance/schedule" => maintenance_schedule::create,
-    Form "/maintenance/extend" => maintenance::extend,
-    Form "/maintenance/end" => maintenance::end,
+    Page "/maintenance" => silences::page,
+    Form "/maintenance/start" => silence_form::start,
+    Form "/maintenance/edit" => silence_form::edit,
+    Form "/maintenance/schedule" => silence_schedule::create,
+    Form "/maintenance/extend" => silence_actions::extend,
+    Form "/maintenance/end" => silence_actions::end,
     Page "/notifications" => notifications::page,
-    Form "/notifications/new" => new_receiver::create,
+    Form "/notifications/new" => receiver_form::create,
+    Form "/notifications/edit" => receiver_form::edit,
     Form "/notifications/test" => notifications::test,
     Form "/notifications/retry" => notifications::retry,
     Form "/notifications/remove" => notifications::remove,
@@ -176,7 +179,8 @@ pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext,
         let methods = if route.kind == Kind::Page { methods } else { methods.or(guard::Post()) };
         let api = api.clone();
         let handler = move |request: HttpRequest, body: web::Payload| {
-            Box::pin(handle(server, api.clone(), route, request, body))
+            let response = Box::pin(handle(server, api.clone(), route, request.clone(), body));
+            async move { visitor_zone::scope(&request, response).await }
         };
         scope = scope.route(route.path, web::route().guard(methods).to(handler));
     }

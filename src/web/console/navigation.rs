@@ -49,8 +49,8 @@ pub(super) static MENU: [(&str, &[Entry]); 3] = [
             page("/console/incidents", "All incidents", FLEET),
             page("/console/events", "Events", FLEET),
         ] },
-        Entry { name: "Maintenance", icon: "M4 6h16v14H4zM4 11h16M8 3v5M16 3v5", pages: &[
-            page("/console/maintenance", "Maintenance", FLEET),
+        Entry { name: "Silences", icon: "M4 6h16v14H4zM4 11h16M8 3v5M16 3v5", pages: &[
+            page("/console/maintenance", "Silences", FLEET),
         ] },
         Entry { name: "Receivers", icon: "M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4", pages: &[
             page("/console/notifications", "Receivers", FLEET),

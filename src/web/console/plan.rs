@@ -24,12 +24,15 @@ pub(super) struct Plan {
 
 /// What to say if a change that selects clusters affects none.
 fn warning_without_effects(step: &Step) -> Option<&'static str> {
-    if let Step::StartMaintenance(_) = step {
-        return Some("The maintenance covers no further cluster: check the selector");
+    // An edit, which has a version, often leaves the clusters as they are.
+    if let Step::StartMaintenance(request) = step {
+        let is_new = request.if_version.is_empty();
+        return is_new.then_some("The silence covers no further cluster: check the selector");
     }
     let Step::SetReceiver(request) = step else { return None };
     let has_selector = !request.receiver.as_ref()?.selector.is_empty();
-    has_selector.then_some("The receiver gets the incidents of no cluster: check the selector")
+    (has_selector && !request.replace)
+        .then_some("The receiver gets the incidents of no cluster: check the selector")
 }
 
 impl Plan {
@@ -54,7 +57,7 @@ impl Plan {
             return Err(Status::new(failure.code.into(), failure.message));
         }
 
-        // The title of the form already says that this maintenance starts.
+        // The title of the form already says that this silence starts.
         if let Some(all) = &mut response.effects
             && let Some(name) = own_maintenance
         {

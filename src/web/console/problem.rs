@@ -69,6 +69,11 @@ pub(super) fn explain(context: &RequestContext, status: &Status) -> String {
                  tokens."
             )
         }
+        Some(conflict) if conflict.kind() == RejectionKind::VersionDiffers => {
+            "Somebody else has changed or deleted this meanwhile, so nothing was saved. Choose \
+             Cancel, and edit it again."
+                .to_owned()
+        }
         Some(denial) if denial.kind() == RejectionKind::GateClosed => {
             "Muster has no active license. Until it has one, only root and users with a direct clusterAdmin role binding can use it."
                 .to_owned()

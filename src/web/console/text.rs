@@ -11,11 +11,15 @@ use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 
 use super::request_context::{RequestContext, url};
+use super::visitor_zone;
 
-/// A `<time>` element with the exact time as its title; a dash if there is no time.
+/// A `<time>` element with the exact time as its title; a dash if there is no time. Times are shown in
+/// the visitor's zone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Time {
-    exact: String,
+    /// In RFC 3339 and UTC.
+    utc: String,
+    title: String,
     text: String,
 }
 
@@ -23,26 +27,35 @@ impl HtmlSafe for Time {}
 
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Time { exact, text } = self;
-        if exact.is_empty() {
+        let Time { utc, title, text } = self;
+        if utc.is_empty() {
             return f.write_str("–");
         }
-        write!(f, "<time datetime=\"{exact}\" title=\"{}\">{text}</time>", readable(exact))
+        write!(f, "<time datetime=\"{utc}\" title=\"{title}\">{text}</time>")
     }
 }
 
 impl Time {
-    /// Such as `2030-01-31 14:05:00 UTC`.
+    /// Such as `2030-01-31 14:05:00 CET`.
     pub(super) fn exact(time: Option<Timestamp>) -> Time {
-        let exact = rfc3339(time.map(|time| Timestamp { nanos: 0, ..time }));
-        Time { text: readable(&exact), exact }
+        let Some(Timestamp { seconds, .. }) = time else { return Time::default() };
+        let zone = visitor_zone::current();
+        let in_rfc3339 = |seconds| rfc3339(Some(Timestamp { seconds, nanos: 0 }));
+
+        let local = zone.local(seconds).map(in_rfc3339).unwrap_or_default();
+        let text =
+            local.replace('T', " ").replace('Z', &format!(" {}", zone.abbreviation(seconds)));
+        Time { utc: in_rfc3339(seconds), title: text.clone(), text }
     }
 
-    /// Such as `2030-01-31 14:05 UTC`.
+    /// Such as `2030-01-31 14:05 CET`.
     pub(super) fn minute(time: Option<Timestamp>) -> Time {
-        let Time { exact, text } = Time::exact(time);
-        let text = text.rsplit_once(':').map_or(String::new(), |(start, _)| format!("{start} UTC"));
-        Time { exact, text }
+        let exact = Time::exact(time);
+        let text = exact
+            .text
+            .rsplit_once(' ')
+            .and_then(|(clock, zone)| Some(format!("{} {zone}", clock.rsplit_once(':')?.0)));
+        Time { text: text.unwrap_or_default(), ..exact }
     }
 
     /// Without the element.
@@ -67,10 +80,6 @@ impl RequestContext {
         let now = self.server.now().to_proto().unwrap_or_default();
         time.seconds.saturating_sub(now.seconds)
     }
-}
-
-fn readable(rfc3339: &str) -> String {
-    rfc3339.replace('T', " ").replace('Z', " UTC")
 }
 
 /// Such as `5s`, `12m`, `3h12m` or `2 days`.

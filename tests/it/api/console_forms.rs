@@ -68,7 +68,12 @@ async fn forms_change_only_what_the_user_meant() {
         ("/cluster/edit?id=a", "labels=a%3D1%0Aa%3D2", 400, "a=2 repeats a key"),
         ("/cluster/edit?id=a", &large, 413, "at most 64 KiB"),
         ("/cluster/mute?id=a", "seconds=soon", 400, "Choose a duration"),
-        ("/maintenance/start", "name=m&seconds=3600&selector=%2C", 400, "Either enter a selector"),
+        (
+            "/maintenance/start",
+            "name=m&seconds=3600&selector=%2C",
+            400,
+            "Either choose some clusters",
+        ),
         ("/access/roles", "principal=robot:viewer&roles=%2C", 200, "loses the role fleetViewer"),
         ("/access/roles", "principal=user:&roles=fleetViewer", 400, "no name after the colon"),
     ] {

@@ -2,13 +2,17 @@
 
 use std::fs;
 
-use muster_tools::program::help::{COMMAND_GROUPS, ORIGINAL_NAMES};
+use muster_tools::program::help::COMMAND_GROUPS;
 
 use crate::support::cli::Cli;
 
 fn command_names() -> Vec<String> {
     let program = muster_tools::program::definitions();
-    let mut names: Vec<_> = program.get_subcommands().map(|it| it.get_name().to_owned()).collect();
+    let mut names: Vec<_> = program
+        .get_subcommands()
+        .filter(|it| !it.is_hide_set())
+        .map(|it| it.get_name().to_owned())
+        .collect();
     names.sort();
     names
 }
@@ -18,7 +22,7 @@ fn the_help_lists_each_command_in_exactly_one_group() {
     let cli = Cli::new();
     let help = cli.ok(&["--help"]);
     assert_eq!((cli.ok(&["help"]), cli.ok(&[])), (help.clone(), cli.ok(&["-h"])));
-    assert!(help.lines().count() <= 45, "{help}");
+    assert!(help.lines().count() <= 47, "{help}");
 
     let both = help + &cli.ok(&["help", "pachctl"]);
     let mut listed: Vec<&str> =
@@ -26,7 +30,6 @@ fn the_help_lists_each_command_in_exactly_one_group() {
     for name in &listed {
         assert!(both.split([' ', ',', '\n', '`']).any(|word| word == *name), "{name}");
     }
-    listed.extend(ORIGINAL_NAMES);
     listed.sort_unstable();
     assert_eq!(listed, command_names());
 }
@@ -35,6 +38,9 @@ fn the_help_lists_each_command_in_exactly_one_group() {
 fn each_command_has_its_own_help_completion_and_man_page() {
     let cli = Cli::new();
     let completion = cli.ok(&["completion", "fish"]);
+    for hidden in ["fleet", "notification"] {
+        assert!(!completion.contains(&format!("-a \"{hidden}\"")), "{hidden}");
+    }
     cli.ok(&["man", "pages"]);
     let index = fs::read_to_string(cli.home().join("pages/muster.1")).unwrap().replace("\\-", "-");
     for name in command_names().into_iter().filter(|name| name != "pachctl") {

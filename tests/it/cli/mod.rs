@@ -16,3 +16,4 @@ mod pachctl_auth;
 mod pachctl_config;
 mod pachctl_idp;
 mod server_choice;
+mod updates;

@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use muster_views::spellings::VERBS;
 use serde_json::{Deserializer, Value};
 
 use super::command_line::commands;
@@ -405,6 +404,56 @@ fn restart_alone(replicas: &mut Replicas) {
     replicas.launch_command(0, &mut command);
     replicas.wait_replica_started(0);
 }
+
+/// A noun, a verb, and the original command, possibly with a flag.
+const VERBS: &[(&str, &str, &str)] = &[
+    ("cluster", "list", "fleet list"),
+    ("cluster", "describe", "fleet describe"),
+    ("cluster", "create", "fleet enroll"),
+    ("cluster", "update", "fleet set"),
+    ("cluster", "delete", "fleet delete"),
+    ("cluster", "label", "fleet label"),
+    ("cluster", "events", "fleet events"),
+    ("cluster", "report", "fleet report"),
+    ("cluster", "outage", "fleet outage"),
+    ("cluster", "enrollment-token", "fleet enrollment-token"),
+    ("cluster", "rotate-secrets", "fleet rotate-secrets"),
+    ("cluster", "ca", "fleet ca"),
+    ("policy", "list", "fleet policy list"),
+    ("policy", "describe", "fleet policy describe"),
+    ("policy", "create", "fleet policy set"),
+    ("policy", "update", "fleet policy update"),
+    ("policy", "delete", "fleet policy remove"),
+    ("policy", "confirm", "fleet policy confirm"),
+    ("access", "list", "fleet access"),
+    ("access", "describe", "fleet access"),
+    ("silence", "list", "fleet maintenance list"),
+    ("silence", "describe", "fleet maintenance describe"),
+    ("silence", "create", "fleet maintenance start"),
+    ("silence", "update", "fleet maintenance start"),
+    ("silence", "end", "fleet maintenance end"),
+    ("silence", "delete", "fleet maintenance end --delete"),
+    ("receiver", "list", "notification list"),
+    ("receiver", "describe", "notification describe"),
+    ("receiver", "create", "notification add"),
+    ("receiver", "update", "notification add --replace"),
+    ("receiver", "delete", "notification remove"),
+    ("receiver", "test", "notification test"),
+    ("receiver", "retry", "notification retry"),
+    ("connector", "list", "idp list-connector"),
+    ("connector", "describe", "idp get-connector"),
+    ("connector", "create", "idp create-connector"),
+    ("connector", "update", "idp update-connector"),
+    ("connector", "delete", "idp delete-connector"),
+    ("connector", "check", "idp check-connector"),
+    ("user", "lock", "auth lock"),
+    ("user", "unlock", "auth unlock"),
+    ("user", "list-locks", "auth list-locks"),
+    ("user", "describe-lock", "auth describe-lock"),
+    ("user", "session", "auth session"),
+    ("replica", "describe", "replica status"),
+    ("license", "describe", "license get-state"),
+];
 
 /// A `NOUN VERB` spelling has the output of its original command.
 fn original_name(name: &str) -> String {

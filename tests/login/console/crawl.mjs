@@ -15,7 +15,7 @@ const EXPECTED = [
   '/cluster', '/cluster/delete', '/cluster/unmute', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
   '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke', '/users', '/checklist',
   '/users/user', '/review', '/access', '/events', '/license', '/clusters/report', '/maintenance/schedule', '/backups/create',
-  '/notifications/test', '/notifications/remove',
+  '/notifications/edit', '/notifications/test', '/notifications/remove',
   ...['webhook', 'slack', 'teams', 'pagerduty', 'email', 'alertmanager', 'watchdog'].map((kind) => `/notifications/new, ${kind}`),
 ];
 const MENU_ENTRIES_MAX = 12;

@@ -43,19 +43,19 @@ async function findAndSilenceUnhealthyCluster(site, page) {
   await follow(page, link(page, 'Open the cluster'));
   await sees(page, 'till');
 
-  await follow(page, link(page, 'Start maintenance'));
+  await follow(page, link(page, 'Silence for maintenance'));
   await fill(page, { name: 'repair' });
   await page.getByLabel('Duration').selectOption('2 hours');
-  await confirm(page, 'Start maintenance', /incidents end .* 1 cluster: till/);
+  await confirm(page, 'Create the silence', /incidents end .* 1 cluster: till/);
   const { maintenanceUntil } = await describe(site, 'till');
   assert.equal(Math.round((Date.parse(maintenanceUntil) - Date.now()) / HOUR_MS), 2);
 }
 
 async function scheduleMaintenance(site, page) {
-  await open(page, 'Maintenance', 'Schedule recurring maintenance');
+  await open(page, 'Silences', 'Create a recurring silence');
   await fill(page, { name: 'patch-day', time: '03:30' });
   for (const name of ['team=sales', 'Saturday']) await checkbox(page, name).check();
-  await confirm(page, 'Schedule maintenance', /1 cluster: shop/);
+  await confirm(page, 'Create the silence', /1 cluster: shop/);
   const { maintenance } = await site.call('muster.v1.Fleet/Summary');
   const { selector, schedule, timeZone, duration } = maintenance.find((it) => it.name === 'patch-day');
   assert.deepEqual([selector, schedule, timeZone, duration], ['team=sales', '30 3 * * SAT', ZONE, '7200s']);
@@ -63,7 +63,7 @@ async function scheduleMaintenance(site, page) {
 
 async function grantTemporaryRole(site, page, pictures) {
   const day = new Date(Date.now() + 7 * 24 * HOUR_MS).toISOString().slice(0, 10);
-  await open(page, 'Policies', 'Create a policy');
+  await open(page, 'Policies', 'Grant a role');
   await fill(page, { name: 'contractor', principal: CONTRACTOR, end: `${day}T18:00` });
   for (const name of ['repoReader', 'team=sales']) await checkbox(page, name).check();
   await press(page, 'Show the plan');

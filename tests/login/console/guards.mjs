@@ -43,7 +43,7 @@ export function guardScenarios(site) {
     async 'console: a fleetViewer sees pages but no actions'() {
       const incident = await site.addIncident('watched');
       await site.addManagement('watched-too');
-      const actions = /^(Acknowledge|Create|Delete|Edit|Grant|Lock |Mute|Remove|Revoke|Rotate|Start maintenance|Unlock)/;
+      const actions = /^(Acknowledge|Create|Delete|Edit|Grant|Lock |Remove|Revoke|Rotate|Silence$|Silence for|Unlock)/;
       const paths = [
         '', '/cluster?id=watched', '/incidents', `/incidents/${incident.id}`, '/cluster?id=watched-too', '/policies',
         '/policies/policy?name=watched-too', '/policies/access?principal=watched-too@example.org', '/locks',

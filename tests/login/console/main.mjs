@@ -9,6 +9,7 @@ import { runScenarios } from '../scenarios.mjs';
 import { commandScenarios } from './commands.mjs';
 import { crawlScenarios } from './crawl.mjs';
 import { dailyScenarios } from './daily.mjs';
+import { editingScenarios } from './editing.mjs';
 import { guardScenarios } from './guards.mjs';
 import { liveScenarios } from './live.mjs';
 import { managementScenarios } from './management.mjs';
@@ -35,6 +36,7 @@ await runScenarios({
   ...taskScenarios(site),
   ...managementScenarios(site, pictures),
   ...dailyScenarios(site, pictures),
+  ...editingScenarios(site, pictures),
   ...onCallScenarios(site, pictures),
   ...crawlScenarios(site, pictures),
   ...commandScenarios,

@@ -17,11 +17,11 @@ export function managementScenarios(site, pictures) {
       await site.sync('lab-1');
       await site.enroll('lab-2', { team: 'lab' });
       await follow(page, link(page, 'Policies'));
-      await follow(page, link(page, 'Create a policy'));
+      await follow(page, link(page, 'Grant a role'));
       await fill(page, { name: 'lab', principals: 'user:ada@example.com\ngroup:R, D', description: MARKUP });
       await checkbox(page, 'repoReader').check();
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await page.getByRole('alert').innerText(), /Either enter a selector, or choose all clusters/);
+      assert.match(await page.getByRole('alert').innerText(), /Either choose some clusters/);
       await fill(page, { selector: 'team=lab' });
       await follow(page, button(page, 'Show the plan'));
       await follow(page, link(page, 'Edit again'));
@@ -71,7 +71,7 @@ export function managementScenarios(site, pictures) {
     }),
 
     'console: a role that is unchecked after "Edit again" is not granted': () => visit(false, async (page) => {
-      await open(page, 'Policies', 'Create a policy');
+      await open(page, 'Policies', 'Grant a role');
       await fill(page, { name: 'corrected', principal: 'group:interns', selector: 'team=interns' });
       await checkbox(page, 'clusterAdmin').check();
       await follow(page, button(page, 'Show the plan'));
@@ -109,11 +109,11 @@ export function managementScenarios(site, pictures) {
       await page.goto(`${site.url}/maintenance/start`);
       for (const [selector, effect] of [['team=typo', /covers no further cluster/], ['team=campus', /covers 1 cluster: moved.*incidents end/s]]) {
         await fill(page, { name: 'patch', selector });
-        await follow(page, button(page, 'Start maintenance'));
+        await follow(page, button(page, 'Create the silence'));
         assert.match(await text(page), effect);
       }
       assert.ok(!(await cluster()).maintenanceUntil);
-      await follow(page, button(page, 'Start maintenance'));
+      await follow(page, button(page, 'Create the silence'));
       assert.ok((await cluster()).maintenanceUntil);
     }),
 

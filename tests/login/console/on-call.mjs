@@ -58,10 +58,10 @@ export function onCallScenarios(site, pictures) {
       await follow(page, link(page, 'Open the cluster'));
       assert.equal(await page.getByRole('link', { name: /^(Edit|Delete)/ }).count(), 0);
       await inspect(page, '3 cluster');
-      await follow(page, link(page, 'Mute'));
+      await follow(page, link(page, 'Silence'));
       await fill(page, { reason: 'the secret is being replaced' });
       await inspect(page, '4 silence');
-      while (await button(page, 'Mute').count()) await follow(page, button(page, 'Mute'));
+      while (await button(page, 'Silence the cluster').count()) await follow(page, button(page, 'Silence the cluster'));
       await until('the end of the incident', async () => !await site.incident('paged'));
 
       await page.goto(`${site.url}/runbooks/a-cluster-is-down`);

@@ -138,6 +138,7 @@ export class Site {
       page.on('console', (said) => { if (/Content.Security.Policy/.test(said.text())) faults.push(`${page.url()}: ${said.text()}`); });
       if (token) {
         await page.goto(this.url);
+        if (scripts && timezoneId) await page.getByText(`Times in ${timezoneId}`).waitFor();
         await enterToken(page, token);
         await sees(page, firstPage);
       }
@@ -187,7 +188,12 @@ export async function open(page, entry, ...names) {
 }
 
 export async function fill(page, values) {
-  for (const [name, value] of Object.entries(values)) await page.locator(`#field-${name}`).fill(value);
+  for (const [name, value] of Object.entries(values)) {
+    const field = page.locator(`#field-${name}`);
+    await field.waitFor({ state: 'attached' });
+    if (!await field.isVisible()) await page.getByText('More options', { exact: true }).click();
+    await field.fill(value);
+  }
 }
 
 export async function signInAtProvider(page) {

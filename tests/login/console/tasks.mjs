@@ -79,7 +79,7 @@ export function taskScenarios(site) {
 
       await page.goto(`${site.url}/cluster/mute?id=contested`);
       await page.context().clearCookies();
-      await send('Mute');
+      await send('Silence the cluster');
       assert.match(await page.locator('main').innerText(), /Nothing was changed: your session had ended/);
     }),
 

@@ -167,7 +167,7 @@ impl AuthService {
 /// What the revocation of a principal's tokens has not ended. `refresh_tokens` is the number of
 /// revoked ones; none if the feature level does not revoke them.
 fn revocation_warning(subject: &str, refresh_tokens: Option<u64>) -> Option<String> {
-    const CLUSTERS: &str = "tokens that Pachyderm clusters have issued stay valid: muster auth lock revokes them in \
+    const CLUSTERS: &str = "tokens that Pachyderm clusters have issued stay valid: muster user lock revokes them in \
          all managed clusters";
     if !subject.contains(':') {
         return Some("this name has no prefix: use user:ADDRESS or robot:NAME".to_owned());

@@ -68,14 +68,17 @@ pub(crate) fn rehearse_start(
     let state = &run.after;
     let now = run.now;
     let if_version = request.if_version.clone();
-    let window = requested_window(request, now)?;
+    let is_update = !if_version.is_empty();
+    let mut window = requested_window(request, now)?;
     if is_extended(&window) {
         require_incidents(state, "a maintenance with a later start, a schedule or IDs")?;
     }
     let old = state.fleet().monitoring().maintenance().get(&window.name);
     let if_version =
         conditions::for_command(state, "silence", old.map(|it| &it.window), if_version)?;
-    if window.schedule.is_empty() && old.is_some_and(|it| !it.window.schedule.is_empty()) {
+    if let Some(old) = old.filter(|_| is_update) {
+        keep_occurrence(&mut window, &old.window);
+    } else if window.schedule.is_empty() && old.is_some_and(|it| !it.window.schedule.is_empty()) {
         let problem = "a recurring maintenance already has this name; use another name, or delete that \
              maintenance first";
         return Err(CallError::Rejected(invalid("name", problem)).into());
@@ -103,6 +106,19 @@ pub(crate) fn rehearse_start(
         effects: None,
     };
     Ok(Start { command, replaced, response })
+}
+
+/// An update that leaves the schedule alone must not restart an occurrence that somebody has ended early.
+fn keep_occurrence(window: &mut log::MaintenanceWindow, stored: &log::MaintenanceWindow) {
+    let times =
+        |it: &log::MaintenanceWindow| (it.schedule.clone(), it.time_zone.clone(), it.duration_us);
+    if !stored.schedule.is_empty()
+        && times(window) == times(stored)
+        && stored.is_waiting
+        && stored.start_us > window.start_us
+    {
+        (window.start_us, window.end_us) = (stored.start_us, stored.end_us);
+    }
 }
 
 fn requested_window(

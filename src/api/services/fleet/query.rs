@@ -102,7 +102,7 @@ impl Query {
             && (self.states.is_empty() || self.states.contains(&cluster.health.status))
             && is_in(&self.regions, cluster.region())
             && is_in(&self.tiers, cluster.tier())
-            && cluster.matches(&self.selector)
+            && cluster.matches(id, &self.selector)
             && self.matches_version(cluster.version())
             && (self.text.is_empty() || self.matches_text(id, cluster))
             && self.is_silent(cluster, now)

@@ -50,7 +50,8 @@ pub(super) fn of_principal(
         if through.is_empty() {
             return None;
         }
-        let clusters = view.sample(|id, it| policy.selects(it) && query.matches(id, it, view.now));
+        let clusters =
+            view.sample(|id, it| policy.selects(id, it) && query.matches(id, it, view.now));
         (clusters.total > 0).then(|| AccessGrant {
             policy: Some(policy.message()),
             through,
@@ -92,7 +93,7 @@ fn leftovers(
         let kept = report.drift.iter().filter(|drift| kinds.contains(&drift.kind));
         let kept = kept
             .map(|drift| ((&drift.project, &drift.principal, &drift.role), drift.detail.as_str()));
-        let policies = view.state.management().policies().of(cluster);
+        let policies = view.state.management().policies().of(id, cluster);
         for key @ ((project, principal, role), _) in bound.chain(kept) {
             let grants = |Policy { definition, .. }: &Policy| {
                 definition.project == *project

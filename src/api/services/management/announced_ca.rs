@@ -35,8 +35,8 @@ pub(super) async fn announce(
     if is_cancellation && state.management().announced_ca().is_some_and(|ca| ca.finished) {
         return Err(Status::failed_precondition(
             "nothing was undone: the change is finished, so agents trust only the new CA. To go back, \
-             run `muster fleet ca announce` with the previous CA, wait until all clusters are ready, \
-             install the previous certificate, and run `muster fleet ca finish`",
+             run `muster cluster ca announce` with the previous CA, wait until all clusters are ready, \
+             install the previous certificate, and run `muster cluster ca finish`",
         ));
     }
 

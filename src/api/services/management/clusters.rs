@@ -60,7 +60,7 @@ pub(crate) fn management_message(
     let management = state.management();
     let row = management.clusters().get(id)?;
     let report = row.report.as_ref();
-    let selecting = management.policies().of(cluster);
+    let selecting = management.policies().of(id, cluster);
     let conditions = state.conditions(id, now);
     let clients =
         row.clients.iter().filter(|client| state.identity().clients().get(client).is_some());

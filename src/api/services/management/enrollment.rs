@@ -142,7 +142,7 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
 
     let cluster = after.fleet().get(id);
     let attributes = cluster.and_then(|it| it.attributes.as_deref()).cloned().unwrap_or_default();
-    let policies = cluster.into_iter().flat_map(|it| after.management().policies().of(it));
+    let policies = cluster.into_iter().flat_map(|it| after.management().policies().of(id, it));
     EnrollResponse {
         heartbeat_revision: heartbeat_revision(before, id),
         cluster: action(before.fleet().get(id), cluster, is_enrolled),

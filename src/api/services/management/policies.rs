@@ -14,6 +14,7 @@ use muster_replica::status::{require_feature, required};
 use muster_replica::{Call, CallError, Command};
 use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
+use muster_state::monitoring::selector::Selector;
 use muster_state::{LogTime, State, versions};
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
@@ -47,6 +48,9 @@ pub(super) fn command(
 ) -> Result<SetAccessPolicy, Status> {
     let AccessPolicy { name, selector, principals, roles, project, description, take_over, end } =
         request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
+    if Selector::parse(&selector).is_ok_and(|selector| selector.names_clusters()) {
+        require_feature(state, Feature::NamedClusters, "naming clusters by their IDs")?;
+    }
     if take_over {
         require_feature(state, Feature::PolicyTakeover, "taking over roles")?;
     }
@@ -178,11 +182,12 @@ async fn plan(
         let mut updated = ClusterSample::default();
         let mut old_agents = ClusterSample::default();
         for (id, cluster) in view.members() {
-            let ends_here = new.is_some_and(|it| it.definition.end_us > 0 && it.selects(cluster));
+            let ends_here =
+                new.is_some_and(|it| it.definition.end_us > 0 && it.selects(id, cluster));
             if ends_here && view.report(id).is_some_and(is_from_old_agent) {
                 view.add_to(&mut old_agents, id);
             }
-            match [old, new].map(|policy| policy.is_some_and(|it| it.selects(cluster))) {
+            match [old, new].map(|policy| policy.is_some_and(|it| it.selects(id, cluster))) {
                 [false, true] => view.add_to(&mut added, id),
                 [true, false] => view.add_to(&mut removed, id),
                 [true, true] if grants_differ => view.add_to(&mut updated, id),
@@ -260,7 +265,7 @@ fn add_clusters(view: &View<'_>, statuses: &mut BTreeMap<&str, PolicyStatus>) ->
 
         let conditions = view.state.conditions(id, view.now);
         let is_pending = conditions.is_some_and(|conditions| !conditions.are_policies_applied());
-        for policy in view.state.management().policies().of(cluster) {
+        for policy in view.state.management().policies().of(id, cluster) {
             let name = policy.definition.name.as_str();
             let Some(status) = statuses.get_mut(name) else { continue };
             view.add_to(status.clusters.get_or_insert_default(), id);

@@ -15,9 +15,10 @@ use muster_proto::v1::{
     TestReceiverRequest, TestReceiverResponse, notification_server,
 };
 use muster_replica::staleness::response_with_age;
-use muster_replica::status::required;
+use muster_replica::status::{require_feature, required};
 use muster_replica::{CallError, StateRead, receiver_url};
 use muster_state::level::Feature;
+use muster_state::monitoring::selector::Selector;
 use muster_state::notifications::{
     audited_resource, bit_of, has_new_destination, needs_incidents, queue_len, urls_of,
 };
@@ -166,6 +167,9 @@ pub(super) fn command(
     let mut settings = settings::from_message(receiver)?;
     let current = state.receivers().get(&settings.name).and_then(|it| it.settings.as_ref());
     let if_version = conditions::for_command(state, "receiver", current, if_version)?;
+    if Selector::parse(&settings.selector).is_ok_and(|selector| selector.names_clusters()) {
+        require_feature(state, Feature::NamedClusters, "naming clusters by their IDs")?;
+    }
     let given = settings::given_credentials(credentials.unwrap_or_default())?;
     if (needs_incidents(&settings) || !given.is_empty()) && !state.has(Feature::Incidents) {
         return Err(Status::failed_precondition(

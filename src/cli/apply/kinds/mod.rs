@@ -106,3 +106,19 @@ pub(super) fn read_failure<K: Kind>(server: &Server, status: &Status) -> Failure
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
+
+/// The selector of an entry with the keys `clusters` and `selector`.
+fn selector_of(clusters: Option<Vec<String>>, labels: String) -> Result<String, EntryProblem> {
+    // A template that yields no ID must not select all clusters.
+    if clusters.as_ref().is_some_and(Vec::is_empty) {
+        return Err(EntryProblem::new(
+            "clusters",
+            "it is empty: name a cluster, or remove the key",
+        ));
+    }
+    Ok(muster_state::monitoring::named_clusters::ClusterChoice {
+        ids: clusters.unwrap_or_default(),
+        labels,
+    }
+    .to_selector())
+}

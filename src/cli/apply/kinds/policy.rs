@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use muster_base::calendar::{TimeInput, Zone};
 use muster_proto::v1::{AccessPolicy, ListPoliciesRequest, RemovePolicyRequest, SetPolicyRequest};
 use muster_state::limits;
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_views::fleet::rfc3339;
 use muster_views::management::old_agents_text;
 use prost_types::Timestamp;
@@ -19,7 +20,7 @@ use crate::apply::request::Request;
 use crate::arguments::times::end_text;
 use crate::client::connect::Server;
 use crate::environment::Environment;
-use crate::fleet::policy::{NO_ENDS, loses_end};
+use crate::policy::{NO_ENDS, loses_end};
 
 /// Roles that agents keep in force in the selected clusters.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -27,8 +28,12 @@ use crate::fleet::policy::{NO_ENDS, loses_end};
 pub(in crate::apply) struct Policy {
     #[serde(default, skip_serializing_if = "is_default")]
     description: String,
+    /// IDs of the clusters. A policy needs this key or `selector`; with both, a cluster must fit both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    clusters: Option<Vec<String>>,
     /// Labels of the clusters, in Kubernetes syntax, such as `team=data`; empty: all clusters.
-    selector: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    selector: Option<String>,
     /// `user:…`, `group:…`, `robot:…` or `allClusterUsers`.
     principals: Vec<String>,
     /// Pachyderm's roles, such as `repoReader`.
@@ -49,7 +54,7 @@ impl Kind for Policy {
     const SECTION: &'static str = "policies";
     const NOUN: &'static str = "policy";
     const COUNT_MAX: usize = limits::POLICIES_MAX;
-    const NARROWING_FIELDS: &'static [&'static str] = &["project", "until"];
+    const NARROWING_FIELDS: &'static [&'static str] = &["clusters", "project", "until"];
 
     type Stored = AccessPolicy;
 
@@ -67,7 +72,19 @@ impl Kind for Policy {
         let AccessPolicy {
             selector, principals, roles, project, description, take_over, end, ..
         } = stored.clone();
-        Policy { description, selector, principals, roles, project, take_over, until: rfc3339(end) }
+        let ClusterChoice { ids, labels } = ClusterChoice::of(&selector);
+        let selector = (ids.is_empty() || !labels.is_empty()).then_some(labels);
+        let clusters = (!ids.is_empty()).then_some(ids);
+        Policy {
+            description,
+            clusters,
+            selector,
+            principals,
+            roles,
+            project,
+            take_over,
+            until: rfc3339(end),
+        }
     }
 
     async fn plan(
@@ -75,8 +92,23 @@ impl Kind for Policy {
         context: &Context<'_>,
         target: Target<'_, AccessPolicy>,
     ) -> Result<Outcome, EntryProblem> {
-        let Policy { description, selector, principals, roles, project, take_over, until } =
-            self.clone();
+        let Policy {
+            description,
+            clusters,
+            selector,
+            principals,
+            roles,
+            project,
+            take_over,
+            until,
+        } = self.clone();
+        if clusters.is_none() && selector.is_none() {
+            return Err(EntryProblem::new(
+                "selector",
+                "it is missing: give it, or `clusters`; an empty selector means all clusters",
+            ));
+        }
+        let selector = super::selector_of(clusters, selector.unwrap_or_default())?;
         let name = target.name.to_owned();
         let end = parse_end(&until)?;
         let policy = AccessPolicy {

@@ -8,6 +8,7 @@ use muster_proto::v1::{
     SetReceiverRequest,
 };
 use muster_state::limits;
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -19,8 +20,8 @@ use crate::apply::problem::EntryProblem;
 use crate::apply::request::Request;
 use crate::apply::secret::{Directory, NOT_STORED, Secret};
 use crate::client::connect::Server;
-use crate::notification::REMOVAL_NOTE;
-use crate::notification::{ReceiverKind, Severity, credentials};
+use crate::receiver::REMOVAL_NOTE;
+use crate::receiver::{ReceiverKind, Severity, credentials};
 
 /// A secret that the server stores with the others.
 struct Credential {
@@ -67,6 +68,9 @@ pub(in crate::apply) struct Receiver {
     /// Only notifications about these regions, and about the whole fleet.
     #[serde(default, skip_serializing_if = "is_default")]
     regions: Vec<String>,
+    /// Only incidents of the clusters with these IDs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    clusters: Option<Vec<String>>,
     /// Only incidents with these labels, in Kubernetes syntax.
     #[serde(default, skip_serializing_if = "is_default")]
     selector: String,
@@ -179,13 +183,15 @@ impl Receiver {
         let reminds_by_default =
             [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
         let repeat = Duration::from_message(message.repeat);
+        let ClusterChoice { ids, labels } = ClusterChoice::of(&message.selector);
 
         Some(Receiver {
             kind,
             urls: message.urls.into_iter().map(Url::Text).collect(),
             min_severity: severity.filter(|severity| *severity != Severity::Info),
             regions: message.regions,
-            selector: message.selector,
+            clusters: (!ids.is_empty()).then_some(ids),
+            selector: labels,
             repeat: repeat.filter(|interval| reminds_by_default || !is_default(interval)),
             email_from: message.email_from,
             email_to: message.email_to,
@@ -219,7 +225,7 @@ impl Receiver {
             urls: urls.collect::<Result<_, _>>()?,
             min_severity: self.min_severity.unwrap_or(Severity::Info).name().to_owned(),
             regions: self.regions.clone(),
-            selector: self.selector.clone(),
+            selector: super::selector_of(self.clusters.clone(), self.selector.clone())?,
             repeat: self.repeat.and_then(Duration::to_message),
             email_from: self.email_from.clone(),
             email_to: self.email_to.clone(),

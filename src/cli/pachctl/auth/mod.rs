@@ -4,10 +4,8 @@ pub(crate) mod activate;
 mod bindings;
 mod configuration;
 mod deactivate;
-pub(crate) mod locks;
 pub(crate) mod login;
 pub(crate) mod login_setup;
-mod sessions;
 pub(crate) mod tokens;
 
 use std::io::{self, IsTerminal};
@@ -28,6 +26,7 @@ use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::output::{self, Failure};
+use crate::user::{locks, sessions};
 
 /// Manage tokens, roles and groups.
 #[derive(Debug, Subcommand)]

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::{DocumentArgs, parse_failure, print_document};
+use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
@@ -95,7 +96,7 @@ pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn list(server: &Server, shown: Shown) -> Result<(), Failure> {
+pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failure> {
     let request = ListIdpConnectorsRequest {};
     let response = server.call(server.identity().list_idp_connectors(request)).await;
     let found = response.map_err(|status| failure_without_code(&status))?.connectors;
@@ -117,7 +118,9 @@ pub(super) async fn list(server: &Server, shown: Shown) -> Result<(), Failure> {
             "error": failed.map(|state| &state.error),
         })
     });
-    shown.print(&text, &json!({ "connectors": listed.collect::<Vec<_>>() }))?;
+    let names = found.iter().map(|connector| connector.id.clone()).collect();
+    let json = json!({ "connectors": listed.collect::<Vec<_>>() });
+    style.print(Listing { names, rows: text.clone(), text, json })?;
 
     // Scripts expect the same standard output as from pachctl.
     for state in

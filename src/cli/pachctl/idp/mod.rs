@@ -1,7 +1,7 @@
 //! `muster idp …`: the settings of the enterprise server's identity provider, with pachctl's
 //! commands and output, and Muster's own commands for checks, secrets and signing keys.
 
-mod check;
+pub(crate) mod check;
 pub(crate) mod clients;
 pub(crate) mod connectors;
 
@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use super::config::ContextKind;
 use super::input;
+use crate::arguments::listing::ListStyle;
 use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
@@ -52,7 +53,7 @@ pub(crate) enum Idp {
     },
     /// List all connectors, each with the result of the replica's last check.
     #[command(visible_alias = "list-connectors")]
-    ListConnector(Shown),
+    ListConnector(ListStyle),
     /// Create an OIDC client, an application that may request tokens, and print its secret.
     CreateClient(DocumentArgs),
     /// Update an OIDC client.
@@ -111,7 +112,7 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         Idp::CheckConnector(command) => command.run(&server).await,
         Idp::GetConnector { id, shown } => connectors::get(&server, id, shown).await,
         Idp::DeleteConnector { id } => connectors::delete(&server, id).await,
-        Idp::ListConnector(shown) => connectors::list(&server, shown).await,
+        Idp::ListConnector(style) => connectors::list(&server, style).await,
         Idp::CreateClient(document) => clients::create(&server, &document).await,
         Idp::UpdateClient(command) => command.run(&server).await,
         Idp::GetClient { id, shown } => clients::get(&server, id, shown).await,

@@ -1,5 +1,5 @@
 // @ts-check
-// What the console adds if it has JavaScript: live updates, copying of commands, the local time zone, and the key "/".
+// What the console adds if it has JavaScript: live updates, copying of commands, the local time zone, protection from double clicks, and the key "/".
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
@@ -9,6 +9,8 @@ const HIDDEN_POLL_MS = 30000;
 // An update would end a selection of text.
 const SELECTION_MS = 6000;
 const ANNOUNCEMENT_MS = 10000;
+// After this time without a response, a form can be sent again.
+const RESUBMIT_MS = 15000;
 
 let updated = Date.now();
 let announced = 0;
@@ -53,10 +55,28 @@ function finishUpdate() {
 
 document.documentElement.classList.toggle('can-copy', Boolean(navigator.clipboard));
 
-// The server selects a time zone only if the form has times in it.
-const zones = document.querySelector('select[name=zone]:not(:has([selected]))');
+// The server shows times in the zone of this cookie. If the cookie is new, the page was made without it.
 const localZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-if (zones instanceof HTMLSelectElement && [...zones.options].some((it) => it.value === localZone)) zones.value = localZone;
+const zoneCookie = `muster-console-zone=${localZone}`;
+const hasZoneCookie = () => document.cookie.split('; ').includes(zoneCookie);
+if (!hasZoneCookie()) {
+  // biome-ignore lint/suspicious/noDocumentCookie: the Cookie Store API needs HTTPS.
+  document.cookie = `${zoneCookie}; path=/console; max-age=31536000; samesite=lax`;
+  const shownZone = document.documentElement.dataset.zone;
+  if (hasZoneCookie() && shownZone && shownZone !== localZone) location.reload();
+}
+
+// A double click would send a change twice, and the second response would report a conflict with the first.
+let submitted = 0;
+document.addEventListener('submit', (event) => {
+  if (!(event.target instanceof HTMLFormElement) || event.target.method !== 'post') return;
+  if (Date.now() - submitted < RESUBMIT_MS) event.preventDefault();
+  else submitted = Date.now();
+});
+// The back button can restore this page with its variables.
+addEventListener('pageshow', () => {
+  submitted = 0;
+});
 
 document.addEventListener('click', async ({ target }) => {
   if (!(target instanceof HTMLElement) || !target.matches('.copy')) return;

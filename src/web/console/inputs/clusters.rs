@@ -1,38 +1,58 @@
-//! The choice of clusters by their region, tier and labels.
+//! The choice of clusters by their IDs, or by their region, tier and labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_proto::v1::ListRequest;
 use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_state::monitoring::selector::{REGION, TIER};
 use tonic::Status;
 
 use crate::console::field::Field;
+use crate::console::pages::own_registration::is_own;
 use crate::console::request_context::RequestContext;
 
 /// Further labels are only suggested while the user types.
 const CHECKBOXES_MAX: usize = 24;
-const SCOPES: [(&str, &str); 2] =
-    [("selector", "Those that match the choices below"), ("all", "All clusters")];
 
-/// The values of each key, among the first page of clusters.
+/// What the first page of clusters offers to choose from.
 #[derive(Default)]
-pub(in crate::console) struct KnownLabels(BTreeMap<String, BTreeSet<String>>);
+pub(in crate::console) struct KnownClusters {
+    ids: Vec<String>,
+    /// The values of each key.
+    labels: BTreeMap<String, BTreeSet<String>>,
+}
 
-impl KnownLabels {
+/// The fields that [`entered_choice`] reads.
+pub(in crate::console) struct ChoiceFields {
+    pub(in crate::console) ids: Field,
+    pub(in crate::console) labels: Field,
+    pub(in crate::console) selector: Field,
+}
+
+impl ChoiceFields {
+    pub(in crate::console) fn all(self) -> [Field; 3] {
+        [self.ids, self.labels, self.selector]
+    }
+}
+
+impl KnownClusters {
     /// A form also works without choices, so a failure is ignored.
-    pub(in crate::console) async fn fetch(context: &RequestContext) -> KnownLabels {
-        let mut known = KnownLabels::default();
+    pub(in crate::console) async fn fetch(context: &RequestContext) -> KnownClusters {
+        let mut known = KnownClusters::default();
         if !context.may("/muster.v1.Fleet/List") {
             return known;
         }
         let Ok(list) = context.fleet().list(ListRequest::default()).await else { return known };
 
         for cluster in list.into_inner().clusters {
+            if !is_own(&cluster) {
+                known.ids.push(cluster.id.clone());
+            }
             let attributes = [(REGION.to_owned(), cluster.region), (TIER.to_owned(), cluster.tier)];
             for (key, value) in attributes.into_iter().chain(cluster.labels) {
                 if !value.is_empty() {
-                    known.0.entry(key).or_default().insert(value);
+                    known.labels.entry(key).or_default().insert(value);
                 }
             }
         }
@@ -40,56 +60,91 @@ impl KnownLabels {
     }
 
     pub(in crate::console) fn regions(&self) -> BTreeSet<String> {
-        self.0.get(REGION).cloned().unwrap_or_default()
+        self.labels.get(REGION).cloned().unwrap_or_default()
     }
 
     pub(in crate::console) fn tiers(&self) -> BTreeSet<String> {
-        let mut tiers = self.0.get(TIER).cloned().unwrap_or_default();
+        let mut tiers = self.labels.get(TIER).cloned().unwrap_or_default();
         tiers.insert(PRODUCTION.to_owned());
         tiers
     }
 
     /// Each as `KEY=VALUE`, without regions and tiers.
     pub(in crate::console) fn labels(&self) -> impl Iterator<Item = String> {
-        let keys = self.0.keys().filter(|key| ![TIER, REGION].contains(&key.as_str()));
+        let keys = self.labels.keys().filter(|key| ![TIER, REGION].contains(&key.as_str()));
         keys.flat_map(|key| self.terms(key))
     }
 
     fn terms(&self, key: &str) -> Vec<String> {
-        self.0.get(key).into_iter().flatten().map(|value| format!("{key}={value}")).collect()
+        self.labels.get(key).into_iter().flatten().map(|value| format!("{key}={value}")).collect()
     }
 
-    /// The fields that [`entered_selector`] reads.
-    pub(in crate::console) fn selector_fields(&self, selector: &str) -> [Field; 2] {
+    pub(in crate::console) fn fields(&self, choice: &ClusterChoice) -> ChoiceFields {
         let terms = [self.terms(TIER), self.terms(REGION), self.labels().collect()].concat();
         let offered = terms.iter().take(CHECKBOXES_MAX).map(|term| (term.clone(), term.clone()));
-        [
-            Field::new("label", "Tier, region and labels", "")
+        ChoiceFields {
+            ids: Field::new("clusters", "Clusters", &choice.ids.join(", "))
+                .hint("Their IDs, separated by commas. Or choose clusters below.")
+                .suggest(self.ids.clone()),
+            labels: Field::new("label", "Tier, region and labels", "")
                 .hint("For each key that you check, a cluster must have one of the checked values.")
                 .tags(offered.collect()),
-            Field::new("selector", "Selector", selector)
+            selector: Field::new("selector", "Selector", &choice.labels)
                 .hint("Further conditions, such as region=eu,team!=data.")
                 .suggest(terms),
-        ]
+        }
     }
 }
 
-/// `scope` is `all` or `selector`.
-pub(in crate::console) fn scope_field(scope: &str) -> Field {
-    Field::new("scope", "Clusters", scope).options(&SCOPES)
+/// How a form shows a stored selector. An ID that the field `clusters` would split stays in the selector.
+pub(in crate::console) fn shown_choice(selector: &str) -> ClusterChoice {
+    let choice = ClusterChoice::of(selector);
+    if split_ids(&choice.ids.join(",")) == choice.ids {
+        return choice;
+    }
+    ClusterChoice { ids: Vec::new(), labels: selector.to_owned() }
 }
 
-pub(in crate::console) fn entered_selector(context: &RequestContext) -> String {
-    selector_of(&context.checked("label"), context.get("selector").trim())
+/// Such as `shop, till with tier=production`.
+pub(in crate::console) fn clusters_text(selector: &str) -> String {
+    let ClusterChoice { ids, labels } = ClusterChoice::of(selector);
+    match (ids.is_empty(), labels.is_empty()) {
+        (true, true) => "all clusters".to_owned(),
+        (true, false) => labels,
+        (false, true) => ids.join(", "),
+        (false, false) => format!("{} with {labels}", ids.join(", ")),
+    }
+}
+
+/// The checkbox that [`check_scope`] reads.
+pub(in crate::console) fn all_clusters_field(is_checked: bool) -> Field {
+    let option = ("all".to_owned(), "All clusters".to_owned());
+    Field::new("scope", "", if is_checked { "all" } else { "" }).tags(vec![option])
+}
+
+pub(in crate::console) fn is_for_all_clusters(context: &RequestContext) -> bool {
+    context.checked("scope") == ["all"]
+}
+
+pub(in crate::console) fn entered_choice(context: &RequestContext) -> ClusterChoice {
+    ClusterChoice {
+        ids: split_ids(context.get("clusters")),
+        labels: selector_of(&context.checked("label"), context.get("selector").trim()),
+    }
 }
 
 /// An empty selector matches all clusters, which must not happen because a field was overlooked.
 pub(in crate::console) fn check_scope(context: &RequestContext) -> Result<(), Status> {
-    let is_empty = entered_selector(context).split(',').all(|term| term.trim().is_empty());
-    if is_empty == (context.get("scope") == "all") {
+    let ClusterChoice { ids, labels } = entered_choice(context);
+    let is_empty = ids.is_empty() && labels.split(',').all(|term| term.trim().is_empty());
+    if is_empty == is_for_all_clusters(context) {
         return Ok(());
     }
-    Err(Status::invalid_argument("either enter a selector, or choose all clusters"))
+    Err(Status::invalid_argument("either choose some clusters, or check “All clusters”"))
+}
+
+fn split_ids(list: &str) -> Vec<String> {
+    list.split(',').map(str::trim).filter(|id| !id.is_empty()).map(str::to_owned).collect()
 }
 
 fn selector_of(checked: &[String], typed: &str) -> String {
@@ -114,6 +169,12 @@ fn selector_of(checked: &[String], typed: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_id_with_a_comma_is_not_split_by_editing() {
+        assert_eq!(shown_choice("cluster:id in (a,b),x=y").ids, ["a", "b"]);
+        assert_eq!(shown_choice("cluster:id=a%2Cb").labels, "cluster:id=a%2Cb");
+    }
 
     #[test]
     fn values_of_one_key_are_alternatives() {

@@ -7,11 +7,20 @@ use tonic::Status;
 
 use crate::console::field::Field;
 use crate::console::request_context::RequestContext;
+use crate::console::visitor_zone;
 
-/// Without a `chosen` zone, the script selects that of the browser.
-pub(in crate::console) fn zone_field(chosen: Option<Zone>) -> Field {
-    let options: Vec<_> = Zone::names().map(|name| (name, name)).collect();
-    Field::new("zone", "Time zone", chosen.map_or("", Zone::name)).options(&options)
+pub(in crate::console) fn zone_field(chosen: Zone) -> Field {
+    let mut options: Vec<_> = Zone::names().map(|name| (name, name)).collect();
+    if options.iter().all(|(name, _)| *name != chosen.name()) {
+        options.push((chosen.name(), chosen.name()));
+    }
+    Field::new("zone", "Time zone", chosen.name()).options(&options)
+}
+
+/// The zone in which a form shows its times: the one that was sent, or else the visitor's.
+pub(in crate::console) fn shown_zone(context: &RequestContext) -> Zone {
+    let sent = entered_zone(context).ok().filter(|_| !context.get("zone").is_empty());
+    sent.unwrap_or_else(visitor_zone::current)
 }
 
 pub(in crate::console) fn entered_zone(context: &RequestContext) -> Result<Zone, Status> {

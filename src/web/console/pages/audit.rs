@@ -14,9 +14,10 @@ use super::section::{Cell, Row, Section, column};
 use super::{PAGE_SIZE, Tab};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
+use crate::console::inputs::times::entered_zone;
 use crate::console::request_context::RequestContext;
 use crate::console::text::{Badge, Time, Tone, count, number};
-use crate::console::{Outcome, download, wording};
+use crate::console::{Outcome, download, visitor_zone, wording};
 
 const PATH: &str = "/console/audit";
 const EXAMPLE_TIME: &str = "2030-01-31T14:05";
@@ -30,6 +31,7 @@ struct Audit<'a> {
     gap: Option<String>,
     records: Section,
     export_url: String,
+    filter_zone: &'static str,
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
@@ -70,6 +72,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         tabs: tabs(context),
         gap: gap_of_list(&listed, period.start, &|time| period.zone.describe(time.seconds)),
         records,
+        filter_zone: period.zone.name(),
         export_url: context.url_with("/console/audit.csv", &[("before", "")]),
     }))
 }
@@ -102,7 +105,7 @@ fn row(record: &AuditRecord) -> Row {
     } else {
         Badge::new(Tone::Warn, "Refused")
     };
-    let mut text = sentence(record, &|time| Zone::default().describe(time.seconds));
+    let mut text = sentence(record, &|time| visitor_zone::current().describe(time.seconds));
     if record.count > 1 {
         text.extend([" (", &number(record.count), " times)"]);
     }
@@ -172,7 +175,8 @@ fn filter(context: &RequestContext) -> Result<ListAuditRequest, Status> {
 fn period(context: &RequestContext) -> Result<Period, Status> {
     let [since, until] = ["since", "until"].map(|name| context.get(name).trim());
     let now = context.server.now().to_proto().unwrap_or_default();
-    let mut period = Period::past(time_input(since)?, time_input(until)?, now, Zone::default());
+    let mut period =
+        Period::past(time_input(since)?, time_input(until)?, now, filter_zone(context)?);
 
     // The field has no seconds, so it includes its whole minute.
     if let Some(end) = &mut period.end
@@ -181,6 +185,14 @@ fn period(context: &RequestContext) -> Result<Period, Status> {
         *end = Timestamp { seconds: end.seconds + 59, nanos: 999_999_000 };
     }
     Ok(period)
+}
+
+/// A link with times names their zone, so that it means the same to everybody.
+fn filter_zone(context: &RequestContext) -> Result<Zone, Status> {
+    if context.get("since").is_empty() && context.get("until").is_empty() {
+        return Ok(visitor_zone::current());
+    }
+    entered_zone(context)
 }
 
 fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use askama::Template;
 use muster_proto::v1::{DoctorCheck, DoctorRequest};
-use muster_views::spellings;
 
 use crate::console::Outcome;
 use crate::console::command::muster;

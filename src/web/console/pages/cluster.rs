@@ -309,16 +309,18 @@ fn available(availability: Option<&Availability>) -> StatusCard {
 /// What else an operator must know about the state.
 fn remarks(context: &RequestContext, cluster: &FleetCluster) -> Vec<String> {
     let remark = |flag: &str| {
-        let (until, reason) = match flag {
-            "in maintenance" => (cluster.maintenance_until, &cluster.maintenance_reason),
-            "muted" => (cluster.muted_until, &cluster.mute_reason),
+        let (state, until, reason) = match flag {
+            "in maintenance" => {
+                ("silenced for maintenance", cluster.maintenance_until, &cluster.maintenance_reason)
+            }
+            "muted" => ("silenced", cluster.muted_until, &cluster.mute_reason),
             "no incident" | "probe warning" => return None,
             _ => return Some(sentence(flag)),
         };
         let end = until.map(|_| format!(" That ends {}.", context.relative(until).text()));
         let end = end.unwrap_or_default();
         Some(format!(
-            "The cluster is {flag}, so its problems open no incident.{end} {}",
+            "The cluster is {state}, so its problems open no incident.{end} {}",
             sentence(reason)
         ))
     };

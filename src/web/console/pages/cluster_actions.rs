@@ -18,7 +18,7 @@ use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
-use crate::console::inputs::clusters::KnownLabels;
+use crate::console::inputs::clusters::KnownClusters;
 use crate::console::problem::present;
 use crate::console::request_context::RequestContext;
 use crate::console::text::cluster_url;
@@ -28,17 +28,17 @@ const MUTE_DURATIONS: [(&str, &str); 5] = [
     ("86400", "1 day"),
     ("604800", "7 days"),
     ("2592000", "30 days"),
-    ("never", "Until it is unmuted"),
+    ("never", "Until somebody ends it"),
 ];
 
-const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clusters by these attributes. If roles or \
+const EDIT_EFFECT: &str = "Access policies, silences and receivers select clusters by these attributes. If roles or \
      alerts would change, you see a preview first.";
 const MUTE_EFFECT: &str = "Open incidents of the cluster are closed, and its problems open no new ones, so no receiver \
-     is notified of its loss. Its events are still recorded.";
+     is notified of its loss. Its events are still recorded, and its downtime does not count as maintenance.";
 
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let cluster = present(describe(context).await?.cluster)?;
-    let form = edit_form(context, &cluster, &KnownLabels::fetch(context).await);
+    let form = edit_form(context, &cluster, &KnownClusters::fetch(context).await);
 
     let request = edited(context);
     if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
@@ -51,7 +51,7 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
 fn edit_form<'a>(
     context: &'a RequestContext,
     cluster: &FleetCluster,
-    known: &KnownLabels,
+    known: &KnownClusters,
 ) -> Form<'a> {
     let id = &cluster.id;
     let assigned = assigned_labels(cluster);
@@ -124,21 +124,34 @@ pub(in crate::console) async fn mute(context: &RequestContext) -> Outcome {
     };
 
     let command = muster("cluster update --mute --for 1d").argument(&id);
-    let form = Form::new(context, &format!("Mute {id}"), command, &cluster_url(&id))
+    let form = Form::new(context, &format!("Silence {id}"), command, &cluster_url(&id))
         .effect(MUTE_EFFECT)
         .field(Field::new("seconds", "Duration", chosen).options(&MUTE_DURATIONS))
         .field(Field::new("reason", "Reason", "").hint("For other operators."));
-    change(context, form, "Mute", of_cluster(&id, request), &format!("{id} is muted.")).await
+    change(
+        context,
+        form,
+        "Silence the cluster",
+        of_cluster(&id, request),
+        &format!("{id} is silenced."),
+    )
+    .await
 }
 
 pub(in crate::console) async fn unmute(context: &RequestContext) -> Outcome {
     let id = present(describe(context).await?.cluster)?.id;
     let command = muster("cluster update --unmute").argument(&id);
-    let form = Form::new(context, &format!("Unmute {id}"), command, &cluster_url(&id))
+    let form = Form::new(context, &format!("End the silence of {id}"), command, &cluster_url(&id))
         .effect("Problems of the cluster open incidents again, including any current problem.");
     let request = Ok(SetAttributesRequest { muted: Some(false), ..Default::default() });
-    change(context, form, "Unmute", of_cluster(&id, request), &format!("{id} is no longer muted."))
-        .await
+    change(
+        context,
+        form,
+        "End the silence",
+        of_cluster(&id, request),
+        &format!("The silence of {id} has ended."),
+    )
+    .await
 }
 
 pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {

@@ -153,7 +153,7 @@ impl Tile {
         let detail = match cluster.state() {
             _ if display != Display::Tiles => String::new(),
             _ if cluster.maintenance_until.is_some() => format!("{} · maintenance", state.text),
-            _ if cluster.muted => format!("{} · muted", state.text),
+            _ if cluster.muted => format!("{} · silenced", state.text),
             _ if cluster.unobserved => format!("Unobserved · {}", heard().text()),
             ClusterState::Pending | ClusterState::Unspecified => state.text.to_owned(),
             ClusterState::Healthy

@@ -6,7 +6,6 @@ use muster_proto::v1::{
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
 use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
-use muster_views::spellings;
 use tonic::Status;
 
 use super::section::page_size;
@@ -112,7 +111,7 @@ fn detail(incident: &FleetIncident, message: &str) -> String {
 
 /// None if the incident is resolved.
 pub(super) fn next_step(incident: &FleetIncident) -> Option<String> {
-    incident.resolved_at.is_none().then(|| spellings::current(&incident.next_step))
+    incident.resolved_at.is_none().then(|| incident.next_step.clone())
 }
 
 pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {

@@ -7,6 +7,7 @@ use muster_proto::v1::{
     ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind, ReceiverStatus,
     RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
 };
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_views::urgency;
 use tonic::Status;
 
@@ -63,12 +64,12 @@ impl Row {
         let receiver = status.receiver.clone().unwrap_or_default();
         let (state, error) = state_and_error(status);
 
-        let link = |text: &'static str| {
+        let link = |text: &'static str, method: &str| {
             let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
-            context.may(&format!("/muster.v1.Notification/{text}")).then_some(Link { text, url })
+            context.may(&format!("/muster.v1.Notification/{method}")).then_some(Link { text, url })
         };
-        let retry = if error.is_empty() { None } else { link("Retry") };
-        let actions = [link("Test"), retry, link("Remove")].into_iter().flatten();
+        let retry = if error.is_empty() { None } else { link("Retry", "Retry") };
+        let actions = [link("Test", "Test"), retry, link("Edit", "Set"), link("Remove", "Remove")];
 
         let attempt_times = status.attempts.iter().filter_map(|attempt| attempt.time);
         let last = attempt_times.max_by_key(|time| time.seconds);
@@ -82,7 +83,7 @@ impl Row {
                 status.queue.saturating_add(u64::try_from(status.failed.len()).unwrap_or_default()),
             ),
             last_attempt: context.relative(last),
-            actions: actions.collect(),
+            actions: actions.into_iter().flatten().collect(),
         }
     }
 }
@@ -129,9 +130,10 @@ fn scope(receiver: &NotificationReceiver) -> String {
         _ => "All incidents",
     }];
     let regions = receiver.regions.join(", ");
-    for (word, value) in
-        [("in", regions.as_str()), ("of clusters with the label", receiver.selector.as_str())]
-    {
+    let ClusterChoice { ids, labels } = ClusterChoice::of(&receiver.selector);
+    let ids = ids.join(", ");
+    let labels_word = if ids.is_empty() { "of clusters with the label" } else { "with the label" };
+    for (word, value) in [("in", regions.as_str()), ("of", &ids), (labels_word, &labels)] {
         if !value.is_empty() {
             parts.extend([word, value]);
         }

@@ -3,6 +3,6 @@
 use muster_base::license::SELF_ID;
 use muster_proto::v1::FleetCluster;
 
-pub(super) fn is_own(cluster: &FleetCluster) -> bool {
+pub(in crate::console) fn is_own(cluster: &FleetCluster) -> bool {
     cluster.id == SELF_ID && cluster.enterprise_server
 }

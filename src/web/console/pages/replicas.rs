@@ -7,7 +7,6 @@ use muster_proto::v1::{
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
 use muster_views::group_health::findings::{NEWEST_DATA, is_single_point_of_failure};
-use muster_views::spellings;
 use muster_views::upgrade::PendingUpgrade;
 use muster_views::urgency;
 use tonic::Status;
@@ -103,7 +102,7 @@ fn remark(text: &str, health: &GroupHealth) -> String {
     let plain = wording::plain(text, "");
     match health.findings.iter().find(|finding| finding.text == text) {
         Some(finding) if is_single_point_of_failure(finding) || finding.kind == NEWEST_DATA => {
-            format!("{plain}. Command: {}", spellings::current(&finding.command))
+            format!("{plain}. Command: {}", finding.command)
         }
         Some(_) | None => plain,
     }

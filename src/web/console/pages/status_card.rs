@@ -107,8 +107,8 @@ impl StatusCard {
         };
 
         let silenced: u64 = summary.silenced.iter().map(|part| part.clusters).sum();
-        let silenced = (silenced > 0)
-            .then(|| format!("{} silent, but muted or in maintenance", number(silenced)));
+        let silenced =
+            (silenced > 0).then(|| format!("{} silenced with a problem", number(silenced)));
         let detail = match states.map(text).chain(silenced).collect::<Vec<_>>().as_slice() {
             [] if tone == Tone::Good => "No heartbeat is missing.".to_owned(),
             [] => format!("{} in all.", count(summary.total, "cluster")),

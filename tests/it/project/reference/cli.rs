@@ -23,16 +23,20 @@ Nouns also work in the plural, and verbs have the usual synonyms, such as `ls`, 
 also use `muster fleet` and `muster notification`, whose subcommands are those of `cluster`, `policy`, `access`, `silence`
 and `receiver` under other names.
 
+`muster NOUN update NAME` changes only the settings that you give, and shows their old and new values. If somebody else
+changes the silence, receiver or policy at the same time, the command fails and changes nothing. Lists accept `-o name`
+and `--no-headers`, which print only rows.
+
 ## Times
 
 | form | example | time zone |
 | --- | --- | --- |
 | a time with an offset | `2030-01-31T18:00+01:00` | its offset |
-| a date, with or without a time | `2030-01-31`, `2030-01-31 18:00` | UTC, unless a maintenance names a zone |
+| a date, with or without a time | `2030-01-31`, `2030-01-31 18:00` | UTC, unless a silence names a zone |
 | a time of day, or a named day | `18:00`, `6pm`, `friday`, `last monday`, `yesterday`, `friday 18:00` | that of this machine |
-| a duration before or after now | `4h`, `1w`, `2 days ago` | |
+| a duration before or after now | `4h`, `30min`, `2 hours`, `1w`, `2 days ago` | |
 
-Files accept only the first two forms. As an end, a named day includes that day, but a date means the start of its day.
+Confirmations show times in the zone of this machine, with its name. Files accept only the first two forms. As an end, a named day includes that day, but a date means the start of its day.
 A period from one date to the same date covers that day.
 ";
 

@@ -202,17 +202,17 @@ impl<'a> ClusterAccess<'a> {
             }
         }
 
-        let cluster = match scope {
+        let policies = match scope {
             RoleScope::Muster => None,
-            RoleScope::Cluster(id) => view.state.fleet().get(id),
+            RoleScope::Cluster(id) => {
+                view.state.fleet().get(id).map(|it| view.state.management().policies().of(id, it))
+            }
         };
         ClusterAccess {
             view,
             scope,
             facts,
-            policies: cluster
-                .map(|it| view.state.management().policies().of(it))
-                .unwrap_or_default(),
+            policies: policies.unwrap_or_default(),
             members_by_group,
             robots: facts.robots.iter().map(|robot| (robot.principal.as_str(), robot)).collect(),
         }

@@ -4,7 +4,6 @@ use askama::Template;
 use muster_proto::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
 use muster_views::fleet::is_managed;
 use muster_views::management::{drift_name, failed_conditions, management_fields, resource_text};
-use muster_views::spellings;
 use tonic::Status;
 
 use super::{api, facts, may, total};
@@ -46,13 +45,7 @@ impl ManagementCard {
         (!cluster.enterprise_server).then(|| ManagementCard {
             facts: facts(fields),
             failures: failures
-                .map(|failed| {
-                    format!(
-                        "Unprotected: {}. {}",
-                        failed.detail,
-                        spellings::current(&failed.remedy)
-                    )
-                })
+                .map(|failed| format!("Unprotected: {}. {}", failed.detail, failed.remedy.clone()))
                 .collect(),
             enroll_command: enroll.to_string(),
             rotate_url: (is_managed(cluster) && may(context, "RotateSecrets"))

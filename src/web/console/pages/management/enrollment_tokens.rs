@@ -14,7 +14,7 @@ use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::field::Field;
 use crate::console::form::Form;
-use crate::console::inputs::clusters::KnownLabels;
+use crate::console::inputs::clusters::KnownClusters;
 use crate::console::pages::cluster_actions::parse_labels;
 use crate::console::pages::section::{Cell, Section, column, optional};
 use crate::console::request_context::{RequestContext, url};
@@ -90,7 +90,7 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
         }
     }
 
-    let known = KnownLabels::fetch(context).await;
+    let known = KnownClusters::fetch(context).await;
     let cluster = Field::new("cluster", "Cluster ID", "").hint(
         "The ID may be that of a registered cluster. Leave the field empty to allow any ID that \
          is not registered.",

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use muster_base::calendar::Zone;
 use muster_proto::v1::{AccessPolicy, ClusterSample, ListPoliciesRequest, PolicyStatus};
-use muster_views::management::{policy_fields, resource_text, selector_text};
+use muster_views::management::{policy_fields, resource_text};
 use muster_views::urgency;
 use tonic::Status;
 
 use super::{
     Button, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total, user_access,
 };
-use crate::console::Outcome;
 use crate::console::command::muster;
+use crate::console::inputs::clusters::clusters_text;
 use crate::console::pages::section::{Cell, Filter, Section, column, optional};
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count};
+use crate::console::{Outcome, visitor_zone};
 
 pub(super) const PATH: &str = "/console/policies";
 pub(super) const EDIT_PATH: &str = "/console/policies/edit";
@@ -49,7 +49,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
     let url = user_access::PATH.to_owned();
     page.buttons.push(Button { text: "Look up a user", url, class: "" });
-    page.offer("SetPolicy", "primary", "Create a policy", EDIT_PATH);
+    page.offer("SetPolicy", "primary", "Grant a role", EDIT_PATH);
     page.sections.push(policies_section(context, &found.policies));
     Ok(context.show(&page))
 }
@@ -93,7 +93,7 @@ fn cells(name: &str, status: &PolicyStatus) -> Vec<Cell> {
     }
     vec![
         state(status),
-        Cell::text(selector_text(&policy)),
+        Cell::Text(clusters_text(&policy.selector)),
         Cell::Text(principals),
         Cell::Text(roles),
         Cell::Action("Details", policy_url(name)),
@@ -121,7 +121,8 @@ fn state(status: &PolicyStatus) -> Cell {
 /// The settings of a policy, with the weekday of its end.
 pub(super) fn policy_facts(policy: &AccessPolicy) -> [(&'static str, String); 6] {
     policy_fields(policy).map(|(name, value)| match (name, policy.end) {
-        ("ends", Some(end)) => (name, Zone::default().describe(end.seconds)),
+        ("ends", Some(end)) => (name, visitor_zone::current().describe(end.seconds)),
+        ("selector", _) => ("clusters", clusters_text(&policy.selector)),
         _ => (name, value),
     })
 }

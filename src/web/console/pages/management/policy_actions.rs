@@ -11,13 +11,15 @@ use prost::Message;
 use tonic::Status;
 
 use super::policies::{EDIT_PATH, PATH, find, policy_facts, policy_url};
-use super::policy_form::{back, command, entered, entered_fields, entered_request, form};
+use super::policy_form::{
+    back, command, default_name, entered, entered_fields, entered_request, form,
+};
 use super::{Confirmation, Link, Page, api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
 use crate::console::inputs::principals::known_principals;
-use crate::console::inputs::times::entered_zone;
+use crate::console::inputs::times::shown_zone;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
@@ -29,7 +31,7 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     if !context.is_post() {
         return form(context, &shown(context).await?)
             .await
-            .run("Show the plan", save(context))
+            .run("Show the plan", async { Ok(String::new()) })
             .await;
     }
 
@@ -39,8 +41,8 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,
     };
     if effects(&plan).is_confirmed(context) {
-        let next = policy_url(context.get("name").trim());
-        return form.run_then("Show the plan", &next, save(context)).await;
+        let name = present(plan.current)?.name;
+        return form.run_then("Show the plan", &policy_url(&name), save(context)).await;
     }
     show_plan(context, &plan).await
 }
@@ -52,7 +54,7 @@ async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     let mut page = plan_page(context, &title, command(&policy), plan);
 
     if let Some(end) = policy.end {
-        let end = entered_zone(context)?.describe(end.seconds);
+        let end = shown_zone(context).describe(end.seconds);
         page.banner(Tone::Info, format!("The roles are removed on {end}."));
     }
     if plan.previous.is_none() && total(plan.added.as_ref()) == 0 {
@@ -96,8 +98,22 @@ async fn shown(context: &RequestContext) -> Result<AccessPolicy, Status> {
     present(find(context, name).await?.policy)
 }
 
+/// The entered policy, with a default name if it has none.
+async fn named_request(context: &RequestContext) -> Result<SetPolicyRequest, Status> {
+    let mut request = entered_request(context)?;
+    if let Some(policy) = &mut request.policy
+        && policy.name.is_empty()
+    {
+        let all = ListPoliciesRequest { name: String::new(), definitions_only: true };
+        let stored = api(context).list_policies(all).await?.into_inner().policies;
+        let names: Vec<_> = stored.into_iter().filter_map(|it| Some(it.policy?.name)).collect();
+        policy.name = default_name(policy, |name| names.iter().any(|taken| taken == name));
+    }
+    Ok(request)
+}
+
 async fn rehearse(context: &RequestContext) -> Result<PolicyPlan, Status> {
-    let request = SetPolicyRequest { dry_run: true, ..entered_request(context)? };
+    let request = SetPolicyRequest { dry_run: true, ..named_request(context).await? };
     let plan = api(context).set_policy(request).await?.into_inner();
 
     let is_creation = context.get("policy").is_empty();
@@ -110,7 +126,7 @@ async fn rehearse(context: &RequestContext) -> Result<PolicyPlan, Status> {
 }
 
 async fn save(context: &RequestContext) -> Result<String, Status> {
-    let request = entered_request(context)?;
+    let request = named_request(context).await?;
     let is_changed = api(context).set_policy(request).await?.into_inner().changed;
     Ok(if is_changed { "The policy is saved." } else { "Nothing was changed." }.to_owned())
 }

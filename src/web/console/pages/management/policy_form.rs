@@ -3,6 +3,7 @@
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AccessPolicy, SetPolicyRequest};
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_views::fleet::rfc3339;
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
@@ -12,15 +13,21 @@ use super::policies::{PATH, policy_url};
 use crate::console::command::{Command, muster};
 use crate::console::field::Field;
 use crate::console::form::Form;
-use crate::console::inputs::clusters::{KnownLabels, check_scope, entered_selector, scope_field};
+use crate::console::inputs::clusters::{
+    KnownClusters, all_clusters_field, check_scope, entered_choice, is_for_all_clusters,
+    shown_choice,
+};
 use crate::console::inputs::principals::known_principals;
-use crate::console::inputs::times::{entered_time, entered_zone, picker_value, zone_field};
+use crate::console::inputs::times::{entered_time, picker_value, shown_zone, zone_field};
 use crate::console::request_context::RequestContext;
 
-const ROLES: [(&str, &str); 14] = [
+const USUAL_ROLES: [(&str, &str); 4] = [
     ("repoReader", "Reads the data of all repos."),
     ("repoWriter", "Reads and writes data, and runs pipelines."),
     ("repoOwner", "Reads, writes, deletes and shares repos."),
+    ("clusterAdmin", "Can do everything."),
+];
+const FURTHER_ROLES: [(&str, &str); 10] = [
     ("projectViewer", "Lists the repos of projects."),
     ("projectWriter", "Lists and creates repos."),
     ("projectOwner", "Deletes projects and shares them."),
@@ -31,78 +38,138 @@ const ROLES: [(&str, &str); 14] = [
     ("debugger", "Collects debug dumps."),
     ("licenseAdmin", "Manages the license."),
     ("robotUser", "Creates tokens for any robot."),
-    ("clusterAdmin", "Can do everything."),
 ];
 const DURATIONS: [(&str, &str); 6] = [
-    ("", "Permanent, or until the time below"),
+    ("", "Permanently, or until the end under More options"),
     ("1h", "1 hour"),
     ("4h", "4 hours"),
     ("1d", "1 day"),
     ("7d", "7 days"),
     ("30d", "30 days"),
 ];
+/// A default name leaves room for a number within the 63 characters of a name.
+const DEFAULT_NAME_CHARS_MAX: usize = 56;
 const EXISTING_ROLES: [(&str, &str); 2] = [
     ("stay", "Keep it when the policy is deleted"),
     ("take-over", "Remove it together with the policy"),
 ];
 
+/// Asks who gets which role, where and for how long. Everything else is folded away.
 pub(super) async fn form<'a>(context: &'a RequestContext, policy: &AccessPolicy) -> Form<'a> {
     let (title, name) = match context.get("policy") {
         "" => {
-            let name = Field::new("name", "Name", &policy.name).hint("Such as data-readers.");
-            ("Create a policy".to_owned(), name.required())
+            let name = Field::new("name", "Name of the policy", &policy.name)
+                .hint("By default, it is made of the user and the role.");
+            ("Grant a role".to_owned(), name)
         }
         stored => (format!("Edit the policy {stored}"), Field::hidden("name", stored)),
     };
-    let project = Field::new("project", "Project", &policy.project)
-        .hint("Leave it empty to grant the roles in the whole cluster.");
-    let existing = if policy.take_over { "take-over" } else { "stay" };
-    let existing = Field::new("by_hand", "If a cluster already grants the same role", existing);
-    let description = Field::new("description", "Description", &policy.description)
-        .hint("For other administrators; optional.");
+    let [principal, principals] = principal_fields(context, policy).await;
+    let [usual_roles, further_roles] = role_fields(policy);
+    let choice = shown_choice(&policy.selector);
+    let clusters = KnownClusters::fetch(context).await.fields(&choice);
+    let is_stored = !context.get("policy").is_empty() && context.get("name").is_empty();
+    let is_for_all = if is_stored { is_for_all(policy) } else { is_for_all_clusters(context) };
 
+    let mut further = vec![name, principals, further_roles, clusters.selector];
+    further.extend(rare_fields(context, policy));
     Form::new(context, &title, command(policy), &back(context))
         .effect("The next page shows the affected clusters before anything changes.")
-        .field(name)
-        .fields(principal_fields(context, policy).await)
-        .field(roles_field(policy))
-        .field(scope_field(if is_for_all(policy) { "all" } else { "selector" }))
-        .fields(KnownLabels::fetch(context).await.selector_fields(&policy.selector))
-        .fields(end_fields(context, policy))
-        .fields([project, existing.options(&EXISTING_ROLES), description])
+        .fields([principal, usual_roles])
+        .fields([clusters.ids.label("Where"), clusters.labels, all_clusters_field(is_for_all)])
+        .field(Field::new("duration", "For how long", context.get("duration")).options(&DURATIONS))
+        .further_fields(further, uses_further_fields(context, policy, &choice))
+}
+
+fn uses_further_fields(
+    context: &RequestContext,
+    policy: &AccessPolicy,
+    choice: &ClusterChoice,
+) -> bool {
+    let has_further_role = policy.roles.iter().any(|role| !is_among(&USUAL_ROLES, role));
+    let texts = [
+        context.get("policy"),
+        context.get("end"),
+        &policy.name,
+        &policy.project,
+        &policy.description,
+        &choice.labels,
+    ];
+    has_further_role
+        || policy.take_over
+        || policy.principals.len() > 1
+        || texts.iter().any(|text| !text.is_empty())
 }
 
 async fn principal_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 2] {
     let (single, list) = match policy.principals.as_slice() {
-        [single] if context.get("policy").is_empty() => (single.as_str(), String::new()),
+        [single] => (single.as_str(), String::new()),
         all => ("", all.join("\n")),
     };
     let known = known_principals(context).await.into_iter().chain([ALL_CLUSTER_USERS.to_owned()]);
     [
-        Field::new("principal", "Add a user or group", single)
+        Field::new("principal", "Who", single)
             .hint("Choose a known user or group, or enter an e-mail address.")
             .suggest(known),
-        Field::new("principals", "Other users, groups and robots", &list)
+        Field::new("principals", "Further users, groups and robots", &list)
             .hint("One in each line: user:EMAIL, group:NAME, robot:NAME or allClusterUsers.")
             .multiline(),
     ]
 }
 
-fn roles_field(policy: &AccessPolicy) -> Field {
-    let rare = policy.roles.iter().filter(|role| ROLES.iter().all(|(usual, _)| usual != role));
-    let options: Vec<_> = ROLES.into_iter().chain(rare.map(|role| (role.as_str(), ""))).collect();
-    Field::new("roles", "Roles", &policy.roles.join(",")).checkboxes(&options).required()
+fn is_among(options: &[(&str, &str)], role: &str) -> bool {
+    options.iter().any(|(name, _)| *name == role)
 }
 
-fn end_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 3] {
-    let zone = entered_zone(context).unwrap_or_default();
+fn role_fields(policy: &AccessPolicy) -> [Field; 2] {
+    let is_unlisted =
+        |role: &&String| !is_among(&USUAL_ROLES, role) && !is_among(&FURTHER_ROLES, role);
+    let unlisted = policy.roles.iter().filter(is_unlisted).map(|role| (role.as_str(), ""));
+    let further: Vec<_> = FURTHER_ROLES.into_iter().chain(unlisted).collect();
+    let checked = policy.roles.join(",");
     [
-        Field::new("duration", "Duration", "").options(&DURATIONS),
-        Field::new("end", "End", &picker_value(policy.end, zone))
+        Field::new("roles", "Which role", &checked).checkboxes(&USUAL_ROLES).required(),
+        Field::new("roles", "Further roles", &checked).checkboxes(&further),
+    ]
+}
+
+fn rare_fields(context: &RequestContext, policy: &AccessPolicy) -> [Field; 5] {
+    let zone = shown_zone(context);
+    let end = policy.end.filter(|_| context.get("duration").is_empty());
+    let existing = if policy.take_over { "take-over" } else { "stay" };
+    [
+        Field::new("end", "End", &picker_value(end, zone))
             .hint("Ignored if you have chosen a duration above.")
             .date_and_time(),
-        zone_field(policy.end.map(|_| zone)),
+        zone_field(zone),
+        Field::new("project", "Project", &policy.project)
+            .hint("Leave it empty to grant the roles in the whole cluster."),
+        Field::new("by_hand", "If a cluster already grants the same role", existing)
+            .options(&EXISTING_ROLES),
+        Field::new("description", "Description", &policy.description)
+            .hint("For other administrators; optional."),
     ]
+}
+
+/// Such as `ada-repoReader`. A number is appended while the name `is_taken`.
+pub(super) fn default_name(policy: &AccessPolicy, is_taken: impl Fn(&str) -> bool) -> String {
+    let principal = policy.principals.first().map_or("", String::as_str);
+    let without_prefix = principal.split_once(':').map_or(principal, |(_, name)| name);
+    let who = without_prefix.split('@').next().unwrap_or_default();
+    let role = policy.roles.first().map_or("", String::as_str);
+
+    let words = who.split(|letter: char| !letter.is_ascii_alphanumeric()).chain([role]);
+    let joined = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+    let shortened: String = joined.chars().take(DEFAULT_NAME_CHARS_MAX).collect();
+    let base = shortened.trim_end_matches('-');
+
+    let mut name = base.to_owned();
+    let mut number = 1;
+    while is_taken(&name) {
+        number += 1;
+        name = format!("{base}-{number}");
+    }
+    name
 }
 
 pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
@@ -113,7 +180,7 @@ pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
     let roles = context.checked("roles").join(" ").replace(',', " ");
     AccessPolicy {
         name: text("name"),
-        selector: entered_selector(context),
+        selector: entered_choice(context).to_selector(),
         principals: principals.filter(|line| !line.is_empty()).map(principal_of).collect(),
         roles: roles.split_whitespace().map(str::to_owned).collect(),
         project: text("project"),
@@ -127,13 +194,15 @@ pub(super) fn entered(context: &RequestContext) -> AccessPolicy {
 pub(super) fn entered_fields(context: &RequestContext) -> Vec<(&'static str, String)> {
     let policy = entered(context);
     let mut fields = vec![
+        ("scope", context.checked("scope").concat()),
         ("selector", policy.selector),
+        ("clusters", String::new()),
         ("principals", policy.principals.join("\n")),
         // This overrides the user in the URL, who may have been replaced in the form.
         ("principal", String::new()),
         ("roles", policy.roles.join(",")),
     ];
-    let plain = ["name", "scope", "project", "by_hand", "duration", "end", "zone", "description"];
+    let plain = ["name", "project", "by_hand", "duration", "end", "zone", "description"];
     fields.extend(plain.map(|name| (name, context.get(name).to_owned())));
     fields
 }
@@ -149,12 +218,7 @@ pub(super) fn entered_request(context: &RequestContext) -> Result<SetPolicyReque
         return Err(Status::invalid_argument("add a user or a group"));
     }
     check_scope(context)?;
-    Ok(SetPolicyRequest {
-        policy: Some(policy),
-        dry_run: false,
-        keep_newer: false,
-        if_version: String::new(),
-    })
+    Ok(SetPolicyRequest { policy: Some(policy), ..SetPolicyRequest::default() })
 }
 
 pub(super) fn back(context: &RequestContext) -> String {
@@ -175,7 +239,9 @@ pub(super) fn command(policy: &AccessPolicy) -> Command {
     }
     let start = if is_for_all(policy) { "policy create --all" } else { "policy create" };
     let take_over = if policy.take_over { " --take-over" } else { "" };
-    let start = muster(&format!("{start}{take_over}")).flag("--selector", &policy.selector);
+    let ClusterChoice { ids, labels } = ClusterChoice::of(&policy.selector);
+    let start = muster(&format!("{start}{take_over}")).flag("--selector", &labels);
+    let start = ids.iter().fold(start, |line, id| line.flag("--cluster", id));
     let command =
         policy.principals.iter().fold(start, |line, principal| line.flag("--principal", principal));
     command
@@ -184,4 +250,21 @@ pub(super) fn command(policy: &AccessPolicy) -> Command {
         .flag("--until", &rfc3339(policy.end))
         .flag("--description", &policy.description)
         .argument(&policy.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_name_is_valid_and_not_taken() {
+        let name = |principal: &str, taken: &str| {
+            let (principals, roles) = (vec![principal.to_owned()], vec!["repoReader".to_owned()]);
+            default_name(&AccessPolicy { principals, roles, ..<_>::default() }, |it| it == taken)
+        };
+        assert_eq!(name("user:ada.l@example.com", ""), "ada-l-repoReader");
+        assert_eq!(name("group:R, D", "R-D-repoReader"), "R-D-repoReader-2");
+        assert_eq!(name("group:研究", ""), "repoReader");
+        assert_eq!(name(&"a".repeat(55), ""), "a".repeat(55));
+    }
 }

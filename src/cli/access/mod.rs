@@ -1,0 +1,274 @@
+//! `muster access …`: who has which role where.
+
+pub(crate) mod review;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use muster_proto::v1::{
+    AccessGrant, BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest,
+    GetAccessResponse, LeftoverRole, ListAccessRequest, ListRequest,
+};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_text::go_duration;
+use muster_views::management::{end_text, resource_text};
+use serde_json::{Value, json};
+
+use self::review::ReviewFormat;
+use crate::arguments::listing::Headers;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
+use crate::cluster::filter::{Filter, Selection};
+use crate::cluster::json::time_json;
+use crate::cluster::list::fetch_page;
+use crate::cluster::{fleet_failure, sample};
+use crate::format::relative_time::ago;
+use crate::format::table::{or_dash, properties, table};
+use crate::output::{self, Failure};
+use crate::policy::format::policy_json;
+use crate::user::description::Description;
+use crate::user::locks::lock_json;
+
+/// Review who has which role where.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Access {
+    /// Print who has which role in which cluster, and why.
+    ///
+    /// The exit code is 7 if the report lacks a cluster or is outdated for one.
+    #[command(alias = "review")]
+    List(Box<Query>),
+    /// Print the roles of one user, group or robot, and why it has them.
+    Describe(Box<Query>),
+}
+
+pub(crate) async fn run(command: Access, invocation: &Invocation) -> Result<(), Failure> {
+    let (Access::List(query) | Access::Describe(query)) = command;
+    query.run(invocation).await
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Query {
+    /// E-mail address of a user, or `group:NAME` or `robot:NAME`. Default: everybody.
+    principal: Option<String>,
+    #[arg(long = "user", alias = "principal", value_name = "PRINCIPAL", hide = true, conflicts_with_all = ["principal", "all"])]
+    flagged_principal: Option<String>,
+    /// Print the roles of everybody, at Muster and at the clusters.
+    #[arg(long, conflicts_with = "principal")]
+    all: bool,
+    /// Only these roles of the report.
+    #[arg(long, value_name = "ROLE", value_delimiter = ',')]
+    role: Vec<String>,
+    /// Only roles of locked users, administrators outside policies, roles of `allClusterUsers`, and
+    /// robots with a token that never expires.
+    #[arg(long)]
+    findings: bool,
+    /// Request fresh data from the agents first. Otherwise a report can be an hour old.
+    #[arg(long)]
+    refresh: bool,
+    /// How long `--refresh` waits for the agents.
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = go_duration::parse)]
+    wait: Duration,
+    /// Only the clusters with these IDs.
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    cluster: Vec<String>,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: ReviewFormat,
+    #[command(flatten)]
+    headers: Headers,
+    #[command(flatten)]
+    connection: Connection,
+    // The last ones, as clap continues their heading.
+    #[command(flatten, next_help_heading = "Filter")]
+    filter: Filter,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl Query {
+    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        self.principal = self.principal.or(self.flagged_principal.take());
+        let server = self.connection.connect(invocation).await?;
+        let filter = Some(self.cluster_filter(&server).await?);
+        // `--managed` only leaves out clusters that have no rows, so the review stays complete.
+        let with_muster = self.cluster.is_empty()
+            && self.filter.to_message() == ClusterFilter::default()
+            && self.selection.admits_all_managed();
+        if !with_muster && self.cluster.is_empty() && self.principal.is_none() {
+            output::write_stderr_line("note: the filter leaves out the roles at Muster itself");
+        }
+
+        let request = ListAccessRequest {
+            filter,
+            with_muster,
+            principals: Vec::from_iter(self.principal.clone()),
+            roles: self.role,
+            findings_only: self.findings,
+            ..ListAccessRequest::default()
+        };
+        if self.refresh {
+            review::refresh(&server, &request, self.wait, invocation).await?;
+        }
+        let wants_rows = self.headers.no_headers
+            || [ReviewFormat::Csv, ReviewFormat::Name].contains(&self.output);
+        let principal = match self.principal {
+            Some(principal) if !wants_rows => principal,
+            Some(_) | None => {
+                return review::print(&server, request, self.output, self.headers).await;
+            }
+        };
+
+        let (description, access) = describe(&server, principal, request).await?;
+        if self.output == ReviewFormat::Table {
+            return output::data(&description.text);
+        }
+        output::data(&format!("{:#}\n", description.reported.added_to(access_json(&access))))
+    }
+
+    /// The server does not know the filters of a [`Selection`], so these become a list of IDs.
+    async fn cluster_filter(&self, server: &Server) -> Result<ClusterFilter, Failure> {
+        let filter = ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() };
+        let is_selected = self.selection.needs_details() || !self.selection.prefix.is_empty();
+        let has_ids_to_check = self.principal.is_none() && !self.cluster.is_empty();
+        if !is_selected && !has_ids_to_check {
+            return Ok(filter);
+        }
+
+        let mut request = ListRequest { filter: Some(filter), ..ListRequest::default() };
+        let mut ids = Vec::new();
+        loop {
+            let page = fetch_page(server, request.clone()).await?;
+            let selected = page.clusters.into_iter().filter(|it| self.selection.admits(it));
+            ids.extend(selected.map(|cluster| cluster.id));
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+
+        // A report that silently left out a mistyped cluster would look complete.
+        if let Some(missing) = self.cluster.iter().find(|id| !ids.contains(id)) {
+            return Err(
+                Failure::new(format!("no cluster {missing} matches")).hint("muster cluster list")
+            );
+        }
+        if ids.is_empty() {
+            return Err(Failure::new("no cluster matches").hint("muster cluster list"));
+        }
+        Ok(ClusterFilter { ids, ..ClusterFilter::default() })
+    }
+}
+
+/// Describes the person behind a name, and returns the policies for exactly that name.
+async fn describe(
+    server: &Server,
+    name: String,
+    request: ListAccessRequest,
+) -> Result<(Description, GetAccessResponse), Failure> {
+    let policies_for = async |principal: String| {
+        let question = GetAccessRequest { principal, filter: request.filter.clone() };
+        let response = server.call(server.management().get_access(question)).await;
+        response.map_err(|status| fleet_failure(server, "cannot get roles from", &status))
+    };
+    let named = policies_for(name.clone()).await?;
+
+    // This fails for groups, robots and unknown users, and without the role accessViewer.
+    let question = DescribeUserRequest { user: name };
+    let person = server.call(server.management().describe_user(question)).await.ok();
+    let mut access = Vec::new();
+    for address in person.iter().flat_map(|person| &person.access) {
+        if address.principal.eq_ignore_ascii_case(&named.principal) {
+            access.push(named.clone());
+        } else {
+            access.push(policies_for(address.principal.clone()).await?);
+        }
+    }
+    if access.is_empty() {
+        access.push(named.clone());
+    }
+    Ok((Description::fetch(server, person.as_ref(), &access, request).await, named))
+}
+
+pub(crate) fn access_text(access: &GetAccessResponse) -> String {
+    let rows: Vec<_> = access.grants.iter().map(row).collect();
+    let grants = if rows.is_empty() {
+        "no policy grants a role\n".to_owned()
+    } else {
+        table(["ROLES", "ON", "POLICY", "THROUGH", "IN", "ENDS"], &rows)
+    };
+
+    let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
+    let header = ["LEFT BEHIND", "ON", "THROUGH", "IN", "REASON"];
+    let leftovers =
+        if rows.is_empty() { String::new() } else { format!("\n{}", table(header, &rows)) };
+    format!("{}\n{grants}{leftovers}", principal_properties(access))
+}
+
+fn principal_properties(access: &GetAccessResponse) -> String {
+    let now = access.time.as_ref();
+    let mut lines = vec![("principal", access.principal.clone())];
+    if access.principal.starts_with(USER_PREFIX) {
+        let groups = match access.groups_seen_at.as_ref() {
+            None => "not known, so policies for the user's groups are not listed".to_owned(),
+            seen => format!("{} (seen {})", or_dash(&access.groups.join(", ")), ago(seen, now)),
+        };
+        lines.push(("groups", groups));
+    }
+    if let Some(lock) = &access.lock {
+        let since = ago(lock.locked_at.as_ref(), now);
+        lines.push(("locked", format!("{since}; the roles apply again after an unlock")));
+    }
+    properties(&lines)
+}
+
+fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {
+    let BoundRole { project, principal, role, .. } = leftover.role.clone().unwrap_or_default();
+    [
+        role,
+        resource_text(&project),
+        principal,
+        sample::text(leftover.clusters.as_ref()),
+        or_dash(&leftover.reason),
+    ]
+}
+
+fn leftover_json(leftover: &LeftoverRole) -> Value {
+    let BoundRole { project, principal, role, .. } = leftover.role.clone().unwrap_or_default();
+    json!({
+        "role": role,
+        "project": project,
+        "principal": principal,
+        "reason": leftover.reason,
+        "clusters": sample::json(leftover.clusters.as_ref()),
+    })
+}
+
+fn row(grant: &AccessGrant) -> [String; 6] {
+    let policy = grant.policy.clone().unwrap_or_default();
+    [
+        policy.roles.join(", "),
+        resource_text(&policy.project),
+        policy.name.clone(),
+        grant.through.join(", "),
+        sample::text(grant.clusters.as_ref()),
+        end_text(&policy),
+    ]
+}
+
+pub(crate) fn access_json(access: &GetAccessResponse) -> Value {
+    let grants = access.grants.iter().map(|it| {
+        json!({
+            "policy": it.policy.as_ref().map(policy_json),
+            "through": it.through,
+            "clusters": sample::json(it.clusters.as_ref()),
+        })
+    });
+    json!({
+        "principal": access.principal,
+        "groups": access.groups,
+        "groups_seen_at": time_json(access.groups_seen_at.as_ref()),
+        "lock": access.lock.as_ref().map(lock_json),
+        "grants": grants.collect::<Vec<_>>(),
+        "leftovers": access.leftovers.iter().map(leftover_json).collect::<Vec<_>>(),
+    })
+}

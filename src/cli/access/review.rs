@@ -1,0 +1,342 @@
+//! `muster access list`, and the part of that report which other commands show of one person.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use muster_proto::v1::{
+    AccessGap, AccessGapKind, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
+    RefreshAccessRequest,
+};
+use muster_state::auth::principal::ALL_CLUSTER_USERS;
+use muster_views::review::{
+    csv_line, csv_start, gap_name, incomplete_text, source_text, token_expiry,
+};
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::arguments::listing::{self, Headers};
+use crate::client::connect::{Invocation, Server};
+use crate::client::poll::Poll;
+use crate::cluster::fleet_failure;
+use crate::cluster::json::time_json;
+use crate::format::relative_time::ago;
+use crate::format::table::{or_dash, table};
+use crate::output::{self, Exit, Failure};
+
+/// The gaps that a table or an error names. JSON and CSV have all.
+const GAPS_SHOWN_MAX: usize = 20;
+/// The roles that a lock or a release names.
+const ROLES_SHOWN_MAX: usize = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ReviewFormat {
+    Table,
+    Json,
+    /// Comma-separated values, for spreadsheets.
+    Csv,
+    /// Only the principals, or the numbers of audit records, one per line.
+    Name,
+}
+
+/// Asks the agents for new reports, and waits until each has answered or has a reason not to.
+pub(super) async fn refresh(
+    server: &Server,
+    request: &ListAccessRequest,
+    wait: Duration,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let refresh = RefreshAccessRequest { filter: request.filter.clone() };
+    let response = server.call(server.management().refresh_access(refresh)).await;
+    response
+        .map_err(|status| fleet_failure(server, "cannot request new access reports at", &status))?;
+
+    let only_gaps =
+        ListAccessRequest { filter: request.filter.clone(), page_size: 1, ..Default::default() };
+    let fetch = async |server: &Server| {
+        server.call(server.management().list_access(only_gaps.clone())).await
+    };
+    let is_done = |page: &ListAccessResponse| {
+        page.gaps.iter().all(|gap| gap.kind() != AccessGapKind::Pending)
+    };
+    let poll = Poll { invocation, limit: wait, failure: "cannot get the report from" };
+    poll.until(server, fetch, is_done).await.map(drop)
+}
+
+/// Prints the report, and fails if it is incomplete. A large fleet has a million rows, so JSON and CSV
+/// are written page by page.
+pub(super) async fn print(
+    server: &Server,
+    mut request: ListAccessRequest,
+    format: ReviewFormat,
+    headers: Headers,
+) -> Result<(), Failure> {
+    let fetch = async |request: &ListAccessRequest| {
+        let response = server.call(server.management().list_access(request.clone())).await;
+        response.map_err(|status| fleet_failure(server, "cannot get the report from", &status))
+    };
+    let mut page = fetch(&request).await?;
+    // An empty export for a mistyped filter would look like good news.
+    let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
+    if page.clusters == 0 && is_filtered {
+        return Err(Failure::new("no cluster matches the filter").hint("muster cluster list"));
+    }
+
+    let first = ListAccessResponse { rows: Vec::new(), ..page.clone() };
+    let mut text = match format {
+        ReviewFormat::Table | ReviewFormat::Name => String::new(),
+        ReviewFormat::Csv if headers.no_headers => String::new(),
+        ReviewFormat::Json => json_start(&first),
+        ReviewFormat::Csv => csv_start(&first),
+    };
+
+    let mut table_rows = Vec::new();
+    let mut principals = std::collections::BTreeSet::new();
+    let mut separator = "\n    ";
+    loop {
+        for row in &page.rows {
+            match format {
+                ReviewFormat::Table => table_rows.push(table_row(row, first.time.as_ref())),
+                ReviewFormat::Json => text.extend([separator, &row_json(row).to_string()]),
+                ReviewFormat::Csv => text.push_str(&csv_line(row)),
+                ReviewFormat::Name => drop(principals.insert(row.principal.clone())),
+            }
+            separator = ",\n    ";
+        }
+        if output::stream(&std::mem::take(&mut text))?.is_break() {
+            return Ok(());
+        }
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+        page = fetch(&request).await?;
+    }
+
+    output::data(&match format {
+        ReviewFormat::Table if headers.no_headers => {
+            listing::table_rows(&table_text(&table_rows, &first), table_rows.len())
+        }
+        ReviewFormat::Table => table_text(&table_rows, &first),
+        ReviewFormat::Name => output::lines(principals),
+        ReviewFormat::Json => "\n  ]\n}\n".to_owned(),
+        ReviewFormat::Csv => String::new(),
+    })?;
+    require_complete(&first)
+}
+
+fn require_complete(first: &ListAccessResponse) -> Result<(), Failure> {
+    let Some(text) = incomplete_text(first) else { return Ok(()) };
+    let mut failure = Failure::new(text).exit(Exit::Degraded);
+    for gap in first.gaps.iter().take(GAPS_SHOWN_MAX) {
+        failure = failure.cause(format!("{} ({}): {}", gap.cluster, gap_name(gap), gap.detail));
+    }
+    if first.gaps.len() > GAPS_SHOWN_MAX {
+        failure = failure.hint("use -o json or -o csv to list all affected clusters");
+    }
+    Err(failure)
+}
+
+fn table_text(rows: &[[String; 9]], first: &ListAccessResponse) -> String {
+    if first.clusters == 0 && rows.is_empty() {
+        return "no cluster matches\n".to_owned();
+    }
+    let header = [
+        "PRINCIPAL",
+        "ROLE",
+        "CLUSTER",
+        "ON",
+        "THROUGH",
+        "GIVEN BY",
+        "LAST LOGIN",
+        "STATE",
+        "FINDINGS",
+    ];
+    let mut text =
+        if rows.is_empty() { "no role matches\n".to_owned() } else { table(header, rows) };
+    if let Some(age) = age_text(first) {
+        text.extend(["\n", &age, "\n"]);
+    }
+    text
+}
+
+/// None if no cluster has reported.
+fn age_text(first: &ListAccessResponse) -> Option<String> {
+    let age = ago(Some(first.oldest_read_at.as_ref()?), first.time.as_ref());
+    Some(format!("The oldest of the clusters' reports was read {age}."))
+}
+
+fn table_row(row: &AccessRow, now: Option<&Timestamp>) -> [String; 9] {
+    let expiry = token_expiry(row);
+    let state = if row.locked_at.is_some() {
+        format!("locked {}", ago(row.locked_at.as_ref(), now))
+    } else if expiry.is_empty() {
+        String::new()
+    } else {
+        format!("tokens expire: {expiry}")
+    };
+    let last_login = row.last_login_at.as_ref().map(|time| ago(Some(time), now));
+    [
+        &row.principal,
+        &row.role,
+        &row.cluster,
+        &row.resource,
+        &row.through,
+        &source_text(row),
+        &last_login.unwrap_or_default(),
+        &state,
+        &row.findings.join(", "),
+    ]
+    .map(|text| or_dash(text))
+}
+
+fn row_json(row: &AccessRow) -> Value {
+    json!({
+        "principal": row.principal,
+        "role": row.role,
+        "cluster": row.cluster,
+        "resource": row.resource,
+        "through": row.through,
+        "source": row.source,
+        "policy": row.policy,
+        "ends_at": time_json(row.ends_at.as_ref()),
+        "from_next_login": row.from_next_login,
+        "last_login_at": time_json(row.last_login_at.as_ref()),
+        "locked_at": time_json(row.locked_at.as_ref()),
+        "tokens_without_expiry": row.tokens_without_expiry,
+        "tokens_expire_at": time_json(row.tokens_expire_at.as_ref()),
+        "findings": row.findings,
+    })
+}
+
+fn gaps_json(first: &ListAccessResponse) -> Value {
+    let gap = |it: &AccessGap| json!({ "cluster": it.cluster, "kind": gap_name(it), "detail": it.detail });
+    first.gaps.iter().map(gap).collect()
+}
+
+/// An object up to the beginning of its list `rows`.
+fn json_start(first: &ListAccessResponse) -> String {
+    let fields = [
+        ("clusters", json!(first.clusters)),
+        ("complete", json!(first.incomplete == 0)),
+        ("oldest_read_at", json!(time_json(first.oldest_read_at.as_ref()))),
+        ("gaps", gaps_json(first)),
+    ];
+    let lines = fields.map(|(name, value)| format!("  \"{name}\": {value},\n"));
+    format!("{{\n{}  \"rows\": [", lines.concat())
+}
+
+/// What the clusters report about some principals, or why that cannot be read. The commands that show it
+/// have another purpose, so they do not fail without it.
+pub(crate) struct ReportedRoles(Result<ListAccessResponse, Status>);
+
+impl ReportedRoles {
+    pub(crate) async fn of(server: &Server, principals: Vec<String>) -> ReportedRoles {
+        let request = ListAccessRequest { principals, ..ListAccessRequest::default() };
+        ReportedRoles::matching(server, request).await
+    }
+
+    pub(crate) async fn matching(server: &Server, mut request: ListAccessRequest) -> ReportedRoles {
+        let all_pages = async {
+            let mut all = server.call(server.management().list_access(request.clone())).await?;
+            while !all.next_page_token.is_empty() {
+                request.page_token = all.next_page_token;
+                let page = server.call(server.management().list_access(request.clone())).await?;
+                all.rows.extend(page.rows);
+                all.next_page_token = page.next_page_token;
+            }
+            Ok(all)
+        };
+        ReportedRoles(all_pages.await)
+    }
+
+    /// Adds the field `reported` to an object. It is null if the report cannot be read.
+    pub(crate) fn added_to(&self, mut object: Value) -> Value {
+        let reported = self.0.as_ref().map_or(Value::Null, |all| {
+            json!({
+                "complete": all.incomplete == 0,
+                "gaps": gaps_json(all),
+                "rows": all.rows.iter().map(row_json).collect::<Vec<_>>(),
+            })
+        });
+        if let Some(fields) = object.as_object_mut() {
+            fields.insert("reported".to_owned(), reported);
+        }
+        object
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let all = match &self.0 {
+            Ok(all) => all,
+            Err(status) => {
+                return format!("The roles at the clusters are not listed: {}\n", why(status));
+            }
+        };
+
+        let with_role = all.rows.iter().filter(|row| !row.role.is_empty());
+        let rows: Vec<_> = with_role.map(role_row).collect();
+        let mut text = if rows.is_empty() {
+            "no cluster reports a role\n".to_owned()
+        } else {
+            table(["REPORTED ROLE", "ON", "CLUSTER", "BOUND TO", "GIVEN BY"], &rows)
+        };
+        if let Some(age) = age_text(all) {
+            text.extend([&age, "\n"]);
+        }
+        if let Some(incomplete) = incomplete_text(all) {
+            text.extend([&incomplete, ": muster access list shows the affected clusters\n"]);
+        }
+        text
+    }
+
+    /// Tells on standard error which roles stay, such as those that `a locked user keeps`.
+    pub(crate) fn warn(&self, whose: &str) {
+        let all = match &self.0 {
+            Ok(all) => all,
+            Err(status) => {
+                let why = why(status);
+                return output::write_stderr_line(&format!(
+                    "cannot list the roles that {whose}: {why}"
+                ));
+            }
+        };
+
+        let is_own = |row: &&AccessRow| !row.role.is_empty() && row.principal != ALL_CLUSTER_USERS;
+        let own: Vec<&AccessRow> = all.rows.iter().filter(is_own).collect();
+        if own.is_empty() && all.oldest_read_at.is_none() {
+            return;
+        }
+        output::write_stderr_line(&format!("{} role(s) that {whose}:", own.len()));
+        for row in own.iter().take(ROLES_SHOWN_MAX) {
+            let [role, resource, cluster, holder, source] = role_row(row);
+            output::write_stderr_line(&format!(
+                "  {role} on {resource} in {cluster}, bound to {holder} by {source}"
+            ));
+        }
+
+        if all.clusters == 0 && own.len() <= ROLES_SHOWN_MAX {
+            return;
+        }
+        let is_complete = own.len() <= ROLES_SHOWN_MAX && all.incomplete == 0;
+        let age = ago(all.oldest_read_at.as_ref(), all.time.as_ref());
+        let extent = if is_complete { "" } else { " is not complete, and" };
+        output::write_stderr_line(&format!(
+            "  this list{extent} was read up to {age}: see muster access describe --refresh USER"
+        ));
+    }
+}
+
+fn why(status: &Status) -> &str {
+    if status.code() == tonic::Code::PermissionDenied {
+        return "that needs the role accessViewer";
+    }
+    if status.code() == tonic::Code::Unimplemented {
+        return "the server runs an earlier release";
+    }
+    status.message()
+}
+
+fn role_row(row: &AccessRow) -> [String; 5] {
+    let holder = if row.through.is_empty() { &row.principal } else { &row.through };
+    [&row.role, &row.resource, &row.cluster, holder, &source_text(row)].map(|text| or_dash(text))
+}

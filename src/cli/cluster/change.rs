@@ -1,0 +1,343 @@
+//! Changes of several clusters: a plan first, then a question.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use muster_base::calendar::Zone;
+use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
+use muster_views::effects::clusters_text;
+use prost_types::Timestamp;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::side_effects::ExplicitChanges;
+use super::{effects, fleet_failure};
+use crate::arguments::confirm;
+use crate::client::connect::Server;
+use crate::client::remote::{Format, Remote};
+use crate::output::{self, Exit, Failure};
+
+/// IDs in a plan for people.
+const SHOWN_MAX: usize = 10;
+
+// Not a doc comment: clap would print it as the description of the commands.
+#[derive(Debug, Args)]
+pub(crate) struct ChangeOptions {
+    /// Print the clusters and the effects on roles and alerts, without changing anything.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    pub(crate) remote: Remote,
+}
+
+/// Whether the server only checks a request, or also executes it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    DryRun,
+    Execute,
+}
+
+/// The clusters that a command changes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Plan {
+    pub(crate) clusters: u64,
+    /// The first ones, ordered by ID.
+    pub(crate) ids: Vec<String>,
+    pub(crate) effects: Effects,
+    pub(crate) explicit_changes: ExplicitChanges,
+}
+
+impl Plan {
+    /// Such as `12 clusters: a, b, … and 2 more`.
+    pub(crate) fn text(&self) -> String {
+        clusters_text(self.clusters, &self.ids, 0)
+    }
+
+    /// Selects exactly its clusters, whatever their filter matches later. None if they are too many.
+    pub(crate) fn filter(&self) -> Option<ClusterFilter> {
+        (u64::try_from(self.ids.len()) == Ok(self.clusters))
+            .then(|| ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() })
+    }
+
+    fn is_same(&self, other: &Plan) -> bool {
+        (self.clusters, &self.ids) == (other.clusters, &other.ids)
+            && effects::are_same(&self.effects, &other.effects)
+    }
+}
+
+/// The clusters with these IDs, or those that match the filter. Exactly one must be given.
+pub(crate) fn targets(ids: Vec<String>, filter: ClusterFilter) -> Result<ClusterFilter, Failure> {
+    let problem = match (ids.is_empty(), filter == ClusterFilter::default()) {
+        (false, true) => return Ok(ClusterFilter { ids, ..ClusterFilter::default() }),
+        (true, false) => return Ok(filter),
+        (true, true) => "no clusters are selected",
+        (false, false) => "IDs and filters cannot be combined",
+    };
+    Err(Failure::new(problem)
+        .hint("give IDs of clusters, or a filter such as --selector team=data")
+        .exit(Exit::Usage))
+}
+
+impl ChangeOptions {
+    /// See [`confirm::ConfirmOptions::ask_or_warn`].
+    pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
+        confirm::ask_or_warn_unless(self.yes || self.dry_run, effect)
+    }
+
+    /// Changes the clusters that the request selects, after a confirmation if there are several.
+    /// The request is made again after the answer, so that its times count from then.
+    pub(crate) async fn change(
+        &self,
+        server: &Server,
+        make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
+    ) -> Result<(), Failure> {
+        self.change_in_zone(server, Zone::default(), make_request).await
+    }
+
+    /// The confirmation has the end of a silence in this zone.
+    pub(crate) async fn change_in_zone(
+        &self,
+        server: &Server,
+        zone: Zone,
+        make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
+    ) -> Result<(), Failure> {
+        let request = make_request().await?;
+        let plan = dry_run(server, &request).await?;
+        check_found(request.filter.as_ref(), &plan)?;
+        if self.dry_run {
+            return self.print("would change", &plan);
+        }
+
+        let filter = plan.filter().or(request.filter);
+        let request = SetAttributesRequest { filter: filter.clone(), ..request };
+        let current = Box::pin(async {
+            let request = SetAttributesRequest { filter, ..make_request().await? };
+            Ok((dry_run(server, &request).await?, request))
+        });
+        let verb = if request.muted == Some(true) { "mute" } else { "change" };
+        let action = format!("{verb} {}", plan.text());
+        let (plan, request) = self.confirm(&action, plan, request, current).await?;
+
+        let silence = silence_text(&request, zone);
+        let changed = tokio::select! {
+            // The signals are caught before the request is sent.
+            biased;
+            Some(code) = interruption() => {
+                return Err(Failure::new("interrupted")
+                    .cause("some or all of the clusters may have been changed")
+                    .hint("repeat the command to complete the change")
+                    .exit_code(code));
+            }
+            changed = send(server, request) => changed?,
+        };
+        self.print("changed", &Plan { effects: plan.effects, ..changed })?;
+        match self.remote.output {
+            Format::Table => output::data(&silence),
+            Format::Json => Ok(()),
+        }
+    }
+
+    /// Shows the effects, and asks about side effects or several clusters. `current` makes the plan
+    /// again. Returns the plan to carry out, with what it was made from.
+    pub(crate) async fn confirm<T>(
+        &self,
+        action: &str,
+        plan: Plan,
+        basis: T,
+        current: impl Future<Output = Result<(Plan, T), Failure>>,
+    ) -> Result<(Plan, T), Failure> {
+        output::write_stderr(&effects::text(&plan.effects));
+        let needs_answer = plan.clusters > 1 || plan.explicit_changes.needs_answer(&plan.effects);
+        if self.yes || !needs_answer {
+            return Ok((plan, basis));
+        }
+        confirm::require_yes_to(&format!("This will {action}"), current, |(current, _)| {
+            plan.is_same(current)
+        })
+        .await
+    }
+
+    /// Empty for a real change, whose effects were shown before it was made.
+    pub(crate) fn effects_of_dry_run(&self, plan: &Plan) -> String {
+        if self.dry_run { effects::text(&plan.effects) } else { String::new() }
+    }
+
+    pub(crate) fn print(&self, done: &str, plan: &Plan) -> Result<(), Failure> {
+        self.print_with_starts(done, plan, &[])
+    }
+
+    /// `starts` are the next starts of a maintenance. The text lists them only if there are several,
+    /// so `done` must name a single start itself.
+    pub(crate) fn print_with_starts(
+        &self,
+        done: &str,
+        plan: &Plan,
+        starts: &[String],
+    ) -> Result<(), Failure> {
+        let effects = self.effects_of_dry_run(plan);
+        output::data(&match self.remote.output {
+            Format::Table if starts.len() > 1 => {
+                format!("{done} {}\nnext starts: {}\n{effects}", plan.text(), starts.join(", "))
+            }
+            Format::Table => format!("{done} {}\n{effects}", plan.text()),
+            Format::Json => {
+                let mut value = json!({
+                    "clusters": plan.clusters,
+                    "ids": plan.ids,
+                    "dry_run": self.dry_run,
+                    "effects": effects::json(&plan.effects),
+                });
+                if !starts.is_empty()
+                    && let Some(fields) = value.as_object_mut()
+                {
+                    fields.insert("next_starts".to_owned(), json!(starts));
+                }
+                format!("{value:#}\n")
+            }
+        })
+    }
+}
+
+/// A line that says for how long the request silences its clusters, if it does.
+fn silence_text(request: &SetAttributesRequest, zone: Zone) -> String {
+    let in_zone = |time: Timestamp| {
+        let seconds = u64::try_from(time.seconds).ok().filter(|seconds| *seconds > 0)?;
+        zone.format(seconds.checked_mul(1_000_000)?)
+    };
+    if let Some(end) = request.maintenance_until.and_then(in_zone) {
+        return format!("in maintenance until {end}\n");
+    }
+    match (request.muted, request.muted_until.and_then(in_zone)) {
+        (Some(true), Some(end)) => format!("muted until {end}\n"),
+        (Some(true), None) => "muted without an end\n".to_owned(),
+        (Some(false) | None, _) => String::new(),
+    }
+}
+
+/// Waits for SIGINT or SIGTERM, and returns the exit code for it. None if they cannot be caught.
+async fn interruption() -> Option<u8> {
+    let mut interrupt = signal(SignalKind::interrupt()).ok()?;
+    let mut terminate = signal(SignalKind::terminate()).ok()?;
+    tokio::select! {
+        _ = interrupt.recv() => Some(130),
+        _ = terminate.recv() => Some(143),
+    }
+}
+
+async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan, Failure> {
+    send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await
+}
+
+async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
+    let is_dry_run = request.dry_run;
+    let explicit_changes = if request.maintenance_until.is_some() {
+        ExplicitChanges::maintenance(&request.maintenance_name)
+    } else {
+        ExplicitChanges { silences: request.muted == Some(true), ..ExplicitChanges::default() }
+    };
+
+    let response = server.call(server.fleet().set_attributes(request)).await;
+    let response =
+        response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
+    let effects = if is_dry_run {
+        effects::of_dry_run(response.effects)
+    } else {
+        response.effects.unwrap_or_default()
+    };
+    Ok(Plan { clusters: response.changed, ids: response.ids, effects, explicit_changes })
+}
+
+/// Fails if nothing matches the filter, or one of its IDs is unknown.
+pub(crate) fn check_found(filter: Option<&ClusterFilter>, plan: &Plan) -> Result<(), Failure> {
+    let wanted: BTreeSet<&String> = filter.iter().flat_map(|filter| &filter.ids).collect();
+    if wanted.is_empty() {
+        return match plan.clusters {
+            0 => Err(Failure::new("no cluster matches the filter").hint("muster cluster list")),
+            _ => Ok(()),
+        };
+    }
+
+    let missing = u64::try_from(wanted.len()).unwrap_or(u64::MAX).saturating_sub(plan.clusters);
+    if missing == 0 {
+        return Ok(());
+    }
+
+    // The response has only the first IDs.
+    let is_complete = u64::try_from(plan.ids.len()) == Ok(plan.clusters);
+    let unknown: Vec<String> = wanted
+        .into_iter()
+        .filter(|id| is_complete && !plan.ids.contains(id))
+        .take(SHOWN_MAX)
+        .map(|id| format!("{id:?}"))
+        .collect();
+    let what = if unknown.is_empty() {
+        format!("{missing} of the clusters are not registered")
+    } else {
+        format!("no cluster is registered as {}", unknown.join(", "))
+    };
+    Err(Failure::new(what).cause("nothing was changed").hint("muster cluster list"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ids: &[&str]) -> Vec<String> {
+        ids.iter().map(|id| (*id).to_owned()).collect()
+    }
+
+    fn plan(clusters: u64, listed: &[&str]) -> Plan {
+        Plan { clusters, ids: ids(listed), ..Plan::default() }
+    }
+
+    #[test]
+    fn a_silence_is_confirmed_with_its_end() {
+        let berlin = "Europe/Berlin".parse().unwrap();
+        let end = Some(Timestamp { seconds: 1_896_091_200, nanos: 0 });
+        let empty = SetAttributesRequest::default;
+        for (request, text) in [
+            (
+                SetAttributesRequest { maintenance_until: end, ..empty() },
+                "in maintenance until 2030-01-31T13:00:00+01:00\n",
+            ),
+            (SetAttributesRequest { muted: Some(true), ..empty() }, "muted without an end\n"),
+            (SetAttributesRequest { maintenance_until: Some(Timestamp::default()), ..empty() }, ""),
+        ] {
+            assert_eq!(silence_text(&request, berlin), text);
+        }
+    }
+
+    #[test]
+    fn plans_have_the_number_and_the_first_ids() {
+        assert_eq!(plan(1, &["a"]).text(), "1 cluster: a");
+        assert_eq!(plan(2, &["a", "b"]).text(), "2 clusters: a, b");
+        assert_eq!(plan(300, &["a", "b"]).text(), "300 clusters: a, b and 298 more");
+        assert_eq!(plan(0, &[]).text(), "0 clusters");
+    }
+
+    #[test]
+    fn clusters_are_selected_by_id_or_filter() {
+        let filter = || ClusterFilter { text: "x".to_owned(), ..ClusterFilter::default() };
+        assert_eq!(targets(ids(&["a"]), ClusterFilter::default()).unwrap().ids, ids(&["a"]));
+        assert_eq!(targets(vec![], filter()), Ok(filter()));
+        assert!(targets(ids(&["a"]), filter()).is_err());
+        assert!(targets(vec![], ClusterFilter::default()).is_err());
+    }
+
+    #[test]
+    fn unknown_clusters_are_reported() {
+        let filter = |list: &[&str]| ClusterFilter { ids: ids(list), ..ClusterFilter::default() };
+        let check = |list: &[&str], plan: &Plan| {
+            check_found(Some(&filter(list)), plan).map_err(|failure| failure.text().to_owned())
+        };
+        assert_eq!(check(&["b", "a", "a"], &plan(2, &["a", "b"])), Ok(()));
+        let unknown = "no cluster is registered as \"b\", \"c\"".to_owned();
+        assert_eq!(check(&["a", "b", "c"], &plan(1, &["a"])), Err(unknown));
+        let many = "1 of the clusters are not registered".to_owned();
+        assert_eq!(check(&["a", "b", "c"], &plan(2, &["a"])), Err(many));
+        assert_eq!(check(&[], &plan(0, &[])), Err("no cluster matches the filter".to_owned()));
+    }
+}

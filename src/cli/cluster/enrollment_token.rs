@@ -1,0 +1,208 @@
+//! `muster cluster enrollment-token …`.
+
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use muster_base::net::dial::TrustedCertificates;
+use muster_proto::v1::{
+    CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
+    RevokeEnrollmentTokenRequest,
+};
+use muster_state::limits::ENROLLMENT_TOKEN_SECONDS_MAX;
+use muster_text::go_duration;
+use muster_views::enrollment::{AgentSetup, uses_text};
+use muster_views::management::attributes_text;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use super::enroll::Attributes;
+use super::fleet_failure;
+use super::json::time_json;
+use crate::arguments::listing::{ListOptions, Listing};
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Connection, Format, Remote};
+use crate::format::relative_time::{in_future, whole_seconds};
+use crate::format::table::{or_dash, table};
+use crate::output::{self, Exit, Failure};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum EnrollmentTokens {
+    /// Create a token and print it. It is not shown again.
+    Create(Box<Create>),
+    /// List the tokens that have not expired.
+    List(ListOptions),
+    /// Delete a token. Its clusters stay enrolled.
+    Revoke {
+        /// ID of the token, as in the list.
+        id: String,
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Lifetime of the token, by default 1h and at most 7d. With `--reusable`, both are 10 years.
+    #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
+    ttl: Option<Duration>,
+    /// Let the agent of `--cluster` enroll again whenever it has lost its credentials.
+    #[arg(long, requires = "cluster", conflicts_with = "uses")]
+    reusable: bool,
+    /// Number of clusters that it can enroll, at most 1000.
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
+    /// Only for this ID, which may be registered already. Default: any ID that is not registered.
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    cluster: Option<String>,
+    /// A note for other administrators.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    description: String,
+    #[command(flatten)]
+    attributes: Attributes,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl EnrollmentTokens {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            EnrollmentTokens::Create(command) => command.run(invocation).await,
+            EnrollmentTokens::List(remote) => list(&remote, invocation).await,
+            EnrollmentTokens::Revoke { id, connection } => {
+                let server = connection.connect(invocation).await?;
+                let request = RevokeEnrollmentTokenRequest { id: id.clone() };
+                let response =
+                    server.call(server.management().revoke_enrollment_token(request)).await;
+                response.map_err(|it| fleet_failure(&server, "cannot revoke the token at", &it))?;
+                output::data(&format!("enrollment token {id} is revoked\n"))
+            }
+        }
+    }
+}
+
+impl Create {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let ttl = self.ttl.map(checked_ttl).transpose()?;
+        let server = self.remote.connect(invocation).await?;
+        let Attributes { region, tier, label } = self.attributes;
+        let token = EnrollmentToken {
+            description: self.description,
+            cluster: self.cluster.unwrap_or_default(),
+            region,
+            tier,
+            labels: label.into_iter().collect(),
+            max_uses: self.uses,
+            reusable: self.reusable,
+            ..EnrollmentToken::default()
+        };
+        let request = CreateEnrollmentTokenRequest { token: Some(token), ttl };
+        let response = server.call(server.management().create_enrollment_token(request)).await;
+        let created = response.map_err(|status| {
+            let failure = fleet_failure(&server, "cannot create a token at", &status);
+            let is_long = self.ttl.is_some_and(|ttl| ttl.as_secs() > ENROLLMENT_TOKEN_SECONDS_MAX);
+            if is_long && !self.reusable {
+                return failure.hint("for a long-lived token, set --cluster ID and --reusable");
+            }
+            failure
+        })?;
+        let token = created.token.unwrap_or_default();
+        if self.reusable && !token.reusable {
+            return Err(Failure::new("the server does not support reusable tokens: upgrade it")
+                .hint("upgrade all replicas"));
+        }
+
+        let address = address_for_clusters(&server, created.shared_address);
+        let setup = AgentSetup {
+            cluster: &token.cluster,
+            server: &address,
+            issuer: &created.issuer,
+            has_private_ca: server.roots != TrustedCertificates::System,
+        };
+        if self.remote.output == Format::Json {
+            let value = json!({
+                "token": token_json(&token),
+                "secret": created.secret,
+                "kubernetes_commands": setup.kubernetes_commands(),
+                "agent_command": setup.agent_command(),
+                "pachyderm_values": setup.pachyderm_values(),
+            });
+            return output::secret(&format!("{value:#}\n"));
+        }
+        print_steps(&token, &setup);
+        output::secret(&format!("{}\n", created.secret))
+    }
+}
+
+fn checked_ttl(ttl: Duration) -> Result<prost_types::Duration, Failure> {
+    let invalid =
+        || Failure::new("--ttl must be 1s to 7d, or to 3650d with --reusable").exit(Exit::Usage);
+    if ttl.is_zero() {
+        return Err(invalid());
+    }
+    ttl.try_into().map_err(|_| invalid())
+}
+
+/// The command itself may reach Muster through a port forward, or run in one of its pods.
+fn address_for_clusters(server: &Server, shared_address: String) -> String {
+    if shared_address.is_empty() { server.address.to_string() } else { shared_address }
+}
+
+/// Standard output has only the token, for scripts.
+fn print_steps(token: &EnrollmentToken, setup: &AgentSetup<'_>) {
+    output::write_stderr_line(&format!(
+        "enrollment token {} is valid until {}: save it in the file enrollment-token",
+        token.id,
+        whole_seconds(token.expires_at.as_ref())
+    ));
+    for step in setup.steps() {
+        output::write_stderr(&format!("\n# {}\n{}\n", step.explanation, step.to_paste));
+    }
+    output::write_stderr("\n");
+}
+
+async fn list(remote: &ListOptions, invocation: &Invocation) -> Result<(), Failure> {
+    let server = remote.connect(invocation).await?;
+    let request = ListEnrollmentTokensRequest {};
+    let response = server.call(server.management().list_enrollment_tokens(request)).await;
+    let found = response.map_err(|it| fleet_failure(&server, "cannot list the tokens of", &it))?;
+
+    let rows: Vec<_> = found.tokens.iter().map(|it| row(it, found.time.as_ref())).collect();
+    let header = ["ID", "USED", "EXPIRES", "CLUSTER", "ATTRIBUTES", "CREATED BY", "DESCRIPTION"];
+    let text =
+        if rows.is_empty() { "no enrollment tokens\n".to_owned() } else { table(header, &rows) };
+    let ids = found.tokens.iter().map(|token| token.id.clone()).collect();
+    let tokens: Vec<Value> = found.tokens.iter().map(token_json).collect();
+    remote.print(Listing::of_table(ids, text, json!({ "tokens": tokens })))
+}
+
+fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
+    [
+        token.id.clone(),
+        uses_text(token),
+        in_future(token.expires_at.as_ref(), now),
+        or_dash(&token.cluster),
+        or_dash(&attributes_text(&token.region, &token.tier, &token.labels)),
+        or_dash(&token.created_by),
+        or_dash(&token.description),
+    ]
+}
+
+fn token_json(token: &EnrollmentToken) -> Value {
+    json!({
+        "id": token.id,
+        "description": token.description,
+        "cluster": token.cluster,
+        "region": token.region,
+        "tier": token.tier,
+        "labels": token.labels,
+        "max_uses": token.max_uses,
+        "reusable": token.reusable,
+        "suspended": token.suspended,
+        "uses": token.uses,
+        "created_by": token.created_by,
+        "created_at": time_json(token.created_at.as_ref()),
+        "expires_at": time_json(token.expires_at.as_ref()),
+    })
+}

@@ -1,0 +1,112 @@
+//! Texts and JSON about one event.
+
+use muster_proto::v1::FleetEvent;
+pub(super) use muster_views::fleet::{
+    EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
+};
+use serde_json::{Value, json};
+
+use super::json::time_json;
+use crate::format::relative_time::whole_seconds;
+use crate::format::table::or_dash;
+
+pub(super) const COLUMNS: [&str; 4] = ["TIME", "TYPE", "NOTIFICATION", "EVENT"];
+pub(super) const WIDE_COLUMNS: [&str; 8] =
+    ["TIME", "TYPE", "NOTIFICATION", "ID", "SUBJECT", "REGION", "PRINCIPAL", "EVENT"];
+
+pub(super) fn row(event: &FleetEvent) -> [String; 4] {
+    let notification = match (event.severity.as_str(), event.suppressed.as_str()) {
+        ("", "") => "-".to_owned(),
+        ("", reason) => format!("no: {reason}"),
+        (severity, _) => severity.to_owned(),
+    };
+    [whole_seconds(event.time.as_ref()), event.r#type.clone(), notification, event.message.clone()]
+}
+
+pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
+    let [time, kind, notification, message] = row(event);
+    let [id, subject, region, principal] =
+        [&event.id, &event.subject, &event.region, &event.principal].map(|text| or_dash(text));
+    [time, kind, notification, id, subject, region, principal, message]
+}
+
+pub fn event_json(event: &FleetEvent) -> Value {
+    json!({
+        "id": event.id,
+        "time": time_json(event.time.as_ref()),
+        "type": event.r#type,
+        "subject": event.subject,
+        "region": event.region,
+        "tier": event.tier,
+        "previous": event.previous,
+        "current": event.current,
+        "principal": event.principal,
+        "severity": event.severity,
+        "suppressed": event.suppressed,
+        "count": event.count,
+        "message": event.message,
+        "index": event.index,
+        "incident": (event.incident != 0).then_some(event.incident),
+    })
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use expect_test::expect;
+
+    use super::super::json::tests::ago;
+    use super::*;
+    use crate::format::table::table;
+
+    pub(in crate::cluster) fn event(kind: &str, message: &str) -> FleetEvent {
+        FleetEvent {
+            id: "01F66XKZ000000000000000007".to_owned(),
+            time: ago(360),
+            r#type: kind.to_owned(),
+            subject: "payroll".to_owned(),
+            message: message.to_owned(),
+            index: 9,
+            ..FleetEvent::default()
+        }
+    }
+
+    #[test]
+    fn events_state_whether_they_are_notified() {
+        let late = event("ClusterLate", "cluster payroll LATE: one heartbeat is missing");
+        let warning = FleetEvent {
+            severity: "warning".to_owned(),
+            ..event("ClusterMissing", "cluster payroll MISSING: two heartbeats are missing")
+        };
+        let suppressed = FleetEvent {
+            severity: String::new(),
+            suppressed: "maintenance".to_owned(),
+            ..warning.clone()
+        };
+        expect![[r#"
+            TIME                  TYPE            NOTIFICATION     EVENT
+            2021-05-21T19:34:00Z  ClusterLate     -                cluster payroll LATE: one heartbeat is missing
+            2021-05-21T19:34:00Z  ClusterMissing  warning          cluster payroll MISSING: two heartbeats are missing
+            2021-05-21T19:34:00Z  ClusterMissing  no: maintenance  cluster payroll MISSING: two heartbeats are missing
+        "#]].assert_eq(&table(COLUMNS, &[row(&late), row(&warning), row(&suppressed)]));
+        expect![[r#"
+            {
+              "count": 0,
+              "current": "",
+              "id": "01F66XKZ000000000000000007",
+              "incident": null,
+              "index": 9,
+              "message": "cluster payroll LATE: one heartbeat is missing",
+              "previous": "",
+              "principal": "",
+              "region": "",
+              "severity": "",
+              "subject": "payroll",
+              "suppressed": "",
+              "tier": "",
+              "time": "2021-05-21T19:34:00Z",
+              "type": "ClusterLate"
+            }
+        "#]]
+        .assert_eq(&format!("{:#}\n", event_json(&late)));
+    }
+}

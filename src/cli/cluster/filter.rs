@@ -1,0 +1,160 @@
+//! Arguments that select clusters.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use muster_proto::v1::{ClusterFilter, ClusterState, FleetCluster};
+use muster_text::go_duration;
+use muster_views::fleet::is_managed;
+
+// Not doc comments: clap would print them as descriptions of the commands.
+
+// Filters that `fleet set` has, too, where `--region` and `--tier` are new values.
+#[derive(Debug, Default, Args)]
+pub(crate) struct HealthFilter {
+    /// Only clusters in these states, such as `late,missing,lost`.
+    #[arg(long, value_name = "STATE", value_delimiter = ',', ignore_case = true)]
+    state: Vec<StateName>,
+    /// Only clusters in any state but healthy.
+    #[arg(long, conflicts_with = "state")]
+    unhealthy: bool,
+    /// Only clusters with these labels, in Kubernetes syntax: `team=data,env in (prod, test),!old`.
+    /// The keys `region` and `tier` are the attributes.
+    #[arg(short = 'l', long, default_value = "", hide_default_value = true)]
+    selector: String,
+    /// Only clusters of this version of Pachyderm, or of all versions that start with it, such as
+    /// `2.11`.
+    #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
+    cluster_version: String,
+    /// Only clusters whose ID, address or deployment ID contains this text, regardless of case.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    text: String,
+    /// Only clusters without a heartbeat for at least this time, such as `2h`.
+    #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
+    silent_for: Option<Duration>,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct Filter {
+    /// Only clusters in these regions.
+    #[arg(long, value_delimiter = ',')]
+    region: Vec<String>,
+    /// Only clusters of these tiers.
+    #[arg(long, value_delimiter = ',')]
+    tier: Vec<String>,
+    #[command(flatten)]
+    health: HealthFilter,
+}
+
+// Filters that the command applies itself to a list of clusters.
+#[derive(Debug, Default, Args)]
+pub(crate) struct Selection {
+    /// Only clusters whose ID starts with this text.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(crate) prefix: String,
+    /// Only clusters that never sent a heartbeat.
+    #[arg(long)]
+    silent: bool,
+    /// Only muted clusters; with `--muted=false`, only the others.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    muted: Option<bool>,
+    /// Only clusters that an agent manages; with `--managed=false`, only the others.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    managed: Option<bool>,
+    /// Only clusters that have not fetched the current license.
+    #[arg(long)]
+    license_pending: bool,
+}
+
+impl Selection {
+    /// Whether it asks for more than the prefix of the ID.
+    pub(crate) fn needs_details(&self) -> bool {
+        self.silent || self.license_pending || self.muted.is_some() || self.managed.is_some()
+    }
+
+    /// Whether it leaves out nothing but clusters without an agent.
+    pub(crate) fn admits_all_managed(&self) -> bool {
+        self.prefix.is_empty()
+            && !self.silent
+            && !self.license_pending
+            && self.muted.is_none()
+            && self.managed != Some(false)
+    }
+
+    pub(crate) fn admits(&self, cluster: &FleetCluster) -> bool {
+        cluster.id.starts_with(&self.prefix)
+            && (!self.silent || cluster.last_heartbeat.is_none())
+            && self.muted.is_none_or(|muted| cluster.muted == muted)
+            && self.managed.is_none_or(|managed| is_managed(cluster) == managed)
+            && (!self.license_pending || cluster.license_pending)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StateName {
+    /// Three or more heartbeats are missing.
+    Lost,
+    /// Two heartbeats are missing.
+    Missing,
+    /// One heartbeat is missing.
+    Late,
+    /// Sends heartbeats again.
+    Recovering,
+    /// Never sent a heartbeat.
+    Pending,
+    /// No heartbeat is missing.
+    Healthy,
+}
+
+impl StateName {
+    fn to_message(self) -> ClusterState {
+        match self {
+            StateName::Lost => ClusterState::Lost,
+            StateName::Missing => ClusterState::Missing,
+            StateName::Late => ClusterState::Late,
+            StateName::Recovering => ClusterState::Recovering,
+            StateName::Pending => ClusterState::Pending,
+            StateName::Healthy => ClusterState::Healthy,
+        }
+    }
+}
+
+impl HealthFilter {
+    pub(crate) fn to_message(&self) -> ClusterFilter {
+        let mut states = self.state.clone();
+        if self.unhealthy {
+            states
+                .extend(StateName::value_variants().iter().filter(|it| **it != StateName::Healthy));
+        }
+        ClusterFilter {
+            states: states.iter().map(|state| state.to_message().into()).collect(),
+            selector: self.selector.clone(),
+            version: self.cluster_version.clone(),
+            text: self.text.clone(),
+            silent_for: self.silent_for.and_then(|it| it.try_into().ok()),
+            ..ClusterFilter::default()
+        }
+    }
+}
+
+impl Filter {
+    pub(crate) fn to_message(&self) -> ClusterFilter {
+        ClusterFilter {
+            regions: self.region.clone(),
+            tiers: self.tier.clone(),
+            ..self.health.to_message()
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `muster cluster list`.
+
+use clap::{Args, ValueEnum};
+use muster_proto::v1::{
+    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
+};
+use muster_views::fleet::STATES;
+
+use super::filter::{Filter, Selection};
+use super::format::{FleetFormat, ListFormatter};
+use super::{fleet_failure, watch};
+use crate::arguments::listing::Headers;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
+use crate::output::{self, Failure};
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    pub(crate) filter: Filter,
+    /// Order of the clusters. Default: by urgency in tables, otherwise by ID.
+    #[arg(long, value_name = "ORDER")]
+    sort: Option<Order>,
+    /// Maximum number of clusters.
+    #[arg(long, value_name = "COUNT", conflicts_with = "watch")]
+    limit: Option<usize>,
+    /// Update the table on a terminal until interrupted; otherwise print each cluster that changes.
+    /// With `-o json`, each cluster is one line.
+    #[arg(short, long, conflicts_with = "no_headers")]
+    watch: bool,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    pub(super) output: FleetFormat,
+    #[command(flatten)]
+    headers: Headers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Order {
+    /// Like `severity`, but critical problems are first, then all others, and muted clusters last.
+    Urgency,
+    /// The most severe state first, then by ID.
+    Severity,
+    Id,
+}
+
+impl Order {
+    /// Clusters with the same rank are ordered by ID.
+    pub(super) fn rank(self, cluster: &FleetCluster) -> (i32, Option<usize>) {
+        let severity = STATES.iter().position(|it| *it == cluster.state());
+        match self {
+            Order::Urgency => (cluster.urgency, severity),
+            Order::Severity => (0, severity),
+            Order::Id => (0, None),
+        }
+    }
+}
+
+impl List {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        if self.watch {
+            return watch::run(&self, invocation).await;
+        }
+
+        let server = self.connection.connect(invocation).await?;
+        let limit = self.limit.unwrap_or(usize::MAX);
+        // The server does not know these filters, so they may need more clusters than they print.
+        let filters_locally = self.selection.needs_details();
+
+        let mut request = self.request();
+        let mut formatter = ListFormatter::new(self.output);
+        if self.headers.no_headers {
+            formatter.omit_headers();
+        }
+        loop {
+            let missing = limit - formatter.count();
+            if !filters_locally {
+                request.page_size = u32::try_from(missing.max(1)).unwrap_or(0);
+            }
+            let mut page = fetch_page(&server, request.clone()).await?;
+            page.clusters.retain(|cluster| self.shows(cluster));
+            page.clusters.truncate(missing);
+
+            if output::stream(&formatter.page(&page.clusters, page.time.as_ref())?)?.is_break() {
+                return Ok(());
+            }
+            if page.next_page_token.is_empty() || formatter.count() >= limit {
+                return output::data(&formatter.end(&page)?);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    fn request(&self) -> ListRequest {
+        let order = match self.order() {
+            Order::Urgency | Order::Severity => ListOrder::Severity,
+            Order::Id => ListOrder::Unspecified,
+        };
+        ListRequest {
+            id_prefix: self.selection.prefix.clone(),
+            filter: Some(self.filter.to_message()),
+            order: order.into(),
+            critical_first: self.order() == Order::Urgency,
+            ..ListRequest::default()
+        }
+    }
+
+    pub(super) fn order(&self) -> Order {
+        self.sort.unwrap_or(match self.output {
+            FleetFormat::Table | FleetFormat::Wide => Order::Urgency,
+            FleetFormat::Json | FleetFormat::Yaml | FleetFormat::Name | FleetFormat::Csv => {
+                Order::Id
+            }
+        })
+    }
+
+    /// Whether a cluster matches the conditions that are not in the filter.
+    pub(crate) fn shows(&self, cluster: &FleetCluster) -> bool {
+        self.selection.admits(cluster)
+    }
+}
+
+pub(crate) async fn fetch_page(
+    server: &Server,
+    request: ListRequest,
+) -> Result<ListResponse, Failure> {
+    let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
+    let response = server.call(server.fleet().list(request)).await;
+    let response =
+        response.map_err(|status| fleet_failure(server, "cannot list the fleet of", &status))?;
+    // An older release ignores the filter, and scripts would change the wrong clusters.
+    if is_filtered && response.clusters.iter().any(|it| it.state() == ClusterState::Unspecified) {
+        return Err(Failure::new(format!(
+            "the replica {} runs an older release, which cannot filter clusters",
+            server.address
+        ))
+        .hint("upgrade all replicas"));
+    }
+    Ok(response)
+}

@@ -1,0 +1,221 @@
+//! A report about the fleet as table, JSON and CSV.
+
+use std::collections::BTreeMap;
+
+use muster_proto::v1::{ClusterDowntime, ClusterReport, DailyTotal, LicenseUse, ReportResponse};
+use muster_text::format_duration;
+use muster_views::availability::{
+    confirmed_downtime, covered_until, milliseconds, percent, report_state,
+};
+use serde_json::{Value, json};
+
+use super::json::time_json;
+use crate::format::relative_time::{milliseconds_between, whole_seconds};
+use crate::format::table::{or_dash, properties, table};
+
+const COLUMNS: [&str; 11] = [
+    "ID",
+    "STATE",
+    "AVAILABILITY",
+    "DOWNTIME",
+    "UNKNOWN",
+    "TIMES",
+    "PLANNED",
+    "SINCE",
+    "REGION",
+    "TIER",
+    "VERSION",
+];
+
+pub(super) fn report_table(report: &ReportResponse) -> String {
+    let [since, until] = [&report.since, &report.until].map(|it| whole_seconds(it.as_ref()));
+    let summary = properties(&[
+        ("period", format!("{since} to {until}")),
+        ("clusters", count_text(report)),
+        ("muster", or_dash(&report.muster.as_ref().and_then(muster_text).unwrap_or_default())),
+        ("license", or_dash(&report.license.as_ref().map(license_text).unwrap_or_default())),
+    ]);
+    let clusters: Vec<_> = report.clusters.iter().map(row).collect();
+    let versions = versions(report).into_iter();
+    let versions: Vec<_> = versions.map(|(it, count)| [or_dash(it), count.to_string()]).collect();
+    [table(COLUMNS, &clusters), table(["VERSION", "CLUSTERS"], &versions), summary].join("\n")
+}
+
+/// The registered clusters of the fleet, without Muster's own registration.
+fn fleet(report: &ReportResponse) -> impl Iterator<Item = &ClusterReport> {
+    report.clusters.iter().filter(|cluster| !cluster.is_muster && cluster.deleted_at.is_none())
+}
+
+fn count_text(report: &ReportResponse) -> String {
+    let total = report.total.saturating_sub(report.has_own_registration.into());
+    let text = format!("{} of {total}", fleet(report).count());
+    match report.clusters.iter().filter(|cluster| cluster.deleted_at.is_some()).count() {
+        0 => text,
+        deleted => format!("{text}, and {deleted} deleted"),
+    }
+}
+
+fn muster_text(muster: &ClusterReport) -> Option<String> {
+    let known = muster.availability?;
+    let since = whole_seconds(known.since.as_ref());
+    let percent = percent_text(known.up_ppm?);
+    Some(format!("{percent} available since {since}, down for {}", duration(known.downtime)))
+}
+
+/// Rounded down, so that only a cluster without a downtime has 100 %.
+fn percent_text(ppm: u32) -> String {
+    format!("{}.{:03}%", ppm / 10_000, ppm % 10_000 / 10)
+}
+
+fn row(cluster: &ClusterReport) -> [String; 11] {
+    let figures = cluster.availability.map(|it| {
+        [
+            it.up_ppm.map(percent_text).unwrap_or_default(),
+            duration(confirmed_downtime(&it)),
+            duration(it.unknown_time),
+            it.downtimes.to_string(),
+            duration(it.planned_downtime),
+            whole_seconds(it.since.as_ref()),
+        ]
+    });
+    let [percent, down, unknown, times, planned, since] = figures.unwrap_or_default();
+    let id = cluster.id.as_str();
+    let state = report_state(cluster);
+    let region = &cluster.region;
+    let tier = &cluster.tier;
+    let version = &cluster.version;
+    [id, state, &percent, &down, &unknown, &times, &planned, &since, region, tier, version]
+        .map(or_dash)
+}
+
+fn duration(duration: Option<prost_types::Duration>) -> String {
+    match milliseconds(duration) {
+        None | Some(0) => "0s".to_owned(),
+        Some(milliseconds) => format_duration(milliseconds),
+    }
+}
+
+fn license_text(license: &LicenseUse) -> String {
+    let LicenseUse { state, expires, clusters, max_clusters, .. } = license;
+    if expires.is_none() {
+        return state.clone();
+    }
+    let limit = max_clusters.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
+    format!("{state}, {clusters} of {limit} clusters, expiry {}", whole_seconds(expires.as_ref()))
+}
+
+/// The number of clusters with each version, the oldest first.
+fn versions(report: &ReportResponse) -> Vec<(&str, usize)> {
+    let mut counts = BTreeMap::new();
+    for cluster in fleet(report) {
+        *counts.entry(cluster.version.as_str()).or_default() += 1;
+    }
+    let mut counts: Vec<(&str, usize)> = counts.into_iter().collect();
+    counts.sort_by_cached_key(|(version, _)| {
+        let parts = version.split(|it: char| !it.is_ascii_digit());
+        parts.filter_map(|part| part.parse().ok()).collect::<Vec<u64>>()
+    });
+    counts
+}
+
+pub(super) fn report_json(report: &ReportResponse) -> Value {
+    let clusters = report.clusters.iter().map(|cluster| cluster_json(cluster, report));
+    let versions = versions(report).into_iter();
+    let versions =
+        versions.map(|(version, count)| json!({ "version": version, "clusters": count }));
+    let license = report.license.as_ref().map(|it| {
+        json!({
+            "state": it.state,
+            "expires": time_json(it.expires.as_ref()),
+            "clusters": it.clusters,
+            "max_clusters": it.max_clusters,
+        })
+    });
+    json!({
+        "since": time_json(report.since.as_ref()),
+        "until": time_json(report.until.as_ref()),
+        "total": report.total,
+        "clusters": clusters.collect::<Value>(),
+        "versions": versions.collect::<Value>(),
+        "license": license,
+        "muster": report.muster.as_ref().map(|muster| cluster_json(muster, report)),
+    })
+}
+
+fn cluster_json(cluster: &ClusterReport, report: &ReportResponse) -> Value {
+    let known = cluster.availability;
+    json!({
+        "id": cluster.id,
+        "state": report_state(cluster),
+        "region": cluster.region,
+        "tier": cluster.tier,
+        "version": cluster.version,
+        "uses_license": cluster.uses_license,
+        "since": known.and_then(|it| time_json(it.since.as_ref())),
+        "until": known.and(time_json(covered_until(cluster, report.until).as_ref())),
+        "deleted_at": time_json(cluster.deleted_at.as_ref()),
+        "availability_percent": known.and_then(|it| it.up_ppm).map(percent),
+        "downtime_ms": known.and_then(|it| milliseconds(it.downtime)),
+        "downtimes": known.map(|it| it.downtimes),
+        "planned_downtime_ms": known.and_then(|it| milliseconds(it.planned_downtime)),
+        "confirmed_downtime_ms": known.and_then(|it| milliseconds(it.confirmed_downtime)),
+        "unknown_ms": known.and_then(|it| milliseconds(it.unknown_time)),
+        "history": cluster.downtimes.iter().map(downtime_json).collect::<Value>(),
+        "excused": cluster.excused.iter().map(downtime_json).collect::<Value>(),
+        "daily_totals": cluster.daily_totals.iter().map(day_json).collect::<Value>(),
+    })
+}
+
+fn day_json(day: &DailyTotal) -> Value {
+    json!({
+        "start": time_json(day.start.as_ref()),
+        "end": time_json(day.end.as_ref()),
+        "confirmed_downtime_ms": milliseconds(day.confirmed_downtime),
+        "unknown_ms": milliseconds(day.unknown_time),
+        "planned_downtime_ms": milliseconds(day.planned_downtime),
+    })
+}
+
+fn downtime_json(downtime: &ClusterDowntime) -> Value {
+    json!({
+        "start": time_json(downtime.start.as_ref()),
+        "end": time_json(downtime.end.as_ref()),
+        "planned": downtime.planned,
+        "cause": downtime.cause,
+        "component": downtime.component,
+    })
+}
+
+/// Empty if there was no downtime.
+pub(super) fn downtimes_table(report: &ReportResponse) -> String {
+    let mut rows = Vec::new();
+    for cluster in &report.clusters {
+        for day in &cluster.daily_totals {
+            let start = whole_seconds(day.start.as_ref());
+            let cause = format!(
+                "total of that day; also {} unknown and {} planned",
+                duration(day.unknown_time),
+                duration(day.planned_downtime)
+            );
+            let down = duration(day.confirmed_downtime);
+            rows.push([&cluster.id, &start, &down, "no", &cause].map(or_dash));
+        }
+
+        let mut periods: Vec<_> = cluster.downtimes.iter().chain(&cluster.excused).collect();
+        periods.sort_by_key(|period| period.start.map(|start| (start.seconds, start.nanos)));
+        for downtime in periods {
+            let start = downtime.start.unwrap_or_default();
+            let duration = match &downtime.end {
+                Some(end) => format_duration(milliseconds_between(&start, end)),
+                None => "ongoing".to_owned(),
+            };
+            let start = whole_seconds(Some(&start));
+            let planned = if downtime.planned { "yes" } else { "no" };
+            rows.push([&cluster.id, &start, &duration, planned, &downtime.cause].map(or_dash));
+        }
+    }
+    if rows.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", table(["ID", "DOWN SINCE", "DURATION", "PLANNED", "CAUSE"], &rows))
+}

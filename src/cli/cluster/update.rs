@@ -1,0 +1,180 @@
+//! `muster cluster update`.
+
+use std::time::Duration;
+
+use clap::Args;
+use muster_base::calendar::Zone;
+use muster_proto::v1::{FleetCluster, ListRequest, SetAttributesRequest};
+use muster_text::{format_duration, go_duration};
+use prost_types::Timestamp;
+
+use super::change::{ChangeOptions, targets};
+use super::filter::HealthFilter;
+use super::fleet_failure;
+use super::list::fetch_page;
+use crate::client::connect::{Invocation, Server};
+use crate::format::changes::{Settings, changes};
+use crate::output::{self, Failure};
+
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    /// IDs of the clusters. Instead, a filter can select them.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    #[arg(long = "cluster", alias = "id", value_name = "ID", hide = true)]
+    flagged_ids: Vec<String>,
+    #[command(flatten)]
+    changes: Changes,
+    /// With `--mute`: end the silence after this time, such as `7d`. Default: never.
+    #[arg(
+        long = "for",
+        value_name = "DURATION",
+        requires = "mute",
+        conflicts_with = "unmute",
+        value_parser = go_duration::parse
+    )]
+    duration: Option<Duration>,
+    /// With `--mute`: a reason for other operators.
+    #[arg(long, value_name = "TEXT", requires = "mute", conflicts_with = "unmute")]
+    reason: Option<String>,
+    #[command(flatten)]
+    options: ChangeOptions,
+    // The last one, as clap continues its heading.
+    #[command(flatten, next_help_heading = "Filter")]
+    filter: HealthFilter,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+struct Changes {
+    /// Region of the clusters; empty: none.
+    #[arg(long)]
+    region: Option<String>,
+    /// Tier of the clusters; empty: none. A lost cluster of the tier `production` is critical.
+    #[arg(long)]
+    tier: Option<String>,
+    /// Expected time between two heartbeats, such as `30m`; 0: learned from the heartbeats.
+    #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
+    interval: Option<Duration>,
+    /// Silence the clusters without a maintenance, so that their downtime still counts. This replaces the
+    /// end and the reason of an earlier `--mute`; `muster silence update` keeps them.
+    #[arg(long, conflicts_with = "unmute")]
+    mute: bool,
+    /// End the silence that `--mute` has started.
+    #[arg(long)]
+    unmute: bool,
+}
+
+impl Update {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let Changes { region, tier, interval, mute, unmute } = self.changes;
+        let request = SetAttributesRequest {
+            filter: Some(targets([self.flagged_ids, self.ids].concat(), self.filter.to_message())?),
+            region,
+            tier,
+            interval: interval.and_then(|it| it.try_into().ok()),
+            muted: (mute || unmute).then_some(mute),
+            ..SetAttributesRequest::default()
+        };
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        let with_muting = async || {
+            let mut request = request.clone();
+            if self.duration.is_some() || self.reason.is_some() {
+                let now = server_time(&server, &request, "mute with --for or --reason").await?;
+                request.muted_until = self.duration.map(|duration| after(now, duration));
+                request.mute_reason = self.reason.clone().unwrap_or_default();
+            }
+            Ok(request)
+        };
+
+        let zone = invocation.environment.time_zone().unwrap_or_default();
+        show_changes(&server, &with_muting().await?, zone).await;
+        self.options.change(&server, with_muting).await
+    }
+}
+
+/// Clusters whose old and new values are shown.
+const DESCRIBED_MAX: u32 = 10;
+
+pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest, zone: Zone) {
+    let list = ListRequest {
+        filter: request.filter.clone(),
+        page_size: DESCRIBED_MAX,
+        ..ListRequest::default()
+    };
+    // The change itself reports an invalid filter or a missing permission.
+    let Ok(page) = fetch_page(server, list).await else { return };
+    for old in page.clusters {
+        let lines = changes(
+            &settings(&old, request, zone),
+            &settings(&changed(&old, request), request, zone),
+        );
+        for line in lines.lines() {
+            output::write_stderr_line(&format!("{}: {line}", old.id));
+        }
+    }
+}
+
+fn changed(cluster: &FleetCluster, request: &SetAttributesRequest) -> FleetCluster {
+    let mut cluster = cluster.clone();
+    cluster.region = request.region.clone().unwrap_or(cluster.region);
+    cluster.tier = request.tier.clone().unwrap_or(cluster.tier);
+    cluster.interval = request.interval.or(cluster.interval);
+    if let Some(muted) = request.muted {
+        cluster.muted = muted;
+        cluster.muted_until = request.muted_until;
+        cluster.mute_reason.clone_from(&request.mute_reason);
+    }
+    cluster
+}
+
+fn settings(cluster: &FleetCluster, request: &SetAttributesRequest, zone: Zone) -> Settings {
+    let interval =
+        match cluster.interval.filter(|_| request.interval.is_some()).map(|it| it.seconds) {
+            None => String::new(),
+            Some(0) => "learned".to_owned(),
+            Some(seconds) => format_duration(seconds.unsigned_abs().saturating_mul(1000)),
+        };
+    let silence = match cluster.muted_until {
+        _ if !cluster.muted => String::new(),
+        Some(end) => format!("until {}", zone.describe(end.seconds)),
+        None => "without an end".to_owned(),
+    };
+    vec![
+        ("region", cluster.region.clone()),
+        ("tier", cluster.tier.clone()),
+        ("interval", interval),
+        ("silence", silence),
+        ("reason", cluster.mute_reason.clone()),
+    ]
+}
+
+/// Fails for an older release, which would ignore the fields that `action` needs.
+pub(crate) async fn server_time(
+    server: &Server,
+    request: &SetAttributesRequest,
+    action: &str,
+) -> Result<Timestamp, Failure> {
+    let request = SetAttributesRequest { dry_run: true, ..request.clone() };
+    let response = server.call(server.fleet().set_attributes(request)).await;
+    let response =
+        response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
+    response.time.ok_or_else(|| older_release(server, action))
+}
+
+pub(crate) fn older_release(server: &Server, action: &str) -> Failure {
+    let address = &server.address;
+    Failure::new(format!("the replica {address} runs an older release, which cannot {action}"))
+        .hint("upgrade all replicas")
+}
+
+pub(crate) fn after(time: Timestamp, duration: Duration) -> Timestamp {
+    let seconds = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
+    let nanos = i32::try_from(duration.subsec_nanos()).unwrap_or(0);
+    let mut end = Timestamp {
+        seconds: time.seconds.saturating_add(seconds),
+        nanos: time.nanos.saturating_add(nanos),
+    };
+    end.normalize();
+    end
+}

@@ -1,0 +1,51 @@
+//! `muster connector …`. pachctl has the same commands below `idp`, where they are implemented.
+
+use clap::Subcommand;
+
+use crate::arguments::listing::ListStyle;
+use crate::arguments::shown::Shown;
+use crate::client::connect::Invocation;
+use crate::output::Failure;
+use crate::pachctl::idp::check::Check;
+use crate::pachctl::idp::{self, DocumentArgs, Idp};
+
+/// Connect identity providers, directories and CI platforms.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Connector {
+    /// List all connectors, each with the result of the replica's last check.
+    List(ListStyle),
+    /// Print a connector, including its secrets.
+    Describe {
+        /// ID of the connector.
+        id: String,
+        #[command(flatten)]
+        shown: Shown,
+    },
+    /// Create a connector to an upstream identity provider or an LDAP directory.
+    Create(DocumentArgs),
+    /// Update a connector. `version` must be the stored version plus one.
+    Update(DocumentArgs),
+    /// Delete a connector.
+    Delete {
+        /// ID of the connector.
+        id: String,
+    },
+    /// Check a connector against its identity provider or directory, without a login.
+    #[command(alias = "test")]
+    Check(Check),
+}
+
+pub(crate) async fn run(command: Connector, invocation: &Invocation) -> Result<(), Failure> {
+    let command = match command {
+        Connector::List(style) => Idp::ListConnector(style),
+        Connector::Describe { id, shown } => Idp::GetConnector { id, shown },
+        Connector::Create(document) => Idp::CreateConnector(document),
+        Connector::Update(document) => Idp::UpdateConnector(document),
+        Connector::Check(check) => Idp::CheckConnector(check),
+        Connector::Delete { id } => {
+            let deleted = idp::run(Idp::DeleteConnector { id }, invocation).await;
+            return deleted.map_err(|failure| failure.next_step("muster connector list"));
+        }
+    };
+    idp::run(command, invocation).await
+}

@@ -1,0 +1,215 @@
+//! Texts and JSON about access policies.
+
+use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
+use muster_views::effects::clusters_text;
+use muster_views::management::{
+    end_text, old_agents_text, policy_fields, resource_text, selector_text,
+};
+use muster_views::urgency;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::cluster::json::time_json;
+use crate::cluster::{effects, sample};
+use crate::format::relative_time::ago;
+use crate::format::table::{or_dash, properties, table};
+
+fn fields(policy: &AccessPolicy) -> [(&'static str, String); 6] {
+    policy_fields(policy).map(|(name, value)| (name, or_dash(&value)))
+}
+
+/// What the `stored` policy has and its replacement lacks. Empty if it loses nothing.
+pub(crate) fn dropped_settings(stored: &AccessPolicy, new: &AccessPolicy) -> String {
+    let missing = |old: &[String], new: &[String]| -> Vec<String> {
+        old.iter().filter(|it| !new.contains(it)).cloned().collect()
+    };
+    let mut dropped =
+        [missing(&stored.principals, &new.principals), missing(&stored.roles, &new.roles)].concat();
+    for (is_dropped, setting) in [
+        (stored.end.is_some() && new.end.is_none(), "its expiry"),
+        (!stored.project.is_empty() && new.project.is_empty(), "its project"),
+        (stored.take_over && !new.take_over, "--take-over"),
+        (!stored.description.is_empty() && new.description.is_empty(), "its description"),
+    ] {
+        if is_dropped {
+            dropped.push(setting.to_owned());
+        }
+    }
+    dropped.join(", ")
+}
+
+pub(crate) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
+    let (action, mut lines) = match (&plan.previous, &plan.current) {
+        (Some(old), Some(new)) if plan.changed => {
+            let pairs = fields(old).into_iter().zip(fields(new));
+            let lines = pairs.map(|((key, old), (_, new))| {
+                (key, if old == new { new } else { format!("{old} -> {new}") })
+            });
+            ("change", lines.collect())
+        }
+        (None, Some(new)) => ("create", fields(new).to_vec()),
+        (Some(old), None) => ("remove", fields(old).to_vec()),
+        (Some(_), Some(_)) | (None, None) => return format!("policy {name} is unchanged\n"),
+    };
+
+    let samples = [
+        ("grants in", plan.added.as_ref()),
+        ("changes in", plan.updated.as_ref()),
+        ("ends in", plan.removed.as_ref()),
+    ];
+    let before = lines.len();
+    for (key, clusters) in samples {
+        if sample::total(clusters) > 0 {
+            lines.push((key, sample::text(clusters)));
+        }
+    }
+    if lines.len() == before && plan.effects.as_ref().is_none_or(|all| all.effects.is_empty()) {
+        lines.push(("affects", "no cluster".to_owned()));
+    }
+
+    lines.extend(old_agents_text(plan).map(|text| ("warning", text)));
+
+    let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
+    format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
+}
+
+/// The confirmation of `policy set`, which says where the policy has no effect.
+pub(crate) fn set_text(name: &str, status: Option<&PolicyStatus>) -> String {
+    let is_set = format!("policy {name} is set");
+    let Some(clusters) = status.and_then(|status| status.clusters.as_ref()) else {
+        return format!("{is_set}\n");
+    };
+
+    if clusters.total == 0 {
+        return format!("{is_set}, but selects no cluster yet\n");
+    }
+    if clusters.unmanaged == 0 {
+        return format!("{is_set}\n");
+    }
+    format!(
+        "{is_set}, but has no effect in {} of its {}, until an agent manages them\n  \
+         try: muster cluster list --managed=false\n",
+        clusters.unmanaged,
+        clusters_text(clusters.total, &[], 0),
+    )
+}
+
+fn policy_row(status: &PolicyStatus) -> [String; 10] {
+    let policy = status.policy.clone().unwrap_or_default();
+    [
+        policy.name.clone(),
+        selector_text(&policy).to_owned(),
+        policy.principals.join(", "),
+        policy.roles.join(", "),
+        resource_text(&policy.project),
+        sample::total(status.clusters.as_ref()).to_string(),
+        status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
+        sample::total(status.pending.as_ref()).to_string(),
+        sample::total(status.drifted.as_ref()).to_string(),
+        end_text(&policy),
+    ]
+}
+
+fn policy_table(response: &ListPoliciesResponse) -> String {
+    let header = [
+        "NAME",
+        "SELECTOR",
+        "PRINCIPALS",
+        "ROLES",
+        "ON",
+        "CLUSTERS",
+        "UNMANAGED",
+        "PENDING",
+        "DRIFT",
+        "ENDS",
+    ];
+    let mut policies: Vec<_> = response.policies.iter().collect();
+    policies.sort_by_key(|status| urgency::of_policy(status));
+    let rows: Vec<_> = policies.into_iter().map(policy_row).collect();
+    if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) }
+}
+
+pub(crate) fn confirmation_plan(response: &ListPoliciesResponse) -> String {
+    let text = policy_table(response);
+    let newer = response.newer_state.as_ref();
+    if sample::total(newer) == 0 {
+        return format!("{text}\nplan: no agent reports newer policies\n");
+    }
+    format!(
+        "{text}\nplan: these policies replace the newer ones in {}\nRoles that policies granted \
+         after the backup are revoked, and roles that they revoked are granted again.\n",
+        sample::text(newer)
+    )
+}
+
+pub(crate) fn list_table(response: &ListPoliciesResponse) -> String {
+    let text = policy_table(response);
+    let newer = response.newer_state.as_ref();
+    if sample::total(newer) == 0 {
+        return text;
+    }
+    format!(
+        "{text}\npolicies or locks that a restore has lost are in force in {}\n  \
+         try: set them again, or muster policy confirm\n",
+        sample::text(newer)
+    )
+}
+
+pub(crate) fn describe(status: &PolicyStatus, now: Option<&Timestamp>) -> String {
+    let policy = status.policy.clone().unwrap_or_default();
+    let mut lines = vec![("name", policy.name.clone())];
+    lines.extend(fields(&policy));
+    lines.extend([
+        ("changed", ago(status.updated_at.as_ref(), now)),
+        ("changed by", or_dash(&status.updated_by)),
+        ("selects", sample::text(status.clusters.as_ref())),
+        ("pending in", sample::text(status.pending.as_ref())),
+        ("drift in", sample::text(status.drifted.as_ref())),
+    ]);
+    properties(&lines)
+}
+
+pub(crate) fn policy_json(policy: &AccessPolicy) -> Value {
+    json!({
+        "name": policy.name,
+        "selector": policy.selector,
+        "principals": policy.principals,
+        "roles": policy.roles,
+        "project": policy.project,
+        "description": policy.description,
+        "take_over": policy.take_over,
+        "end": time_json(policy.end.as_ref()),
+    })
+}
+
+pub(crate) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> Value {
+    json!({
+        "previous": plan.previous.as_ref().map(policy_json),
+        "current": plan.current.as_ref().map(policy_json),
+        "changed": plan.changed,
+        "added": sample::json(plan.added.as_ref()),
+        "updated": sample::json(plan.updated.as_ref()),
+        "removed": sample::json(plan.removed.as_ref()),
+        "old_agents": sample::json(plan.old_agents.as_ref()),
+        "dry_run": dry_run,
+        "effects": plan.effects.as_ref().map(effects::json),
+    })
+}
+
+pub(crate) fn status_json(status: &PolicyStatus) -> Value {
+    json!({
+        "policy": status.policy.as_ref().map(policy_json),
+        "updated_by": status.updated_by,
+        "updated_at": time_json(status.updated_at.as_ref()),
+        "clusters": sample::json(status.clusters.as_ref()),
+        "pending": sample::json(status.pending.as_ref()),
+        "drifted": sample::json(status.drifted.as_ref()),
+    })
+}
+
+pub(crate) fn list_json(response: &ListPoliciesResponse) -> Value {
+    json!({
+        "policies": response.policies.iter().map(status_json).collect::<Vec<_>>(),
+        "newer_state": sample::json(response.newer_state.as_ref()),
+    })
+}

@@ -1,0 +1,329 @@
+//! `muster policy …`.
+
+pub(crate) mod format;
+mod settings;
+
+use clap::{Args, Subcommand};
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{
+    AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
+    PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
+};
+use serde_json::json;
+use tonic::Code;
+
+use self::format::{
+    confirmation_plan, describe, dropped_settings, list_json, list_table, plan_json, plan_text,
+    set_text, status_json,
+};
+use self::settings::Settings;
+use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::listing::{ListOptions, Listing};
+use crate::arguments::name::Name;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote};
+use crate::cluster::change::Mode;
+use crate::cluster::side_effects::ExplicitChanges;
+use crate::cluster::{effects, fleet_failure, no_match, sample};
+use crate::output::{self, Failure};
+
+/// Grant roles in managed clusters.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Policy {
+    /// List the policies, and how far their clusters have applied them.
+    List(ListOptions),
+    /// Print a policy with its clusters.
+    Describe(Describe),
+    /// Create a policy, after a plan with the affected clusters. It replaces a policy of the same name.
+    Create(Box<Create>),
+    /// Change the given settings of a policy, and keep the others. Given roles replace all of its roles,
+    /// and given users or groups replace all of its users and groups.
+    Update(Box<Update>),
+    /// Delete a policy. Agents remove only the roles that they have added.
+    Delete(Delete),
+    /// After a restore, make agents replace their newer policies with the restored ones.
+    Confirm(ConfirmOptions),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Describe {
+    #[command(flatten)]
+    name: Name,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("role", |flag| flag.required(true)),
+    mut_group("clusters", |group| group.required(true)),
+    mut_group("holders", |group| group.required(true))
+)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    name: Name,
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    #[command(flatten)]
+    name: Name,
+    #[command(flatten)]
+    settings: Settings,
+    /// Remove the expiry.
+    #[arg(long, conflicts_with_all = ["duration", "until"])]
+    permanent: bool,
+    /// Bind the roles on the cluster instead of a project.
+    #[arg(long, conflicts_with = "project")]
+    no_project: bool,
+    /// Undo `--take-over`.
+    #[arg(long, conflicts_with = "take_over")]
+    no_take_over: bool,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    #[command(flatten)]
+    name: Name,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+pub(crate) async fn run(command: Policy, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Policy::List(options) => {
+            let response = list(&options.connect(invocation).await?, String::new()).await?;
+            let policies = response.policies.iter().filter_map(|status| status.policy.as_ref());
+            let names = policies.map(|policy| policy.name.clone()).collect();
+            options.print(Listing::of_table(names, list_table(&response), list_json(&response)))
+        }
+        Policy::Describe(Describe { name, remote }) => {
+            let response = list(&remote.connect(invocation).await?, name.get().to_owned()).await?;
+            let status = response.policies.first().cloned().unwrap_or_default();
+            remote
+                .output
+                .print(|| describe(&status, response.time.as_ref()), || status_json(&status))
+        }
+        Policy::Create(command) => {
+            Box::pin(command.run(invocation)).await.map_err(|it| it.of_change_by("clusterAdmin"))
+        }
+        Policy::Update(command) => {
+            Box::pin(command.run(invocation)).await.map_err(|it| it.of_change_by("clusterAdmin"))
+        }
+        Policy::Delete(Delete { name, options }) => {
+            let server = options.remote.connect_for_plan(invocation).await?;
+            change(&server, name.get(), None, "", &options).await
+        }
+        Policy::Confirm(options) => confirm(&options, invocation).await,
+    }
+}
+
+impl Create {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        let name = self.name.get();
+        let empty = AccessPolicy { name: name.to_owned(), ..AccessPolicy::default() };
+        let policy = self.settings.apply_to(empty, &server, invocation).await?;
+        no_match::warn_of_selector(&server, &policy.selector).await;
+
+        // The change itself reports a missing permission.
+        let all = definitions(&server).await.unwrap_or_default();
+        let stored =
+            all.iter().filter_map(|status| status.policy.as_ref()).find(|it| it.name == name);
+        let dropped = stored.map(|stored| dropped_settings(stored, &policy)).unwrap_or_default();
+        if !dropped.is_empty() {
+            self.options.ask_or_warn(&format!(
+                "this replaces the policy {name}, which loses: {dropped}. To keep these, use muster policy update"
+            ))?;
+        }
+        change(&server, name, Some(&policy), "", &self.options).await
+    }
+}
+
+impl Update {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        let name = self.name.get();
+        let all = definitions(&server).await?;
+        let mut stored =
+            all.iter().filter_map(|status| Some((status.policy.as_ref()?, &status.version)));
+        let names = stored.clone().map(|(policy, _)| &policy.name);
+        let Some((stored, version)) = stored.find(|(policy, _)| policy.name == name) else {
+            let failure = Failure::new(format!("there is no policy {name:?}"));
+            return Err(no_match::unknown_name(failure, "policy", name, names));
+        };
+
+        let mut policy = self.settings.apply_to(stored.clone(), &server, invocation).await?;
+        if self.permanent {
+            policy.end = None;
+        }
+        if self.no_project {
+            policy.project.clear();
+        }
+        if self.no_take_over {
+            policy.take_over = false;
+        }
+        no_match::warn_of_selector(&server, &policy.selector).await;
+        change(&server, name, Some(&policy), version, &self.options).await
+    }
+}
+
+/// All policies, without their clusters.
+async fn definitions(server: &Server) -> Result<Vec<PolicyStatus>, Failure> {
+    let request = ListPoliciesRequest { name: String::new(), definitions_only: true };
+    let response = server.call(server.management().list_policies(request)).await;
+    Ok(response
+        .map_err(|status| fleet_failure(server, "cannot get policies from", &status))?
+        .policies)
+}
+
+/// Sets a policy, or removes it if there is none.
+async fn change(
+    server: &Server,
+    name: &str,
+    policy: Option<&AccessPolicy>,
+    if_version: &str,
+    options: &ConfirmOptions,
+) -> Result<(), Failure> {
+    let mut plan = send(server, name, policy, if_version, Mode::DryRun).await?;
+    if policy.is_some_and(|policy| loses_end(policy, &plan)) {
+        return Err(Failure::new(NO_ENDS));
+    }
+    let effects = effects::of_dry_run(plan.effects.clone());
+    let shown = plan_text(name, &plan);
+    options.show_plan(&shown)?;
+
+    let is_applied = plan.changed && !options.dry_run;
+    if is_applied {
+        if let Some(question) = question(name, &plan, &effects) {
+            let is_same = |current: &PolicyPlan| {
+                plan == PolicyPlan { effects: plan.effects.clone(), ..current.clone() }
+                    && effects::are_same(&effects, &current.effects.clone().unwrap_or_default())
+            };
+            let current = Box::pin(send(server, name, policy, if_version, Mode::DryRun));
+            options.confirm(&question, &shown, current, is_same).await?;
+        }
+        plan = send(server, name, policy, if_version, Mode::Execute).await?;
+    }
+
+    output::data(&match options.remote.output {
+        Format::Json => format!("{:#}\n", plan_json(&plan, options.dry_run)),
+        Format::Table if !is_applied => String::new(),
+        Format::Table if policy.is_none() => format!("policy {name} is removed\n"),
+        Format::Table => {
+            // The policy is set, whether or not its clusters can be listed.
+            let listed = list(server, name.to_owned()).await.unwrap_or_default();
+            set_text(name, listed.policies.first())
+        }
+    })
+}
+
+pub(crate) const NO_ENDS: &str =
+    "the server is older than 0.6.0, and does not support temporary policies";
+
+/// An older server ignores the end.
+pub(crate) fn loses_end(policy: &AccessPolicy, plan: &PolicyPlan) -> bool {
+    policy.end.is_some() && plan.current.as_ref().is_some_and(|stored| stored.end.is_none())
+}
+
+/// None if the change affects no cluster, and has no side effect that needs an answer.
+fn question(name: &str, plan: &PolicyPlan, effects: &Effects) -> Option<String> {
+    let samples = [&plan.added, &plan.removed, &plan.updated];
+    let affected: u64 = samples.into_iter().map(|clusters| sample::total(clusters.as_ref())).sum();
+    let explicit_changes =
+        ExplicitChanges { policies: vec![name.to_owned()], ..ExplicitChanges::default() };
+    if affected == 0 && !explicit_changes.needs_answer(effects) {
+        return None;
+    }
+
+    let largest = effects.effects.iter().map(|effect| effect.clusters).max();
+    let affected = affected.max(largest.unwrap_or_default());
+    Some(format!("This changes who has access to {affected} cluster(s)"))
+}
+
+async fn send(
+    server: &Server,
+    name: &str,
+    policy: Option<&AccessPolicy>,
+    if_version: &str,
+    mode: Mode,
+) -> Result<PolicyPlan, Failure> {
+    let mut client = server.management();
+    let dry_run = mode == Mode::DryRun;
+    let response = if policy.is_some() {
+        let request = SetPolicyRequest {
+            policy: policy.cloned(),
+            dry_run,
+            keep_newer: false,
+            if_version: if_version.to_owned(),
+        };
+        server.call(client.set_policy(request)).await
+    } else {
+        let request = RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };
+        server.call(client.remove_policy(request)).await
+    };
+    response.map_err(|status| fleet_failure(server, "cannot change the policy at", &status))
+}
+
+async fn list(server: &Server, name: String) -> Result<ListPoliciesResponse, Failure> {
+    let request = ListPoliciesRequest { name, definitions_only: false };
+    let response = server.call(server.management().list_policies(request)).await;
+    response.map_err(|status| fleet_failure(server, "cannot get policies from", &status))
+}
+
+async fn plan_confirmation(server: &Server) -> Result<(ListPoliciesResponse, Effects), Failure> {
+    let listed = list(server, String::new()).await?;
+    match effects::plan(server, Step::ConfirmPolicies(ConfirmPoliciesRequest {})).await {
+        Ok(plan) => Ok((listed, plan.effects.unwrap_or_default())),
+        // A viewer may see the list with `--dry-run`.
+        Err(status) if status.code() == Code::PermissionDenied => {
+            output::write_stderr_line(
+                "warning: you lack permission to confirm the policies, so no effects are shown",
+            );
+            Ok((listed, Effects::default()))
+        }
+        Err(status) => Err(fleet_failure(server, "cannot confirm the policies of", &status)),
+    }
+}
+
+async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
+    let server = options.remote.connect_for_plan(invocation).await?;
+    let (response, effects) = plan_confirmation(&server).await?;
+    let shown = confirmation_plan(&response) + &effects::text(&effects);
+    options.show_plan(&shown)?;
+
+    if !options.dry_run {
+        let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
+            listed.policies.iter().map(|status| status.policy.clone()).collect()
+        };
+        let question =
+            "These policies will replace the newer policies that agents kept after the restore";
+        let is_same = |(listed, current): &(_, _)| {
+            definitions(listed) == definitions(&response) && effects::are_same(&effects, current)
+        };
+        options.confirm(question, &shown, Box::pin(plan_confirmation(&server)), is_same).await?;
+
+        let mut client = server.management();
+        let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
+        confirmed
+            .map_err(|status| fleet_failure(&server, "cannot confirm the policies of", &status))?;
+    }
+
+    let clusters = sample::json(response.newer_state.as_ref());
+    output::data(&match options.remote.output {
+        Format::Json => {
+            let dry_run = options.dry_run;
+            let effects = effects::json(&effects);
+            let value = json!({ "newer_state": clusters, "dry_run": dry_run, "effects": effects });
+            format!("{value:#}\n")
+        }
+        Format::Table if options.dry_run => String::new(),
+        Format::Table => "the policies are confirmed\n".to_owned(),
+    })
+}

@@ -1,0 +1,262 @@
+//! `muster receiver create` and `muster receiver update`.
+
+use clap::{Args, ValueEnum as _};
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{
+    ListRequest, NotificationReceiver, SetReceiverRequest, SetReceiverResponse,
+};
+use serde_json::json;
+
+use super::destination::{Destination, DestinationArgs};
+use super::review::Review;
+use super::settings::Settings;
+use super::{ReceiverKind, Severity, fetch, format, names, unknown};
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, request_failure};
+use crate::cluster::no_match;
+use crate::format::changes::{changes, dropped};
+use crate::output::{self, Exit, Failure};
+
+const REPLACEMENT_NOTE: &str =
+    "all settings are replaced; a destination that is left out receives no more notifications";
+
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("new_secret", |flag| flag.requires("replace")),
+    mut_arg("reset_credentials", |flag| flag.requires("replace"))
+)]
+pub(crate) struct Create {
+    #[command(flatten)]
+    destination: DestinationArgs,
+    #[command(flatten)]
+    settings: Settings,
+    /// Replace all settings of an existing receiver. Its secret and its credentials stay, unless new ones
+    /// are given. `muster receiver update` changes single settings.
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("kind", |argument| argument.hide(true)))]
+pub(crate) struct Update {
+    #[command(flatten)]
+    destination: DestinationArgs,
+    #[command(flatten)]
+    settings: Settings,
+    /// Has no effect.
+    #[arg(long, hide = true)]
+    replace: bool,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+impl Create {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let request = complete_request(self.destination.resolve()?, self.settings)?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        if self.replace {
+            return replace(&server, request, &self.options).await;
+        }
+        send(&server, request, None, &self.options).await
+    }
+}
+
+impl Update {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let destination = self.destination.resolve()?;
+        if destination.kind.is_some() {
+            let request = complete_request(destination, self.settings)?;
+            let server = self.options.remote.connect_for_plan(invocation).await?;
+            return replace(&server, request, &self.options).await;
+        }
+
+        let server = self.options.remote.connect_for_plan(invocation).await?;
+        let Destination { name, urls, .. } = destination;
+        let all = fetch(&server).await?;
+        let mut stored =
+            all.receivers.iter().filter_map(|it| Some((it.receiver.as_ref()?, &it.version)));
+        let (stored, version) =
+            stored.find(|(it, _)| it.name == name).ok_or_else(|| unknown(&name, &all))?;
+
+        let urls = if urls.is_empty() { stored.urls.clone() } else { urls };
+        let request =
+            self.settings.for_update().request(NotificationReceiver { urls, ..stored.clone() })?;
+        let request = SetReceiverRequest { replace: true, if_version: version.clone(), ..request };
+        output::write_stderr(&Comparison::with(stored, &server, &request).await?.text);
+        send(&server, request, None, &self.options).await
+    }
+}
+
+/// The request for a receiver that has only the given settings.
+fn complete_request(
+    destination: Destination,
+    settings: Settings,
+) -> Result<SetReceiverRequest, Failure> {
+    let usage =
+        |text: &str| Failure::new(text).hint("muster receiver create --help").exit(Exit::Usage);
+    let Some(kind) = destination.kind else {
+        let kinds =
+            ReceiverKind::value_variants().iter().filter_map(ReceiverKind::to_possible_value);
+        let kinds: Vec<String> = kinds.map(|kind| kind.get_name().to_owned()).collect();
+        return Err(usage(&format!(
+            "give the kind and then the name of the receiver; the kinds are {}",
+            kinds.join(", ")
+        )));
+    };
+    if destination.urls.is_empty() && kind != ReceiverKind::Pagerduty {
+        return Err(usage("the URL of the receiver is missing"));
+    }
+
+    let request = settings.request(NotificationReceiver {
+        name: destination.name,
+        kind: kind.to_message().into(),
+        urls: destination.urls,
+        min_severity: Severity::Info.name().to_owned(),
+        ..NotificationReceiver::default()
+    })?;
+    let lacks_address =
+        |it: &NotificationReceiver| it.email_from.is_empty() || it.email_to.is_empty();
+    if kind == ReceiverKind::Email && request.receiver.as_ref().is_some_and(lacks_address) {
+        return Err(usage("a receiver of the kind email needs --from and --to"));
+    }
+    Ok(request)
+}
+
+/// Replaces all settings, or creates the receiver. Either may be a mistake, so it says what it does.
+async fn replace(
+    server: &Server,
+    request: SetReceiverRequest,
+    options: &ConfirmOptions,
+) -> Result<(), Failure> {
+    let request = SetReceiverRequest { replace: true, ..request };
+    let name = request.receiver.as_ref().map_or("", |receiver| &receiver.name);
+    // The change itself reports a missing permission or an invalid setting.
+    let all = fetch(server).await.unwrap_or_default();
+    let stored =
+        all.receivers.iter().filter_map(|it| it.receiver.as_ref()).find(|it| it.name == name);
+
+    if let Some(stored) = stored {
+        let comparison = Comparison::with(stored, server, &request).await.unwrap_or_default();
+        output::write_stderr(&comparison.text);
+        if !comparison.dropped.is_empty() {
+            options.ask_or_warn(&format!(
+                "this replaces all settings of the receiver, which loses: {}. To keep these, run muster \
+                 receiver update {name} without the kind",
+                comparison.dropped
+            ))?;
+        }
+    } else if let Some(similar) = no_match::closest(name, names(&all)) {
+        options.ask_or_warn(&format!(
+            "there is no receiver {name:?}, so this creates one beside {similar:?}"
+        ))?;
+    } else if !all.receivers.is_empty() {
+        output::write_stderr_line(&format!(
+            "note: there is no receiver {name:?}, so this creates one"
+        ));
+    }
+    send(server, request, Some(REPLACEMENT_NOTE), options).await
+}
+
+/// How a request differs from the stored receiver.
+#[derive(Default)]
+struct Comparison {
+    text: String,
+    dropped: String,
+}
+
+impl Comparison {
+    /// The server fills in the defaults, and masks the URLs.
+    async fn with(
+        stored: &NotificationReceiver,
+        server: &Server,
+        request: &SetReceiverRequest,
+    ) -> Result<Comparison, Failure> {
+        let checked = server.call(server.notification().check(request.clone())).await;
+        let checked = checked
+            .map_err(|status| request_failure(server, "cannot change the receiver at", &status))?;
+
+        let old = format::settings(stored);
+        let new = format::settings(&checked.receiver.unwrap_or_default());
+        let mut text = changes(&old, &new);
+        if !checked.changed_secrets.is_empty() {
+            text.extend(["changed, but not shown: ", &checked.changed_secrets.join(", "), "\n"]);
+        }
+        if text.is_empty() {
+            text.push_str("no setting changes\n");
+        }
+        Ok(Comparison { text, dropped: dropped(&old, &new) })
+    }
+}
+
+async fn send(
+    server: &Server,
+    request: SetReceiverRequest,
+    note: Option<&'static str>,
+    options: &ConfirmOptions,
+) -> Result<(), Failure> {
+    let NotificationReceiver { name, selector, regions, .. } =
+        request.receiver.clone().unwrap_or_default();
+    no_match::warn_of_selector(server, &selector).await;
+    let review =
+        Review { verb: "set", name: &name, note, step: Step::SetReceiver(request.clone()) };
+    if !review.run(server, options).await? {
+        return Ok(());
+    }
+
+    let what = if request.replace {
+        "cannot change the receiver at"
+    } else {
+        "cannot add the receiver to"
+    };
+    let response = server.call(server.notification().set(request)).await;
+    let SetReceiverResponse { secret, open_incidents } =
+        response.map_err(|status| request_failure(server, what, &status))?;
+    if open_incidents > 0 {
+        output::write_stderr_line(&format!(
+            "warning: open incidents are sent again ({open_incidents}). If the destination \
+             has changed, close them at the previous one, which is not notified when they are \
+             resolved"
+        ));
+    }
+    warn_of_unknown_regions(server, &regions).await;
+    print_added(&name, &secret, options.remote.output)
+}
+
+/// `secret` is empty if the server has returned none.
+fn print_added(name: &str, secret: &str, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json => {
+            let secret = (!secret.is_empty()).then_some(secret);
+            output::secret(&format!("{:#}\n", json!({ "name": name, "secret": secret })))
+        }
+        Format::Table if secret.is_empty() => output::data(&format!(
+            "receiver {name} is set: test it with muster receiver test {name}\n"
+        )),
+        Format::Table => {
+            output::write_stderr_line(&format!(
+                "receiver {name} is set. This secret signs its requests and is not shown again:"
+            ));
+            output::secret(&format!("{secret}\n"))
+        }
+    }
+}
+
+/// A misspelled region would hide all incidents of the intended one from the receiver.
+async fn warn_of_unknown_regions(server: &Server, regions: &[String]) {
+    if regions.is_empty() {
+        return;
+    }
+    let request = ListRequest { page_size: 1, ..ListRequest::default() };
+    // The receiver is set, and its secret must be printed even if this fails.
+    let Ok(fleet) = server.call(server.fleet().list(request)).await else { return };
+    for region in regions {
+        if !fleet.counts.iter().any(|count| count.region == *region) {
+            output::write_stderr_line(&format!(
+                "warning: no cluster has the region {region:?}: compare it with muster cluster list"
+            ));
+        }
+    }
+}

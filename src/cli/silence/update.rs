@@ -1,0 +1,214 @@
+//! `muster silence update`, which changes only what is given.
+//!
+//! The server stores a silence in one of three ways: as a window, as the maintenance of single clusters
+//! that has started at once, or as the attribute `muted` of a cluster.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use muster_proto::v1::{
+    ClusterFilter, FleetCluster, MaintenanceWindow, SetAttributesRequest, SummaryResponse,
+};
+use muster_views::shell::quote;
+use prost_types::Timestamp;
+
+use super::create::Settings;
+use super::format::settings;
+use super::{fetch_summary, find_muted, matching, names, window};
+use crate::client::connect::{Invocation, Server};
+use crate::cluster::no_match;
+use crate::cluster::update::show_changes;
+use crate::format::changes::changes;
+use crate::output::{self, Exit, Failure};
+
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    #[command(flatten)]
+    settings: Settings,
+    /// Remove the schedule, and keep only the current or next occurrence.
+    #[arg(long, conflicts_with = "schedule")]
+    no_schedule: bool,
+}
+
+impl Update {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.settings.options.remote.connect_for_plan(invocation).await?;
+        let name = self.settings.name().unwrap_or_default().to_owned();
+        let summary = fetch_summary(&server).await?;
+        let now = summary.time.unwrap_or_default();
+
+        let window = summary.maintenance.iter().find(|window| window.name == name);
+        self.settings
+            .times
+            .use_zones(&invocation.environment, window.map_or("", |it| &it.time_zone));
+        if let Some(window) = window {
+            return self.change_window(&server, window, now).await;
+        }
+
+        let is_named = |it: &&MaintenanceWindow| it.name == name && !name.is_empty();
+        let single: Vec<_> = summary.cluster_maintenance.iter().filter(is_named).collect();
+        if !single.is_empty() {
+            return self.change_single_clusters(&server, &single, now).await;
+        }
+        if let Some(cluster) = find_muted(&server, &name).await?
+            && self.changes_only_end_and_reason()
+        {
+            return self.change_muted(&server, cluster, now).await;
+        }
+
+        self.check_creation(&server, &name, &summary).await?;
+        self.settings.create(&server, invocation).await
+    }
+
+    fn changes_only_end_and_reason(&self) -> bool {
+        !self.settings.times.is_planned() && self.settings.selection.selector("").is_none()
+    }
+
+    async fn change_window(
+        &self,
+        server: &Server,
+        stored: &MaintenanceWindow,
+        now: Timestamp,
+    ) -> Result<(), Failure> {
+        let Settings { times, selection, reason, options, .. } = &self.settings;
+        let mut window = stored.clone();
+        window.reason = reason.clone().unwrap_or(window.reason);
+        if let Some(selector) = selection.selector(&stored.selector) {
+            no_match::warn_of_selector(server, &selector).await;
+            (window.selector, window.clusters) = (selector, Vec::new());
+        } else if !self.settings.ids().is_empty() {
+            (window.selector, window.clusters) = (String::new(), self.settings.ids());
+        }
+        if self.no_schedule {
+            (window.schedule, window.duration) = (String::new(), None);
+        }
+
+        let make_request = |now| times.changed_window(window.clone(), now);
+        let request = make_request(now)?;
+        let new = MaintenanceWindow {
+            start: request.start_at.or(stored.start.filter(|_| !stored.waiting)),
+            ..request.window.unwrap_or_default()
+        };
+        self.show(stored, &new);
+        window::store(server, options, make_request).await
+    }
+
+    fn show(&self, old: &MaintenanceWindow, new: &MaintenanceWindow) {
+        let zone = self.settings.times.local_zone();
+        let lines = changes(&settings(old, zone), &settings(new, zone));
+        output::write_stderr(if lines.is_empty() { "no setting changes\n" } else { &lines });
+    }
+
+    /// Each entry of `stored` is one cluster. Their ends and reasons may differ.
+    async fn change_single_clusters(
+        &self,
+        server: &Server,
+        stored: &[&MaintenanceWindow],
+        now: Timestamp,
+    ) -> Result<(), Failure> {
+        let Settings { times, reason, options, .. } = &self.settings;
+        let Some(first) = stored.first() else { return Ok(()) };
+        let all_ids: Vec<String> = stored.iter().flat_map(|it| it.clusters.clone()).collect();
+        if !self.changes_only_end_and_reason() {
+            // A window of the same name takes the place of all entries.
+            let merged = MaintenanceWindow { clusters: all_ids, ..(*first).clone() };
+            return self.change_window(server, &merged, now).await;
+        }
+
+        let given_ids = self.settings.ids();
+        let mut groups = BTreeMap::<_, (&MaintenanceWindow, Vec<String>)>::new();
+        for id in if given_ids.is_empty() { all_ids } else { given_ids } {
+            let old = stored.iter().find(|it| it.clusters.contains(&id)).unwrap_or(first);
+            let key = (old.end.map(|end| end.seconds), &old.reason);
+            groups.entry(key).or_insert((old, Vec::new())).1.push(id);
+        }
+
+        for (old, ids) in groups.into_values() {
+            let end = times.given_end(now, now)?.or(old.end);
+            let reason = reason.clone().unwrap_or_else(|| old.reason.clone());
+            self.show(old, &MaintenanceWindow { end, reason: reason.clone(), ..old.clone() });
+            let request = SetAttributesRequest {
+                filter: Some(ClusterFilter { ids, ..ClusterFilter::default() }),
+                maintenance_until: end,
+                maintenance_name: old.name.clone(),
+                maintenance_reason: reason,
+                ..SetAttributesRequest::default()
+            };
+            options.change(server, async || Ok(request.clone())).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_muted(
+        &self,
+        server: &Server,
+        cluster: FleetCluster,
+        now: Timestamp,
+    ) -> Result<(), Failure> {
+        let Settings { times, reason, options, .. } = &self.settings;
+        let request = SetAttributesRequest {
+            filter: Some(ClusterFilter { ids: vec![cluster.id], ..ClusterFilter::default() }),
+            muted: Some(true),
+            muted_until: times.given_end(now, now)?.or(cluster.muted_until),
+            mute_reason: reason.clone().unwrap_or(cluster.mute_reason),
+            ..SetAttributesRequest::default()
+        };
+        show_changes(server, &request, times.local_zone()).await;
+        options.change(server, async || Ok(request.clone())).await
+    }
+
+    /// Scripts may create a silence with `update`. That is refused if they must have meant an existing one.
+    async fn check_creation(
+        &self,
+        server: &Server,
+        name: &str,
+        summary: &SummaryResponse,
+    ) -> Result<(), Failure> {
+        let unknown = || Failure::new(format!("there is no silence {name:?}"));
+        let is_cluster = async |selector: &str| {
+            let filter = ClusterFilter {
+                ids: vec![name.to_owned()],
+                selector: selector.to_owned(),
+                ..<_>::default()
+            };
+            matching(server, filter).await.map(|(found, _)| found.clusters > 0)
+        };
+
+        for window in summary
+            .maintenance
+            .iter()
+            .filter(|window| window.waiting && !self.settings.times.is_planned())
+        {
+            let is_listed = window.clusters.iter().any(|id| id == name);
+            if is_listed || (window.clusters.is_empty() && is_cluster(&window.selector).await?) {
+                return Err(unknown()
+                    .cause(format!(
+                        "that is a cluster, which the planned silence {:?} covers",
+                        window.name
+                    ))
+                    .hint(format!(
+                        "to change that one: muster silence update {} …",
+                        quote(&window.name)
+                    ))
+                    .hint(format!(
+                        "to silence the cluster now: muster silence create {} --for DURATION",
+                        quote(name)
+                    ))
+                    .exit(Exit::Usage));
+            }
+        }
+
+        let has_clusters = !self.settings.ids().is_empty()
+            || self.settings.selection.selector("").is_some()
+            || is_cluster("").await?;
+        if !has_clusters || !self.settings.times.has_end() {
+            return Err(no_match::unknown_name(unknown(), "silence", name, names(summary))
+                .exit(Exit::Usage));
+        }
+        let similar = no_match::closest(name, names(summary)).map(|it| format!(" beside {it:?}"));
+        self.settings.options.ask_or_warn(&format!(
+            "there is no silence {name:?}, so this creates one{}",
+            similar.unwrap_or_default()
+        ))
+    }
+}

@@ -1,0 +1,412 @@
+//! Locks of users, at Muster and in all managed clusters.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use muster_proto::v1::{
+    DescribeLockRequest, DescribeLockResponse, DescribeUserRequest, DescribeUserResponse,
+    ListLocksRequest, ListUsersRequest, LockState, LockStatus, LockUserRequest, UnlockUserRequest,
+    UserLock,
+};
+use muster_text::go_duration;
+use muster_views::enrollment::ended_tokens_text;
+use muster_views::management::lock_state;
+use muster_views::urgency;
+use muster_views::users::account_name;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tonic::Code;
+
+use crate::access::review::ReportedRoles;
+use crate::arguments::listing::{ListOptions, Listing};
+use crate::arguments::name::UserName;
+use crate::client::connect::{Invocation, Server};
+use crate::client::poll::Poll;
+use crate::client::remote::Remote;
+use crate::cluster::json::time_json;
+use crate::cluster::{fleet_failure, no_match};
+use crate::format::relative_time::{ago, whole_seconds};
+use crate::format::table::{or_dash, properties, table};
+use crate::output::{self, Exit, Failure};
+use crate::user::all_accounts;
+
+/// Clusters of each state in the table.
+const SHOWN_MAX: usize = 20;
+
+/// How long a change also waits for unreachable clusters. Their agents may confirm all the same, for
+/// example just after a restart of pachd.
+const UNREACHABLE_WAIT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LockCommand {
+    /// Block the logins of a user, and revoke the user's tokens in all managed clusters.
+    ///
+    /// The exit code is 0 if all clusters have confirmed, and 7 if the lock is stored but some have
+    /// not. A cluster confirms only while the lock is in force there.
+    Lock {
+        #[command(flatten)]
+        user: UserArgs,
+        /// A reason for other administrators.
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        reason: String,
+        /// Only show whom the lock would affect.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Let a locked user log in again. Revoked tokens stay revoked.
+    ///
+    /// If the address belongs to another person now, use `muster user release` instead.
+    ///
+    /// The exit code is 7 if the unlock is stored, but some managed clusters have not confirmed it.
+    Unlock(UserArgs),
+    /// Print a lock and which clusters have confirmed it, with the exit codes of `lock`.
+    DescribeLock(UserArgs),
+    /// List the locked users.
+    ListLocks {
+        /// Also list users who were unlocked in the last 90 days.
+        #[arg(long)]
+        all: bool,
+        /// Has no effect: locks exist only at the enterprise server.
+        #[arg(long)]
+        enterprise: bool,
+        #[command(flatten)]
+        remote: ListOptions,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UserArgs {
+    #[command(flatten)]
+    user: UserName,
+    /// How long to wait for reachable clusters that have not confirmed yet.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration::parse)]
+    wait: Duration,
+    /// Exit with 0 although there are clusters without an agent.
+    #[arg(long)]
+    ignore_unmanaged: bool,
+    /// Has no effect: locks exist only at the enterprise server.
+    #[arg(long)]
+    enterprise: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl LockCommand {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            LockCommand::Lock { user, dry_run: true, .. } => user.preview_lock(invocation).await,
+            LockCommand::Lock { user, reason, dry_run: false } => {
+                user.lock(reason, invocation).await
+            }
+            LockCommand::Unlock(user) => user.unlock(invocation).await,
+            LockCommand::DescribeLock(user) => {
+                let server = user.remote.connect(invocation).await?;
+                let failure = "cannot get the lock from";
+                user.report(&user.wait(server, failure, Duration::ZERO, invocation).await?)
+            }
+            LockCommand::ListLocks { all, enterprise: _, remote } => {
+                list(all, &remote, invocation).await
+            }
+        }
+    }
+}
+
+impl UserArgs {
+    async fn preview_lock(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = DescribeUserRequest { user: self.user.get().to_owned() };
+        let person = match server.call(server.management().describe_user(request)).await {
+            Ok(person) => person,
+            Err(status) if status.code() == Code::NotFound => DescribeUserResponse::default(),
+            Err(status) => return Err(fleet_failure(&server, "cannot find the user at", &status)),
+        };
+
+        let accounts: Vec<String> = person.accounts.iter().map(account_name).collect();
+        if accounts.is_empty() {
+            output::write_stderr_line(
+                "warning: Muster knows no login of this user: check the spelling, or search with muster user list",
+            );
+            suggest_address(&server, self.user.get()).await;
+        }
+        let user = self.user.get();
+        self.remote.output.print(
+            || {
+                let details = properties(&[
+                    ("accounts", or_dash(&accounts.join(", "))),
+                    ("browser sessions", person.sessions.to_string()),
+                    ("tokens at Muster", person.tokens.to_string()),
+                ]);
+                format!("would lock {user}, and revoke the user's tokens in all managed clusters\n{details}")
+            },
+            || json!({ "user": user, "accounts": accounts, "dry_run": true }),
+        )
+    }
+
+    async fn lock(mut self, reason: String, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = LockUserRequest { user: self.user.get().to_owned(), reason };
+        let response = server.call(server.management().lock_user(request)).await;
+        let done = response.map_err(|it| fleet_failure(&server, "cannot lock the user at", &it))?;
+
+        let UserLock { user, mut other_names, .. } = done.lock.unwrap_or_default();
+        output::write_stderr_line(&format!(
+            "{user} is locked; revoked at Muster: {} token(s), {} refresh token(s), {} session(s)",
+            done.tokens, done.refresh_tokens, done.sessions
+        ));
+        if let Some(ended) = ended_tokens_text(&done.ended_enrollment_tokens) {
+            output::write_stderr_line(&format!("warning: {ended}"));
+        }
+        if done.keys_withdrawn {
+            output::write_stderr_line(
+                "the clusters' signing key was replaced, so the clusters reject all earlier ID \
+                 tokens; other users stay signed in",
+            );
+            output::write_stderr_line(
+                "ID tokens for other applications stay valid until they expire; muster idp \
+                 rotate-key invalidates those of all users",
+            );
+        }
+        output::write_stderr_line(
+            "a lock does not affect the user's pipelines, robot tokens that the user has created, \
+             or open streams",
+        );
+        if !done.known {
+            output::write_stderr_line(
+                "warning: the lock matched nobody, as Muster knows no login of this user: check the spelling, or search with muster user list",
+            );
+            suggest_address(&server, &user).await;
+            if !user.contains('@') {
+                output::write_stderr_line(
+                    "warning: locking an unknown login name blocks no login: lock the user's \
+                     e-mail address instead",
+                );
+            }
+        }
+
+        other_names.push(user.clone());
+        ReportedRoles::of(&server, other_names).await.warn("the user keeps");
+
+        self.user.set(user);
+        self.follow_change(server, invocation).await
+    }
+
+    async fn unlock(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = UnlockUserRequest { user: self.user.get().to_owned() };
+        let response = server.call(server.management().unlock_user(request)).await;
+        let done =
+            response.map_err(|it| fleet_failure(&server, "cannot unlock the user at", &it))?;
+        if done.was_locked {
+            if !done.lock.is_empty() {
+                self.user.set(done.lock);
+            }
+            return self.follow_change(server, invocation).await;
+        }
+        self.remote.output.print(
+            || format!("{} is not locked\n", self.user.get()),
+            || description_json(&DescribeLockResponse::default()),
+        )
+    }
+
+    async fn follow_change(&self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
+        let failure = "the change is stored, but the confirmations cannot be read from";
+        let found = self.wait(server, failure, UNREACHABLE_WAIT, invocation).await;
+        self.report(&found.map_err(|failure| failure.exit(Exit::Degraded))?)
+    }
+
+    async fn wait(
+        &self,
+        server: Server,
+        failure: &str,
+        unreachable_wait: Duration,
+        invocation: &Invocation,
+    ) -> Result<DescribeLockResponse, Failure> {
+        let fetch = async |server: &Server| {
+            let request = DescribeLockRequest { user: self.user.get().to_owned() };
+            server.call(server.management().describe_lock(request)).await
+        };
+        let poll = Poll { invocation, limit: self.wait, failure };
+        let started = Instant::now();
+        let is_done = |it: &LockStatus| {
+            it.pending == 0 && (it.unreachable == 0 || started.elapsed() >= unreachable_wait)
+        };
+        poll.until(&server, fetch, |it| it.status.as_ref().is_none_or(is_done)).await
+    }
+
+    /// Prints the lock, and fails unless all clusters have confirmed it.
+    fn report(&self, found: &DescribeLockResponse) -> Result<(), Failure> {
+        self.remote.output.print(|| description(found), || description_json(found))?;
+        self.require_confirmed(found.status.clone().unwrap_or_default())
+    }
+
+    fn require_confirmed(&self, status: LockStatus) -> Result<(), Failure> {
+        let UserLock { user, unlocked_at, .. } = status.lock.unwrap_or_default();
+        let late = status.pending + status.unreachable;
+        let unmanaged =
+            if self.ignore_unmanaged || unlocked_at.is_some() { 0 } else { status.unmanaged };
+        let missing = late + unmanaged;
+        if missing == 0 {
+            return Ok(());
+        }
+
+        let change = if unlocked_at.is_some() { "unlock" } else { "lock" };
+        let mut failure = Failure::new(format!(
+            "the {change} is stored, but {missing} cluster(s) have not confirmed it"
+        ));
+        if late > 0 {
+            failure = failure
+                .cause(
+                    "pending clusters will apply the change soon, and unreachable ones once the \
+                     listed problem is fixed",
+                )
+                .hint(format!("muster user describe-lock {user}"));
+        }
+        if unmanaged > 0 {
+            failure = failure
+                .cause("the user's tokens stay valid in unmanaged clusters")
+                .hint(format!("run pachctl auth revoke --user {user} in each unmanaged cluster"));
+        }
+        Err(failure.exit(Exit::Degraded))
+    }
+}
+
+async fn suggest_address(server: &Server, user: &str) {
+    let Ok(found) = all_accounts(server, ListUsersRequest::default()).await else { return };
+    let addresses = found.accounts.iter().map(|account| &account.address);
+    if let Some(address) = no_match::closest(user.trim_start_matches("user:"), addresses) {
+        output::write_stderr_line(&format!("warning: the closest known address is {address:?}"));
+    }
+}
+
+async fn list(
+    include_unlocked: bool,
+    remote: &ListOptions,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let server = remote.connect(invocation).await?;
+    let mut request = ListLocksRequest { page_token: String::new(), include_unlocked };
+    let mut locks = Vec::new();
+    let mut orphaned = Vec::new();
+    let now = loop {
+        let page = server.call(server.management().list_locks(request.clone())).await;
+        let page = page.map_err(|it| fleet_failure(&server, "cannot list the locks of", &it))?;
+        locks.extend(page.locks);
+        orphaned.extend(page.lost);
+        if page.next_page_token.is_empty() {
+            break page.time;
+        }
+        request.page_token = page.next_page_token;
+    };
+
+    if !orphaned.is_empty() {
+        output::write_stderr_line(&format!(
+            "warning: a restore has lost the locks of {}: lock or unlock each of these users again",
+            orphaned.join(", ")
+        ));
+    }
+
+    let json =
+        json!({ "locks": locks.iter().map(status_json).collect::<Vec<_>>(), "lost": orphaned });
+    locks.sort_by_key(urgency::of_lock);
+    let rows: Vec<_> = locks.iter().map(|it| row(it, now.as_ref())).collect();
+    let header = ["USER", "STATE", "LOCKED BY", "CLUSTERS", "REASON"];
+    let text = if rows.is_empty() { "no locks\n".to_owned() } else { table(header, &rows) };
+    let users = rows.into_iter().map(|[user, ..]| user).collect();
+    remote.print(Listing::of_table(users, text, json))
+}
+
+fn row(status: &LockStatus, now: Option<&Timestamp>) -> [String; 5] {
+    let lock = status.lock.clone().unwrap_or_default();
+    let state = lock_state(&lock, |time| ago(time.as_ref(), now));
+    let clusters = format!(
+        "{} confirmed, {} pending, {} unreachable, {} unmanaged",
+        status.confirmed, status.pending, status.unreachable, status.unmanaged
+    );
+    [lock.user, state, or_dash(&lock.locked_by), clusters, or_dash(&lock.reason)]
+}
+
+fn description(found: &DescribeLockResponse) -> String {
+    let status = found.status.clone().unwrap_or_default();
+    let [user, state, by, clusters, reason] = row(&status, found.time.as_ref());
+    let mut lines = vec![("user", user), ("state", state), ("locked by", by), ("reason", reason)];
+    if let Some(lock) = &status.lock
+        && lock.unlocked_at.is_none()
+    {
+        lines.push(("ID tokens expire", whole_seconds(lock.id_tokens_expire_at.as_ref())));
+        lines.extend(muster_views::management::lock_fields(lock));
+    }
+    lines.push(("clusters", clusters));
+
+    let rows = cluster_rows(found, &status);
+    let text = properties(&lines);
+    if rows.is_empty() { text } else { text + "\n" + &table(["CLUSTER", "STATE", "REASON"], &rows) }
+}
+
+/// The first clusters of each state, each group followed by the number of the omitted ones.
+fn cluster_rows(found: &DescribeLockResponse, status: &LockStatus) -> Vec<[String; 3]> {
+    let mut rows = Vec::new();
+    for (state, total) in [
+        (LockState::Pending, status.pending),
+        (LockState::Unreachable, status.unreachable),
+        (LockState::Unmanaged, status.unmanaged),
+        (LockState::Confirmed, status.confirmed),
+    ] {
+        let name = state_name(state);
+        let mut more = total;
+        for cluster in found.clusters.iter().filter(|it| it.state() == state).take(SHOWN_MAX) {
+            rows.push([cluster.id.clone(), name.to_owned(), or_dash(&cluster.reason)]);
+            more = more.saturating_sub(1);
+        }
+        if more > 0 {
+            rows.push([format!("and {more} more"), name.to_owned(), or_dash("")]);
+        }
+    }
+    rows
+}
+
+fn state_name(state: LockState) -> &'static str {
+    match state {
+        LockState::Unspecified => "unknown",
+        LockState::Pending => "pending",
+        LockState::Unreachable => "unreachable",
+        LockState::Unmanaged => "unmanaged",
+        LockState::Confirmed => "confirmed",
+    }
+}
+
+pub(crate) fn lock_json(lock: &UserLock) -> Value {
+    json!({
+        "user": lock.user,
+        "reason": lock.reason,
+        "locked_by": lock.locked_by,
+        "locked_at": time_json(lock.locked_at.as_ref()),
+        "unlocked_at": time_json(lock.unlocked_at.as_ref()),
+        "id_tokens_expire_at": time_json(lock.id_tokens_expire_at.as_ref()),
+        "id_tokens_ended": lock.id_tokens_ended,
+        "accounts": lock.accounts,
+        "other_names": lock.other_names,
+        "matched_nobody": lock.matched_nobody,
+    })
+}
+
+fn status_json(status: &LockStatus) -> Value {
+    json!({
+        "lock": status.lock.as_ref().map(lock_json),
+        "confirmed": status.confirmed,
+        "pending": status.pending,
+        "unreachable": status.unreachable,
+        "unmanaged": status.unmanaged,
+    })
+}
+
+fn description_json(found: &DescribeLockResponse) -> Value {
+    let mut value = status_json(&found.status.clone().unwrap_or_default());
+    let clusters = found.clusters.iter();
+    let clusters = clusters
+        .map(|it| json!({ "id": it.id, "state": state_name(it.state()), "reason": it.reason }));
+    if let Some(fields) = value.as_object_mut() {
+        fields.insert("clusters".to_owned(), clusters.collect());
+    }
+    value
+}

@@ -1,0 +1,172 @@
+//! `muster user session …`: the browser sessions at the built-in identity provider.
+
+use clap::{ArgGroup, Args, Subcommand};
+use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
+use muster_state::auth::principal::USER_PREFIX;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::arguments::listing::{ListOptions, Listing};
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::relative_time::{ago, in_future, whole_seconds};
+use crate::format::table::{or_dash, table};
+use crate::output::{self, Failure};
+
+/// Clients that a row of the table names.
+const CLIENTS_SHOWN: usize = 3;
+
+/// List and revoke single sign-on browser sessions.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Session {
+    /// List the sessions, by user.
+    List(List),
+    /// Revoke sessions and their refresh tokens, and notify their applications.
+    ///
+    /// Tokens of clusters stay valid: `muster user lock` revokes them, too. Exits with 1 if none of
+    /// the IDs matches.
+    Revoke(Revoke),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// Only the sessions of this user.
+    #[arg(long, value_name = "EMAIL", value_parser = principal)]
+    user: Option<String>,
+    /// Has no effect: sessions exist only at the enterprise server.
+    #[arg(long)]
+    enterprise: bool,
+    #[command(flatten)]
+    remote: ListOptions,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("sessions").args(["ids", "user"]).required(true)))]
+pub(crate) struct Revoke {
+    /// IDs of the sessions, as in `muster user session list`.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// Revoke all sessions of this user (case-insensitive), and the tokens of `muster auth login`.
+    #[arg(long, value_name = "EMAIL", value_parser = principal)]
+    user: Option<String>,
+    /// Has no effect: sessions exist only at the enterprise server.
+    #[arg(long)]
+    enterprise: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+fn principal(user: &str) -> Result<String, String> {
+    match user.strip_prefix(USER_PREFIX).unwrap_or(user) {
+        "" => Err("it is empty".to_owned()),
+        email => Ok(format!("{USER_PREFIX}{email}")),
+    }
+}
+
+impl Session {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            Session::List(command) => command.run(invocation).await,
+            Session::Revoke(command) => command.run(invocation).await,
+        }
+    }
+}
+
+impl List {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let mut sessions: Vec<BrowserSession> = Vec::new();
+        let now = loop {
+            let request = ListSessionsRequest {
+                user: self.user.clone().unwrap_or_default(),
+                after_id: sessions.last().map(|it| it.id.clone()).unwrap_or_default(),
+            };
+            let page = server.call(server.provider().list_sessions(request)).await;
+            let page = page.map_err(|status| {
+                request_failure(&server, "cannot list the sessions of", &status)
+            })?;
+            sessions.extend(page.sessions);
+            if !page.more {
+                break page.time;
+            }
+        };
+
+        sessions.sort_by_key(|it| (it.user.clone(), it.created_at.map(|time| time.seconds)));
+        let ids = sessions.iter().map(|session| session.id.clone()).collect();
+        let text = if sessions.is_empty() {
+            "no sessions\n".to_owned()
+        } else {
+            sessions_table(&sessions, now.as_ref())
+        };
+        let sessions: Vec<Value> = sessions.iter().map(session_json).collect();
+        self.remote.print(Listing::of_table(ids, text, json!({ "sessions": sessions })))
+    }
+}
+
+fn sessions_table(sessions: &[BrowserSession], now: Option<&Timestamp>) -> String {
+    let rows: Vec<_> = sessions.iter().map(|it| row(it, now)).collect();
+    table(["ID", "USER", "CONNECTOR", "ADDRESS", "STARTED", "EXPIRES", "CLIENTS"], &rows)
+}
+
+fn row(session: &BrowserSession, now: Option<&Timestamp>) -> [String; 7] {
+    let mut clients: Vec<String> = session.clients.iter().take(CLIENTS_SHOWN).cloned().collect();
+    let expires = in_future(session.expires_at.as_ref(), now);
+    let hidden = session.clients.len() - clients.len();
+    if hidden > 0 {
+        clients.push(format!("{hidden} more"));
+    }
+
+    [
+        session.id.clone(),
+        session.user.clone(),
+        session.connector.clone(),
+        or_dash(&session.address),
+        ago(session.created_at.as_ref(), now),
+        if expires == "now" { "expired".to_owned() } else { expires },
+        clients.join(", "),
+    ]
+}
+
+fn session_json(session: &BrowserSession) -> Value {
+    json!({
+        "id": session.id,
+        "user": session.user,
+        "connector": session.connector,
+        "created_at": whole_seconds(session.created_at.as_ref()),
+        "expires_at": whole_seconds(session.expires_at.as_ref()),
+        "address": session.address,
+        "user_agent": session.user_agent,
+        "clients": session.clients,
+    })
+}
+
+impl Revoke {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let is_for_user = self.user.is_some();
+        let request = RevokeSessionsRequest { ids: self.ids, user: self.user.unwrap_or_default() };
+        let response = server.call(server.provider().revoke_sessions(request)).await;
+        let response = response
+            .map_err(|status| request_failure(&server, "cannot end sessions at", &status))?;
+
+        if response.number == 0 && !is_for_user {
+            return Err(
+                Failure::new("no session matches").hint("muster user session list shows the IDs")
+            );
+        }
+        if response.tokens > 0 {
+            output::write_stderr_line(&format!(
+                "also revoked {} token(s) issued by Muster",
+                response.tokens
+            ));
+        } else if response.number + response.refresh_tokens == 0 {
+            output::write_stderr_line("warning: no session matches: check the spelling");
+        }
+
+        output::data(&match (self.remote.output, response.number) {
+            (Format::Json, number) => format!("{:#}\n", json!({ "ended": number })),
+            (Format::Table, 1) => "ended 1 session\n".to_owned(),
+            (Format::Table, number) => format!("ended {number} sessions\n"),
+        })
+    }
+}
