@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use muster_base::net::dial::DIAL_TIMEOUT;
 use muster_base::net::metadata::{TOKEN, WARNINGS};
+use muster_base::net::muster_address::resolve_list;
 use muster_base::runtime::backoff::Backoff;
 use muster_base::secrets::entropy;
 use muster_pachyderm::license_v2::api_client::ApiClient;
@@ -99,17 +100,18 @@ impl Registrar<'_> {
         // start then updates the registration with another one.
         let known_secret = self.known_secret();
         let is_secret_new = known_secret.is_none();
-        let credentials = LicenseServerCredentials {
-            license_server: registration.server.clone(),
-            id: registration.id.clone(),
-            secret: known_secret.unwrap_or_else(entropy::url_secret),
-        };
+        let secret = known_secret.unwrap_or_else(entropy::url_secret);
 
         let mut delays = RETRY_DELAYS;
         loop {
             let attempt = async {
-                self.register(&credentials.secret, is_secret_new).await?;
-                self.enterprise_state.activate(credentials.clone()).await
+                let credentials = LicenseServerCredentials {
+                    license_server: resolve_list(&registration.server).await,
+                    id: registration.id.clone(),
+                    secret: secret.clone(),
+                };
+                self.register(&credentials.license_server, &secret, is_secret_new).await?;
+                self.enterprise_state.activate(credentials).await
             };
             match attempt.await {
                 Ok(()) => {
@@ -153,10 +155,15 @@ impl Registrar<'_> {
 
     /// Adds the cluster, or updates an existing registration without replacing the secret of a
     /// pachd.
-    async fn register(&self, secret: &str, is_secret_new: bool) -> Result<(), Status> {
+    async fn register(
+        &self,
+        server: &str,
+        secret: &str,
+        is_secret_new: bool,
+    ) -> Result<(), Status> {
         let registration = self.registration;
         let dialer = ServerDialer::new(self.options);
-        let channel = dialer.connect(&registration.server, DIAL_TIMEOUT).await?;
+        let channel = dialer.connect(server, DIAL_TIMEOUT).await?;
         let PachdIdentity { deployment_id, may_be_registered } = self.identity().await;
         let mut client = ApiClient::new(channel);
 

@@ -117,7 +117,9 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Directory(command) => block_on(directory::run(command, &invocation)),
         Command::Enterprise(command) => block_on(enterprise::run(command, &invocation)),
         Command::Config(command) => block_on(contexts::run(command, &invocation)),
-        Command::Connect(command) => create_context::connect(&command, &invocation.environment),
+        Command::Connect(command) => {
+            block_on(create_context::connect(&command, &invocation.environment))
+        }
         Command::Init(command) => command.run(&invocation.environment),
         Command::Install(command) => block_on(command.run()),
         Command::Bundle(command) => command.run(),

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use muster_base::net::address::Address;
+use muster_base::net::muster_address::MusterAddress;
 use muster_pachyderm::auth_v2::{WhoAmIRequest, WhoAmIResponse};
 use muster_state::auth::principal::ROOT;
 use tonic::Status;
@@ -148,15 +149,20 @@ fn context_for(
 }
 
 /// The context that the flag names, or else that for `MUSTER_ADDRESS`, or else the enterprise context.
-fn current_context(flag: Option<&str>, environment: &Environment) -> Result<NamedContext, Failure> {
+async fn current_context(
+    flag: Option<&str>,
+    environment: &Environment,
+) -> Result<NamedContext, Failure> {
     let file = ConfigFile::load(environment)?;
     if flag.is_some() {
         return file.choose(flag, ContextKind::Enterprise, environment);
     }
     let texts = environment.muster_address.iter().flat_map(|list| list.split(','));
-    let addresses: Result<Vec<Address>, _> = texts.map(|text| text.trim().parse()).collect();
+    let typed: Result<Vec<MusterAddress>, _> = texts.map(|text| text.trim().parse()).collect();
+    let typed =
+        typed.map_err(|error| Failure::new("MUSTER_ADDRESS is invalid").caused_by(&error))?;
     let addresses =
-        addresses.map_err(|error| Failure::new("MUSTER_ADDRESS is invalid").caused_by(&error))?;
+        futures::future::join_all(typed.iter().map(MusterAddress::narrowed)).await.concat();
 
     // The variable may name other replicas of the context's group.
     if let Ok(selected) = file.select(ContextKind::Enterprise, environment)
@@ -205,7 +211,7 @@ impl Login {
     /// Reports the failure of the most likely address.
     async fn connect(&self, invocation: &Invocation) -> Result<(NamedContext, Server), Failure> {
         let mut first_failure = None;
-        for mut named in self.contexts(&invocation.environment)? {
+        for mut named in self.contexts(&invocation.environment).await? {
             if let Some(path) = &self.ca_cert {
                 named.context.server_cas = read_server_cas(path)?;
             }
@@ -218,9 +224,9 @@ impl Login {
     }
 
     /// The contexts to try. One that exists for a possible address rules out the others.
-    fn contexts(&self, environment: &Environment) -> Result<Vec<NamedContext>, Failure> {
+    async fn contexts(&self, environment: &Environment) -> Result<Vec<NamedContext>, Failure> {
         let Some(typed) = &self.address else {
-            return Ok(vec![current_context(self.context.as_deref(), environment)?]);
+            return Ok(vec![current_context(self.context.as_deref(), environment).await?]);
         };
         let mut addresses = typed.candidates(self.ca_cert.is_some());
 
@@ -338,7 +344,7 @@ fn keep_root_token(named: &NamedContext, environment: &Environment) -> Result<()
 impl Logout {
     pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let environment = &invocation.environment;
-        let named = current_context(self.context.as_deref(), environment)?;
+        let named = current_context(self.context.as_deref(), environment).await?;
         if ConfigFile::load(environment)?.context(&named.name).is_none() {
             return Err(Failure::new("no context has the address in MUSTER_ADDRESS")
                 .hint("muster logout --context NAME"));

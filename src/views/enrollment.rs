@@ -12,6 +12,13 @@ pub const ID_PLACEHOLDER: &str = "CLUSTER_ID";
 /// The path to which a login returns in Pachyderm's Console.
 pub const CONSOLE_CALLBACK: &str = "/oauth/callback/?inline=true";
 
+/// With `pachd.rootTokenSecretName`, the root token is not in the usual Secret, so pachd's deployment is asked.
+const SAVE_SECRETS: &str = "\
+secret=$(kubectl get deployment pachd --ignore-not-found -o 'jsonpath={..env[?(@.name==\"AUTH_ROOT_TOKEN\")]..secretKeyRef.name}')
+test -s root-token || kubectl get secret \"${secret:-pachyderm-auth}\" --ignore-not-found -o 'jsonpath={.data.root-token}' | base64 -d > root-token
+test -s root-token || openssl rand -hex 32 > root-token
+test -s console-secret || openssl rand -hex 32 | tr -d '\\n' > console-secret";
+
 /// The ID of the OIDC client of a cluster's Console.
 pub fn console_client(cluster: &str) -> String {
     format!("{cluster}-console")
@@ -36,16 +43,20 @@ impl AgentSetup<'_> {
     /// The steps expect the token in the file `enrollment-token`.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps = vec![Step {
-            explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
-                          cluster's root token, or generate one \
-                          for a new cluster. Keep this file, because the values below delete the \
-                          Secret pachyderm-auth. Also generate a secret for Pachyderm's Console:",
-            to_paste: "test -s root-token || kubectl get secret pachyderm-auth --ignore-not-found \
-                       -o 'jsonpath={.data.root-token}' | base64 -d > root-token\n\
-                       test -s root-token || openssl rand -hex 32 > root-token\n\
-                       test -s console-secret || openssl rand -hex 32 | tr -d '\\n' > console-secret"
-                .to_owned(),
+            explanation: "If Pachyderm uses an external Postgres, make sure that it has a database \
+                          named dex. With the values below, pachd does not start without it, and \
+                          members of an enterprise server often lack it. As the administrator of \
+                          Postgres, with the user of pachd for PACHD_USER:",
+            to_paste: "CREATE DATABASE dex OWNER PACHD_USER;".to_owned(),
         }];
+        steps.push(Step {
+            explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
+                          cluster's root token, or generate one for a new cluster. If auth was \
+                          activated with pachctl, first write its root token into the file \
+                          yourself. Keep the file, because the values below delete the Secret \
+                          pachyderm-auth. Also generate a secret for Pachyderm's Console:",
+            to_paste: SAVE_SECRETS.to_owned(),
+        });
 
         if self.has_private_ca {
             steps.push(Step {
@@ -56,13 +67,14 @@ impl AgentSetup<'_> {
         let [secret, install] = self.kubernetes_commands();
         steps.push(Step { explanation: "Store the secrets:", to_paste: secret });
         steps.push(Step {
-            explanation: "Give Pachyderm's chart these values. CLUSTER_URL is where users reach the \
+            explanation: "Upgrade Pachyderm's chart with these values in addition to yours. CLUSTER_URL is where users reach the \
                           cluster, such as https://pachyderm.example:",
             to_paste: self.pachyderm_values(),
         });
 
         steps.push(Step {
-            explanation: "Install the agent. IMAGE is your image of Muster:",
+            explanation: "Install the agent. IMAGE is your image of Muster. If the cluster's users sign in \
+                          through another provider, add --set enrollment.replaceLogin=true:",
             to_paste: install,
         });
         steps.push(Step {
@@ -79,6 +91,9 @@ impl AgentSetup<'_> {
             "  activateEnterpriseMember: false".to_owned(),
             "  enterpriseLicenseKey: \"\"".to_owned(),
             "  enterpriseLicenseKeySecretName: \"\"".to_owned(),
+            // pachd exits if it has this secret without a license.
+            "  enterpriseSecret: \"\"".to_owned(),
+            "  enterpriseSecretSecretName: \"\"".to_owned(),
             format!("  oauthClientID: {}", yaml_text(self.id())),
         ];
         if self.has_private_ca {

@@ -4,10 +4,11 @@
 //! round applies the change again until those tokens have expired. The user's groups are then
 //! *settled*. From there on, the *sweep* checks only a few such users in each round.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::secrets::entropy;
 use muster_pachyderm::enterprise_v2::{ActivateRequest, State};
+use muster_text::case;
 use muster_types::v1::SubmitSecretsRequest;
 use tonic::{Code, Status};
 use tracing::{info, warn};
@@ -104,12 +105,20 @@ impl Manager {
             return Ok(());
         }
 
+        // A token from before the enrollment may have the user's name in another case.
+        let by_folded_name: BTreeMap<_, _> =
+            record.groups.iter().map(|(user, groups)| (case::fold(user), groups)).collect();
         let cluster_users = BTreeSet::from_iter(self.cluster.users().await?);
-        let users = record.groups.iter().filter(|(user, _)| cluster_users.contains(*user));
+        let users = cluster_users.iter().filter_map(|user| {
+            let of_other_spelling = || by_folded_name.get(&case::fold(user)).copied();
+            Some((user, record.groups.get(user).or_else(of_other_spelling)?))
+        });
+
         let (settled, due): (Vec<_>, Vec<_>) =
             users.partition(|(_, groups)| groups.is_settled(started));
         for (user, groups) in due {
-            if groups.only_removes {
+            // For pachd, another spelling is another user, who must not gain a group.
+            if groups.only_removes || !record.groups.contains_key(user) {
                 self.remove_extra_groups(user, &groups.names).await?;
             } else {
                 self.set_groups_at_pachd(user, &groups.names).await?;

@@ -219,6 +219,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_error_of_pachd_2_7_that_names_no_component_is_an_outage_too() {
+        let error = Status::unknown("open /pach/staging/5d8278e9: not a directory");
+        let expected =
+            format!("users cannot write files (object store or database): {}", error.message());
+        assert_eq!(storage(vec![error; 2]).await, ProbeFinding::Failed(expected));
+    }
+
+    #[tokio::test]
     async fn a_probe_that_cannot_run_is_no_outage() {
         for error in [
             Status::unimplemented("unknown service pfs_v2.API"),

@@ -172,7 +172,9 @@ pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFin
     for record in state.identity().connectors().iter() {
         let Some(connector) = server.open_connector(record) else { continue };
         let forks = connector.for_jobs().and_then(JobConnector::fork_warning);
-        for text in connector.ignored_restrictions().iter().map(String::as_str).chain(forks) {
+        let ineffective =
+            connector.ignored_restrictions().iter().chain(connector.empty_restrictions());
+        for text in ineffective.map(String::as_str).chain(forks) {
             findings.push(advice(
                 &format!("Connector {}: {text}.", record.id),
                 "Correct the connector's configuration, and check in the audit log who has signed \

@@ -9,6 +9,7 @@ pub mod dial;
 pub mod failover;
 pub mod http_client;
 pub mod metadata;
+pub mod muster_address;
 pub mod outbound;
 pub mod proxy;
 pub mod rate_limits;

@@ -39,6 +39,11 @@ impl ConfirmOptions {
         ask_or_warn_unless(self.yes || self.dry_run, effect)
     }
 
+    /// Asks only a person at a terminal, about a plan that is shown already.
+    pub(crate) fn ask_person(&self, question: &str) -> Result<(), Failure> {
+        if is_interactive() && !self.yes { require_yes(question, "") } else { Ok(()) }
+    }
+
     /// See [`require_yes_to`]. `shown` is the text that [`Self::show_plan`] got. None with `--yes`.
     pub(crate) async fn confirm<P>(
         &self,

@@ -7,6 +7,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use muster_base::net::address::Address;
 use muster_base::net::dial::TrustedCertificates;
+use muster_base::net::muster_address::MusterAddress;
 
 use super::choice::{Choice, Style};
 use super::connect::{Invocation, Server};
@@ -25,8 +26,8 @@ struct ConnectionArgs {
     /// Use this context, overriding environment variables and the active contexts.
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     context: Option<String>,
-    /// `[grpc://|grpcs://]HOST[:PORT]` of the server, or of several replicas with commas. Default:
-    /// that of the context.
+    /// The `https://` URL of the installation, or `[grpc://|grpcs://]HOST[:PORT]` of the server or of
+    /// several replicas with commas. Default: that of the context.
     #[arg(long = "address", alias = "server", env = "MUSTER_ADDRESS", value_name = "ADDRESS")]
     #[arg(value_delimiter = ',', help_heading = HEADING)]
     server_address: Vec<String>,
@@ -149,7 +150,7 @@ impl Connection {
     pub async fn connect_to_each(&self, invocation: &Invocation) -> Result<Vec<Server>, Failure> {
         let roots = self.roots()?.unwrap_or_default();
         let token = self.token()?;
-        let attempts = self.addresses()?.into_iter().map(async |address| {
+        let attempts = self.addresses_to_dial().await?.into_iter().map(async |address| {
             let target = Target { address, roots: roots.clone() };
             let mut server = Server::open_replica(invocation, target).await.ok()?;
             server.set_token(&token).ok()?;
@@ -158,11 +159,20 @@ impl Connection {
         Ok(futures::future::join_all(attempts).await.into_iter().flatten().collect())
     }
 
-    /// The addresses of `--address`.
+    /// All addresses that `--address` may stand for.
     pub fn addresses(&self) -> Result<Vec<Address>, Failure> {
+        Ok(self.typed_addresses()?.iter().flat_map(MusterAddress::candidates).collect())
+    }
+
+    pub(super) async fn addresses_to_dial(&self) -> Result<Vec<Address>, Failure> {
+        let typed = self.typed_addresses()?;
+        Ok(futures::future::join_all(typed.iter().map(MusterAddress::narrowed)).await.concat())
+    }
+
+    fn typed_addresses(&self) -> Result<Vec<MusterAddress>, Failure> {
         let parse = |text: &String| {
             let invalid = || Failure::new(format!("{text:?} is not an address"));
-            text.trim().parse::<Address>().map_err(|error| invalid().caused_by(&error))
+            text.trim().parse::<MusterAddress>().map_err(|error| invalid().caused_by(&error))
         };
         self.address.iter().flat_map(|address| &address.value).map(parse).collect()
     }

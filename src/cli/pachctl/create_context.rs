@@ -1,7 +1,7 @@
 //! Creates contexts from a Kubernetes context or from an address.
 
 use clap::Args;
-use muster_base::net::address::Address;
+use muster_base::net::muster_address::MusterAddress;
 use muster_views::shell::quote;
 
 use super::config::{ConfigFile, ContextKind};
@@ -72,10 +72,11 @@ pub(crate) struct Connect {
 }
 
 /// Activates the context for an address, and creates it if it does not exist.
-pub(crate) fn connect(arguments: &Connect, environment: &Environment) -> Result<(), Failure> {
-    let mut file = ConfigFile::load_to_change(environment)?;
-    let address: Address =
+pub(crate) async fn connect(arguments: &Connect, environment: &Environment) -> Result<(), Failure> {
+    let typed: MusterAddress =
         arguments.address.parse().map_err(|error| Failure::pachctl(format!("{error}")))?;
+    let address = typed.resolve().await;
+    let mut file = ConfigFile::load_to_change(environment)?;
     let name = if arguments.alias.is_empty() { &arguments.address } else { &arguments.alias };
 
     let mut created = String::new();
@@ -105,7 +106,8 @@ pub(crate) fn warn_of_other_server(file: &ConfigFile, chosen: &str, environment:
     let Ok(used) = file.select(ContextKind::Enterprise, environment) else { return };
     let chosen_address = file.context(chosen).unwrap_or_default().pachd_address;
     let is_chosen = |text: &str| {
-        text.trim().parse::<Address>().is_ok_and(|it| it.to_string() == chosen_address)
+        let candidates = text.trim().parse().map(|it: MusterAddress| it.candidates());
+        candidates.is_ok_and(|all| all.iter().any(|it| it.to_string() == chosen_address))
     };
     let warn = |server: &str, remedy: &str| {
         output::write_stderr_line(&format!(

@@ -1,6 +1,7 @@
 //! `muster enterprise …`: the registration of a cluster with the enterprise server.
 
 use clap::{Args, Subcommand};
+use muster_base::net::muster_address::resolve_list;
 use muster_pachyderm::enterprise_v2::pause_status_response::PauseStatus;
 use muster_pachyderm::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
@@ -192,7 +193,8 @@ impl Register {
             raw(&status).context("could not register pachd with the license service")
         })?;
 
-        let license_server = given_or(self.enterprise_server_address, &server.address);
+        let license_server =
+            given_or(resolve_list(&self.enterprise_server_address).await, &server.address);
         for warning in
             single_replica::warnings(server, license_server.parse().ok().as_ref(), None).await
         {

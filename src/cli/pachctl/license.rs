@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::config::ContextKind;
 use super::delete_cluster::DeleteCluster;
 use crate::arguments::confirm::ask_or_warn;
+use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
@@ -43,7 +44,7 @@ pub(crate) enum License {
     /// Delete a registered cluster. It loses its license at its next heartbeat.
     DeleteCluster(DeleteCluster),
     /// List the registered clusters with their last heartbeats.
-    ListClusters(Shown),
+    ListClusters(ListStyle),
     /// Delete the license and all registered clusters.
     DeleteAll,
     /// Print the license with its activation code.
@@ -126,11 +127,17 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
         }
         License::UpdateCluster(update) => update_cluster(server, update).await,
         License::DeleteCluster(command) => command.run(server).await,
-        License::ListClusters(shown) => {
+        License::ListClusters(style) => {
             let response = server.call(license.list_clusters(ListClustersRequest {})).await;
             let clusters = response.map_err(|status| failure_without_code(&status))?.clusters;
             let listed: Vec<Value> = clusters.iter().map(cluster_json).collect();
-            shown.print(&format_clusters(&clusters), &json!({ "clusters": listed }))
+            let row = |it: &ClusterStatus| format!("{}  {}  {}", it.id, it.address, it.version);
+            style.print(Listing {
+                names: clusters.iter().map(|cluster| cluster.id.clone()).collect(),
+                text: format_clusters(&clusters),
+                rows: output::lines(clusters.iter().map(row)),
+                json: json!({ "clusters": listed }),
+            })
         }
         License::DeleteAll => {
             let response = server.call(license.delete_all(DeleteAllRequest {})).await;

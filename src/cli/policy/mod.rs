@@ -9,6 +9,7 @@ use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
     PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
 };
+use muster_views::users::principal_of;
 use serde_json::json;
 use tonic::Code;
 
@@ -74,6 +75,13 @@ pub(crate) struct Update {
     name: Name,
     #[command(flatten)]
     settings: Settings,
+    /// Add a principal, and keep the others, which `--principal`, `--user` and `--group` would replace.
+    /// An e-mail address means a user. Can be repeated.
+    #[arg(long, value_name = "PRINCIPAL", aliases = ["add", "add-user"])]
+    add_principal: Vec<String>,
+    /// Remove a principal, and keep the others. Can be repeated.
+    #[arg(long, value_name = "PRINCIPAL", aliases = ["remove", "remove-user"])]
+    remove_principal: Vec<String>,
     /// Remove the expiry.
     #[arg(long, conflicts_with_all = ["duration", "until"])]
     permanent: bool,
@@ -138,9 +146,11 @@ impl Create {
             all.iter().filter_map(|status| status.policy.as_ref()).find(|it| it.name == name);
         let dropped = stored.map(|stored| dropped_settings(stored, &policy)).unwrap_or_default();
         if !dropped.is_empty() {
-            self.options.ask_or_warn(&format!(
-                "this replaces the policy {name}, which loses: {dropped}. To keep these, use muster policy update"
-            ))?;
+            // The question follows with the plan.
+            output::write_stderr_line(&format!(
+                "warning: this replaces the policy {name}, which loses: {dropped}. To keep these, use muster \
+                 policy update"
+            ));
         }
         change(&server, name, Some(&policy), "", &self.options).await
     }
@@ -160,6 +170,14 @@ impl Update {
         };
 
         let mut policy = self.settings.apply_to(stored.clone(), &server, invocation).await?;
+        policy.principals.extend(self.add_principal.iter().map(|name| principal_of(name)));
+        for principal in self.remove_principal.iter().map(|name| principal_of(name)) {
+            if !policy.principals.contains(&principal) {
+                return Err(Failure::new(format!("the policy does not have {principal}"))
+                    .cause(format!("it has {}", stored.principals.join(", "))));
+            }
+            policy.principals.retain(|kept| *kept != principal);
+        }
         if self.permanent {
             policy.end = None;
         }
@@ -208,6 +226,10 @@ async fn change(
             };
             let current = Box::pin(send(server, name, policy, if_version, Mode::DryRun));
             options.confirm(&question, &shown, current, is_same).await?;
+        } else if let (Some(old), Some(new)) = (&plan.previous, &plan.current)
+            && !dropped_settings(old, new).is_empty()
+        {
+            options.ask_person("This removes settings from the policy")?;
         }
         plan = send(server, name, policy, if_version, Mode::Execute).await?;
     }

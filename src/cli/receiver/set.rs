@@ -5,6 +5,7 @@ use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ListRequest, NotificationReceiver, SetReceiverRequest, SetReceiverResponse,
 };
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use serde_json::json;
 
 use super::destination::{Destination, DestinationArgs};
@@ -200,6 +201,13 @@ async fn send(
     let NotificationReceiver { name, selector, regions, .. } =
         request.receiver.clone().unwrap_or_default();
     no_match::warn_of_selector(server, &selector).await;
+    let ClusterChoice { ids, labels } = ClusterChoice::of(&selector);
+    if !ids.is_empty() && !labels.is_empty() {
+        output::write_stderr_line(&format!(
+            "note: a cluster must have one of the IDs and also match {labels}; an empty --selector or \
+             --cluster removes that filter"
+        ));
+    }
     let review =
         Review { verb: "set", name: &name, note, step: Step::SetReceiver(request.clone()) };
     if !review.run(server, options).await? {

@@ -163,7 +163,7 @@ fn would_recur(
     let recurs = !window.schedule.is_empty() && !request.delete_schedule;
     let has_single_clusters = summary.cluster_maintenance.iter().any(|it| it.name == name);
     if recurs && window.waiting && !has_single_clusters {
-        return Err(Failure::new(format!("the maintenance {name:?} is not running"))
+        return Err(Failure::new(format!("the silence {name:?} is not running"))
             .hint(DELETE_HINT)
             .exit(Exit::Usage));
     }

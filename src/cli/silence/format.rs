@@ -74,7 +74,7 @@ pub(super) fn settings(window: &MaintenanceWindow, zone: Zone) -> Settings {
         ("end", time(window.end)),
         ("schedule", window.schedule.clone()),
         ("duration", if recurs { format_duration(duration_ms(window)) } else { String::new() }),
-        ("time zone", if recurs { time_zone(window).to_owned() } else { String::new() }),
+        ("time zone", time_zone(window).to_owned()),
         ("reason", window.reason.clone()),
     ]
 }

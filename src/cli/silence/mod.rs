@@ -44,7 +44,9 @@ pub(crate) enum Silence {
     /// Change the given settings of a silence, and keep the others.
     ///
     /// `--for` counts from the start of a planned silence, and from now for a running one. `--at` alone
-    /// moves a silence, and keeps its duration. If there is no such silence, it is created.
+    /// moves a silence, and keeps its duration. Times are in the zone of the silence, if it has one.
+    /// `--cluster` adds to the clusters of a silence that has started at once, and otherwise replaces
+    /// them. With an unknown name, clusters and an end, a silence is created.
     Update(Box<Update>),
     /// End or cancel a silence. For a recurring silence, only the current occurrence ends.
     End(End),

@@ -117,7 +117,7 @@ impl Update {
 
         let given_ids = self.settings.ids();
         let mut groups = BTreeMap::<_, (&MaintenanceWindow, Vec<String>)>::new();
-        for id in if given_ids.is_empty() { all_ids } else { given_ids } {
+        for id in if given_ids.is_empty() { all_ids.clone() } else { given_ids } {
             let old = stored.iter().find(|it| it.clusters.contains(&id)).unwrap_or(first);
             let key = (old.end.map(|end| end.seconds), &old.reason);
             groups.entry(key).or_insert((old, Vec::new())).1.push(id);
@@ -126,7 +126,9 @@ impl Update {
         for (old, ids) in groups.into_values() {
             let end = times.given_end(now, now)?.or(old.end);
             let reason = reason.clone().unwrap_or_else(|| old.reason.clone());
-            self.show(old, &MaintenanceWindow { end, reason: reason.clone(), ..old.clone() });
+            let mut new = MaintenanceWindow { end, reason: reason.clone(), ..old.clone() };
+            new.clusters.extend(ids.iter().filter(|id| !all_ids.contains(id)).cloned());
+            self.show(old, &new);
             let request = SetAttributesRequest {
                 filter: Some(ClusterFilter { ids, ..ClusterFilter::default() }),
                 maintenance_until: end,
@@ -134,7 +136,17 @@ impl Update {
                 maintenance_reason: reason,
                 ..SetAttributesRequest::default()
             };
-            options.change(server, async || Ok(request.clone())).await?;
+            // The request is made again after a question, during which somebody may have changed the silence.
+            let if_unchanged = async || {
+                if !fetch_summary(server).await?.cluster_maintenance.contains(old) {
+                    return Err(Failure::new(
+                        "somebody else has changed or ended the silence meanwhile",
+                    )
+                    .hint("repeat the command"));
+                }
+                Ok(request.clone())
+            };
+            options.change(server, if_unchanged).await?;
         }
         Ok(())
     }
@@ -205,7 +217,10 @@ impl Update {
             return Err(no_match::unknown_name(unknown(), "silence", name, names(summary))
                 .exit(Exit::Usage));
         }
+        let only =
+            names(summary).next().filter(|first| names(summary).all(|other| other == *first));
         let similar = no_match::closest(name, names(summary)).map(|it| format!(" beside {it:?}"));
+        let similar = similar.or_else(|| only.map(|it| format!(" beside {it:?}")));
         self.settings.options.ask_or_warn(&format!(
             "there is no silence {name:?}, so this creates one{}",
             similar.unwrap_or_default()

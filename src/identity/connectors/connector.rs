@@ -36,6 +36,7 @@ struct Inner {
     directory: DirectorySettings,
     warnings: Vec<String>,
     ignored_restrictions: Vec<String>,
+    empty_restrictions: Vec<String>,
 }
 
 impl fmt::Debug for Connector {
@@ -53,7 +54,11 @@ impl Connector {
     ) -> Result<Connector, ConnectorConfigError> {
         let kind = ConnectorType::parse(kind)
             .ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
+        let empty_restrictions = ignored_restrictions::without_value(kind, config);
         let mut config = ConfigObject::new(config)?;
+        for warning in &empty_restrictions {
+            config.warn(warning);
+        }
 
         // The settings for people mean nothing for jobs, and so count as unknown there.
         let mut empty = ConfigObject::new(&Value::Null)?;
@@ -79,6 +84,7 @@ impl Connector {
             directory,
             warnings,
             ignored_restrictions,
+            empty_restrictions,
         }));
         if connector.0.restrictions.needs_groups() && !connector.source().has_groups() {
             let reason = "allowedGroups would deny every user, because the connector reads no \
@@ -96,6 +102,11 @@ impl Connector {
     /// configuration must have none. A stored one still works, so that an upgrade locks nobody out.
     pub fn ignored_restrictions(&self) -> &[String] {
         &self.0.ignored_restrictions
+    }
+
+    /// The warnings about restrictions without a value. They are no errors, because Dex accepts them.
+    pub fn empty_restrictions(&self) -> &[String] {
+        &self.0.empty_restrictions
     }
 
     /// Missing settings that restrict e-mail addresses and groups. Without them, the operator of

@@ -36,13 +36,6 @@ impl DirectorySettings {
     ) -> Result<DirectorySettings, ConnectorConfigError> {
         let percent = config.small_number("maxRemovalPercent")?;
         let binds_per_second = config.small_number("maxBindsPerSecond")?.unwrap_or_default();
-        for key in ["followDirectory", "scimToken"] {
-            if config.lacks_value(key) {
-                config.warn(format!(
-                    "{key} has no value, so users removed from the directory keep their access"
-                ));
-            }
-        }
 
         let settings = DirectorySettings {
             is_polled: config.boolean("followDirectory")?.unwrap_or_default(),

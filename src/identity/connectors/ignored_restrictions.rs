@@ -25,6 +25,12 @@ struct Restriction {
     otherwise: Option<&'static str>,
 }
 
+impl Restriction {
+    fn is_supported_by(&self, kind: ConnectorType) -> bool {
+        if self.types.is_empty() { kind != Job } else { self.types.contains(&kind) }
+    }
+}
+
 const BY_CLAIMS: Option<&str> = Some("restrict a job with claims: {NAME: VALUE}");
 const BY_GROUPS: Option<&str> = Some("write allowedGroups: [GROUP]");
 const BY_PROVIDER: Option<&str> = Some(
@@ -109,6 +115,33 @@ pub fn restrictions_beside_config(type_name: &str, keys: &Map<String, Value>) ->
     findings
 }
 
+/// One sentence for each restriction without a value, as a template leaves it if a variable is not set.
+pub(super) fn without_value(kind: ConnectorType, config: &Value) -> Vec<String> {
+    let mut findings = Vec::new();
+    find_empty(kind, "", config, &mut findings);
+    findings.truncate(FINDINGS_MAX);
+    findings
+}
+
+fn find_empty(kind: ConnectorType, path: &str, object: &Value, findings: &mut Vec<String>) {
+    let items = object.as_array().map_or(std::slice::from_ref(object), Vec::as_slice);
+    for (name, value) in items.iter().filter_map(Value::as_object).flatten() {
+        if name.len() > NAME_BYTES_MAX {
+            continue;
+        }
+        let key = format!("{path}{name}");
+        let mut supported = RESTRICTIONS.iter().filter(|it| it.is_supported_by(kind));
+        let is_restriction =
+            supported.any(|it| it.names.iter().any(|known| known.eq_ignore_ascii_case(name)));
+        if is_restriction && (value.is_null() || *value == json!([])) {
+            findings.push(format!(
+                "{key:?} has no value, so it does not restrict access: give it one, or remove it"
+            ));
+        }
+        find_empty(kind, &format!("{key}."), value, findings);
+    }
+}
+
 fn examine(kind: ConnectorType, path: &str, name: &str, value: &Value, findings: &mut Vec<String>) {
     let restricts_nothing =
         [Value::Null, json!(""), json!([]), json!({}), json!(false)].contains(value);
@@ -139,12 +172,7 @@ fn correction(kind: ConnectorType, path: &str, name: &str) -> Option<String> {
 
     let candidates = RESTRICTIONS.iter().filter_map(|restriction| {
         let distance = restriction.names.iter().filter_map(|it| distance(name, it)).min()?;
-        let is_supported = if restriction.types.is_empty() {
-            kind != Job
-        } else {
-            restriction.types.contains(&kind)
-        };
-        Some((distance, is_supported, restriction))
+        Some((distance, restriction.is_supported_by(kind), restriction))
     });
     let (_, is_supported, restriction) =
         candidates.min_by_key(|(distance, is_supported, _)| (*distance, !is_supported))?;
@@ -253,6 +281,23 @@ mod tests {
         }
         all.retain(|it| !it.eq_ignore_ascii_case(name) && it != "org");
         all
+    }
+
+    #[test]
+    fn a_restriction_without_a_value_is_named() {
+        let keys = |kind, config| {
+            let findings = without_value(kind, &config);
+            Vec::from_iter(findings.iter().map(|it| it.split('"').nth(1).unwrap().to_owned()))
+        };
+        let oidc = json!({"AllowedGroups": null, "allowedEmailDomains": [], "claimMapping": {"groups": null}});
+        assert_eq!(keys(Oidc, oidc), ["AllowedGroups", "allowedEmailDomains"]);
+        assert_eq!(keys(Github, json!({"orgs": [{"name": "a", "teams": null}]})), ["orgs.teams"]);
+        assert_eq!(keys(Ldap, json!({"userSearch": {"filter": null}})), ["userSearch.filter"]);
+        assert_eq!(
+            keys(Ldap, json!({"followDirectory": null, "bindDN": null})),
+            ["followDirectory"]
+        );
+        assert_eq!(keys(Microsoft, json!({"groups": ["a"], "tenant": "t"})), [""; 0]);
     }
 
     #[test]

@@ -65,13 +65,13 @@ impl Reconnect {
     pub(super) async fn run(&self, files: usize) -> Result<(), Failure> {
         check_files(self.clusters, files)?;
         if let Ok(range) = muster_text::read(Path::new(PORT_RANGE_FILE)) {
-            check_ports(self.clusters, &self.targets.addresses, &range)?;
+            check_ports(self.clusters, &self.targets.resolve().await, &range)?;
         }
 
         let count = self.targets.addresses.len();
         let fleet = BenchClusters::new(self.token_file.as_deref().map(read_token).transpose()?);
         fleet.register(&self.targets.channels(count).await?, self.clusters.into()).await?;
-        let dialers = self.targets.dialers()?;
+        let dialers = self.targets.dialers().await?;
         sleep(self.time_until_start()?).await;
 
         let (measured, connections) = self.connect_all(&fleet, &dialers).await?;

@@ -156,7 +156,7 @@ async fn entering_the_name_of_a_maintenance_does_not_count_as_a_changed_plan() {
     let empty_form = root.get(path).text(200);
     assert!(!empty_form.contains(r#"name="confirmed""#), "{empty_form}");
     let plan = root.post(path, "name=second&seconds=3600").text(200);
-    assert!(plan.contains("Maintenance first no longer covers"), "{plan}");
+    assert!(plan.contains("Silence first no longer covers"), "{plan}");
     assert!(!plan.contains("no longer the one shown"), "{plan}");
 
     // Another duration has the same effects.

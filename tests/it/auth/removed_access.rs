@@ -185,7 +185,7 @@ async fn revoking_a_user_ends_all_tokens_until_the_next_login() {
     assert_eq!(
         revoked.err,
         "warning: also revoked 1 refresh token that an application held for this user, but tokens that Pachyderm clusters \
-         have issued stay valid: muster auth lock revokes them in all managed clusters\n"
+         have issued stay valid: muster user lock revokes them in all managed clusters\n"
     );
     assert_eq!(who_am_i(&replicas.client(0), &token).await.unwrap_err().message(), TOKEN_UNKNOWN);
     assert_eq!(refresh(&replicas, &ann).await["error"], "invalid_grant");

@@ -36,6 +36,7 @@ const WITHOUT_CHOICE: &[&str] = &[
     "migrate values",
     "pachctl",
     "recover",
+    "runbook",
     "serve",
     "snapshot inspect",
     "snapshot restore",

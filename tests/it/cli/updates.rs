@@ -31,7 +31,7 @@ const OBJECTS: [&str; 6] = [
      --take-over --until 2099-01-31 --description first",
 ];
 
-const UPDATES: [&str; 36] = [
+const UPDATES: [&str; 38] = [
     "cluster update a --region us",
     "cluster update a --tier production",
     "cluster label a site=1",
@@ -61,6 +61,8 @@ const UPDATES: [&str; 36] = [
     "receiver update mail --remind 3h",
     "policy update readers --cluster a",
     "policy update readers --group hr",
+    "policy update readers --add-principal b@example.com",
+    "policy update readers --remove-principal group:hr",
     "policy update readers --role repoWriter",
     "policy update readers --project videos",
     "policy update readers --no-project",
@@ -220,6 +222,10 @@ async fn each_update_changes_only_its_setting() {
         policy update readers --group hr
           - policies: readers: principals: - user:a@example.com
           + policies: readers: principals: - group:hr
+        policy update readers --add-principal b@example.com
+          + policies: readers: principals: - user:b@example.com
+        policy update readers --remove-principal group:hr
+          - policies: readers: principals: - group:hr
         policy update readers --role repoWriter
           - policies: readers: roles: - repoReader
           + policies: readers: roles: - repoWriter
@@ -237,7 +243,8 @@ async fn each_update_changes_only_its_setting() {
           - policies: readers: until: "2099-03-01T00:00:00Z"
         policy update readers --description=
           - policies: readers: description: first
-    "#]].assert_eq(&changes);
+    "#]]
+    .assert_eq(&changes);
 }
 
 #[tokio::test]

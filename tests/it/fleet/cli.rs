@@ -108,7 +108,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     let start = ["fleet", "maintenance", "start", "upgrade", "--for", "2h"];
     let in_region = [&start[..], &["--region", "eu", "--reason", "new release"]].concat();
     let planned = cli.ok(&[&in_region[..], &["--dry-run"]].concat());
-    assert!(planned.starts_with("would start a maintenance of 1 cluster: pach-1\n* "), "{planned}");
+    assert!(planned.starts_with("would start a silence of 1 cluster: pach-1\n* "), "{planned}");
     assert!(cli.ok(&in_region).ends_with(": 1 cluster: pach-1\n"));
     let listed = cli.ok(&["fleet", "maintenance", "list"]);
     assert!(listed.contains("region=eu") && listed.contains("new release"), "{listed}");
@@ -206,7 +206,7 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
     for (line, code, text) in [
         ("list --state sleepy", 2, "[possible values: lost, missing"),
         ("list -l team=a=b", 2, "invalid selector"),
-        ("list --silent-for 2days", 2, "unknown unit"),
+        ("list --silent-for 2fortnights", 2, "unknown unit"),
         ("describe pach", 1, "try:   muster cluster describe pach-1"),
         ("set pach-1", 2, "--region"),
         ("set --mute", 2, "no clusters are selected"),

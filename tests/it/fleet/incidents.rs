@@ -197,7 +197,7 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     };
     cli.ok(&["incident", "ack", &id, "--note", "Kim is on it"]);
     wait_recorded();
-    assert_eq!(set(&old.url).lines().count(), 1, "it only names the server");
+    assert!(set(&old.url).ends_with("\nno setting changes\n"));
     assert!(set(&new.url).contains("open incidents are sent again (1)"));
     let start = wait_for(&new, "Muster: [critical] lost, acknowledged: payroll");
     assert!(start.contains("Acknowledged: Kim is on it"), "{start}");

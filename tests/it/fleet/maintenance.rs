@@ -159,9 +159,9 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
     check_schedule_stays(&cli);
     check_end_by_cluster(&client, &cli).await;
     for (arguments, text) in [
-        ("leap --delete", "deleted the maintenance leap with its schedule\n"),
-        ("move", "cancelled the maintenance move before its start\n"),
-        ("disk", "ended the maintenance disk\n"),
+        ("leap --delete", "deleted the silence leap with its schedule\n"),
+        ("move", "cancelled the silence move before its start\n"),
+        ("disk", "ended the silence disk\n"),
     ] {
         assert_eq!(ok(&cli, &format!("fleet maintenance end {arguments}")), text);
     }

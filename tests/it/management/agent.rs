@@ -228,10 +228,15 @@ async fn check_groups(replicas: &Replicas, pachd: &TestPachd, agent: &mut Runnin
 
     // A login with an earlier ID token; a new agent checks the cluster at once.
     agent.kill();
+    let other_case = MOCK_EMAIL.to_uppercase();
+    pachd.sign_in(&other_case, &["earlier"]);
     pachd.sign_in(MOCK_EMAIL, &["earlier"]);
     agent.launch();
     wait::until("the groups again", || {
         pachd.state().members[&user].iter().eq(["group:authors"]).then_some(())
+    });
+    wait::until("the removal for the other spelling, which gains no group", || {
+        pachd.state().members[&format!("user:{other_case}")].is_empty().then_some(())
     });
 }
 

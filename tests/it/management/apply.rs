@@ -290,8 +290,8 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
         ! role binding robot:ci is skipped: you would lose its roles
         ! client app is skipped: logins to this server use it
         * Policy readers withdraws repoReader from group:a, group:b in 1 cluster: a (1 not managed, where it has no effect)
-        * Maintenance move no longer covers 1 cluster: b
-        * Maintenance weekly no longer covers 3 clusters: a, b, localhost
+        * Silence move no longer covers 1 cluster: b
+        * Silence weekly no longer covers 3 clusters: a, b, localhost
         Plan: 0 to create, 1 to update, 7 to delete, 0 unchanged.
         All changes are applied.
     "#]]

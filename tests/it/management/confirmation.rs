@@ -171,7 +171,7 @@ async fn an_answer_does_not_hold_for_a_replacement_with_the_same_name() {
         admin.ok(&start("1h --yes"));
         assert_stops(&admin, &start("2h"), &[&start("9h --yes")]);
         let plan = admin.ok(&start("2h --dry-run"));
-        assert!(plan.contains(&format!("Maintenance {name} ends earlier for")), "{plan}");
+        assert!(plan.contains(&format!("Silence {name} ends earlier for")), "{plan}");
     }
 }
 

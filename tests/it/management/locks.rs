@@ -74,6 +74,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         2| error: the lock is stored, but 3 cluster(s) have not confirmed it
         2|   cause: pending clusters will apply the change soon, and unreachable ones once the listed problem is fixed
         2|   cause: the user's tokens stay valid in unmanaged clusters
+        2|   try:   muster user describe-lock user:kilgore@kilgore.trout
         2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each unmanaged cluster
         exit 7
         $ auth describe-lock kilgore@kilgore.trout

@@ -109,7 +109,7 @@ async fn plans_name_the_incidents_that_end_and_begin() {
     admin.wait_json("incident list", "/incidents", json!([]));
     for command in ["fleet maintenance end all", "fleet label a env=prod"] {
         let plan = admin.ok(&format!("{command} --dry-run"));
-        assert!(plan.contains("Maintenance all no longer covers"), "{plan}");
+        assert!(plan.contains("Silence all no longer covers"), "{plan}");
         assert!(plan.ends_with("New critical incidents open for 1 cluster: a\n"), "{plan}");
     }
 }
@@ -187,7 +187,7 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     admin.fails(
         "fleet maintenance end --cluster a --dry-run",
         0,
-        "a stays in the maintenance \"wide\"",
+        "a stays in the silence \"wide\"",
     );
     assert_eq!(effects("end work"), of_window[1]);
     assert_eq!(of_window[1][0]["ids"], json!(["a"]));

@@ -135,6 +135,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         * group:data keeps debugger, which was granted manually (to revoke it, first set policy readers with --take-over), in 1 cluster: a
         policy readers is set
         2| server: SERVER (context test)
+        2| warning: this replaces the policy readers, which loses: debugger, repoReader. To keep these, use muster policy update
         $ fleet policy remove readers --yes
         plan: remove the policy readers
         selector:    team=web

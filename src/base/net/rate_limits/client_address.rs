@@ -100,8 +100,11 @@ impl AddressRules {
     }
 
     pub(crate) fn is_unlimited(&self, address: IpAddr) -> bool {
-        (address.is_loopback() && !self.limit_loopback)
-            || self.unlimited.iter().any(|network| network.contains(address))
+        (address.is_loopback() && !self.limit_loopback) || self.is_listed_as_unlimited(address)
+    }
+
+    pub(crate) fn is_listed_as_unlimited(&self, address: IpAddr) -> bool {
+        self.unlimited.iter().any(|network| network.contains(address))
     }
 }
 

@@ -225,20 +225,28 @@ impl RateLimits {
         name: &str,
         group: GroupCount,
     ) -> Result<SecretAttempt, u64> {
-        let Some(address) = self.forwarded_address_key(peer, forwarded) else {
+        let rules = self.address_rules();
+        let client = peer.map(|peer| rules.forwarded_address(peer.to_canonical(), forwarded));
+        let Some(client) = client.filter(|client| !rules.is_listed_as_unlimited(*client)) else {
             return Ok(self.unlimited_attempt());
         };
 
-        // With its domain: the same name in another domain may be another user.
-        let caller_and_address =
-            self.key((address, Limit::Password.name(), connector, name.trim().to_lowercase()));
-        let name = canonical_login_name(name);
-        let user = (Limit::Password.name(), connector, name.as_str());
-        let attempt = self.start_attempt(Some(caller_and_address), self.key(address))?;
-        if attempt.bucket == Some(caller_and_address) {
-            return Ok(attempt);
+        // A sidecar or a local proxy delivers everybody's requests from a loopback address. So that
+        // address is neither limited nor trusted, and only the limit of the user applies.
+        let mut attempt = self.unlimited_attempt();
+        if let Some(address) = self.address_key(client) {
+            // With its domain: the same name in another domain may be another user.
+            let caller_and_address =
+                self.key((address, Limit::Password.name(), connector, name.trim().to_lowercase()));
+            let trustable = Some(caller_and_address).filter(|_| !client.is_loopback());
+            attempt = self.start_attempt(trustable, self.key(address))?;
+            if attempt.bucket == Some(caller_and_address) {
+                return Ok(attempt);
+            }
         }
 
+        let name = canonical_login_name(name);
+        let user = (Limit::Password.name(), connector, name.as_str());
         // This replica's bucket also counts the attempts that are in progress.
         let user = self.key((user, group.epoch));
         let taken =
@@ -532,6 +540,20 @@ mod tests {
             100
         );
         assert!(password("colleague").is_ok());
+    }
+
+    #[test]
+    fn behind_a_sidecar_each_user_is_limited_alone() {
+        for sidecar in ["127.0.0.6", "127.0.0.1", "::1"] {
+            let (limits, sidecar) = (limits(), sidecar.parse().ok());
+            let password = |name: &str| {
+                limits.check_password(sidecar, &[], "ldap", name, GroupCount::default())
+            };
+            password("known").unwrap().succeeded();
+
+            assert_eq!(count_accepted(500, |_| password("known").is_ok()), 30);
+            assert_eq!(count_accepted(500, |number| password(&format!("u{number}")).is_ok()), 500);
+        }
     }
 
     #[test]

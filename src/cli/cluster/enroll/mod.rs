@@ -15,6 +15,7 @@ use clap::builder::NonEmptyStringValueParser;
 use muster_agent::AgentCredentials;
 use muster_base::net::address::Address;
 use muster_base::net::dial::TrustedCertificates;
+use muster_base::net::muster_address::MusterAddress;
 use muster_pachyderm::enterprise_v2::ActivateRequest;
 use muster_proto::v1::{EnrollRequest, EnrollResponse};
 use muster_views::label;
@@ -77,7 +78,10 @@ struct EnrollArgs {
     /// Address at which pachd and the agent reach Muster. Default: the one saved in `--out` or, for
     /// a new cluster, the one that this command uses.
     #[arg(long, value_name = "ADDRESS")]
-    enterprise_server_address: Option<Address>,
+    enterprise_server_address: Option<MusterAddress>,
+    /// What that stands for.
+    #[arg(skip)]
+    license_server: Option<Address>,
     #[command(flatten)]
     login: LoginArgs,
     /// Enroll even if the ID or the `--out` directory belongs to another deployment ID, as after a
@@ -157,7 +161,10 @@ struct Enrollment<'a> {
 }
 
 impl Enroll {
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        if let Some(typed) = &self.args.enterprise_server_address {
+            self.args.license_server = Some(typed.resolve().await);
+        }
         let options = &self.options;
         let mut server = options.remote.connect_for_plan(invocation).await?;
         let connection = &options.remote.connection;
@@ -254,7 +261,7 @@ impl EnrollArgs {
 
 impl Enrollment<'_> {
     fn server_address(&self) -> &Address {
-        let chosen = self.args.enterprise_server_address.as_ref().or(self.stored_address.as_ref());
+        let chosen = self.args.license_server.as_ref().or(self.stored_address.as_ref());
         chosen.unwrap_or(&self.server.address)
     }
 

@@ -199,7 +199,7 @@ impl Enrollment<'_> {
         request: &EnrollRequest,
         before: &EnrollResponse,
     ) -> Result<bool, Failure> {
-        let wanted = &self.args.enterprise_server_address;
+        let wanted = &self.args.license_server;
         if (wanted.is_some() && *wanted != self.stored_address)
             || self.pachd.send_heartbeat().await.is_err()
         {

@@ -191,7 +191,7 @@ impl UnattendedEnrollment {
             enrollment_token_file: (!needs_no_token).then(|| self.enrollment_token_file.clone()),
             pachd_address: Some(self.url.address.clone()),
             pachd_user_address: Some(self.url.address.clone()),
-            enterprise_server_address: Some(server),
+            license_server: Some(server),
             login: LoginArgs {
                 redirect: self.redirect().or(self.moved_redirect()?),
                 console_redirect: self.console_redirect(),

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tonic::Request;
 
 use super::{DocumentArgs, parse_known, print_document};
+use crate::arguments::listing::{ListStyle, Listing};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
@@ -203,13 +204,15 @@ pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn list(server: &Server, shown: Shown) -> Result<(), Failure> {
+pub(super) async fn list(server: &Server, style: ListStyle) -> Result<(), Failure> {
     let response =
         server.call(server.identity().list_oidc_clients(ListOidcClientsRequest {})).await;
     let found = response.map_err(|status| failure_without_code(&status))?.clients;
     let listed = found.iter().map(|client| json!({ "id": client.id, "name": client.name, "redirect_uris": client.redirect_uris }));
-    let text = output::lines(found.iter().map(|client| &client.id));
-    shown.print(&text, &json!({ "clients": listed.collect::<Vec<_>>() }))
+    let names: Vec<String> = found.iter().map(|client| client.id.clone()).collect();
+    let text = output::lines(&names);
+    let json = json!({ "clients": listed.collect::<Vec<_>>() });
+    style.print(Listing { names, rows: text.clone(), text, json })
 }
 
 #[cfg(test)]

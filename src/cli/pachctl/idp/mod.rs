@@ -72,7 +72,7 @@ pub(crate) enum Idp {
     },
     /// List the IDs of all OIDC clients.
     #[command(visible_alias = "list-clients")]
-    ListClient(Shown),
+    ListClient(ListStyle),
     /// Replace the secret of an OIDC client. The previous one stays valid for a while.
     RotateClientSecret(clients::RotateSecret),
     /// Forget the wrong passwords of a login name, so that its user can sign in again at once.
@@ -117,7 +117,7 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         Idp::UpdateClient(command) => command.run(&server).await,
         Idp::GetClient { id, shown } => clients::get(&server, id, shown).await,
         Idp::DeleteClient { id } => clients::delete(&server, id).await,
-        Idp::ListClient(shown) => clients::list(&server, shown).await,
+        Idp::ListClient(style) => clients::list(&server, style).await,
         Idp::RotateClientSecret(command) => command.run(&server).await,
         Idp::Unlock { name, connector } => {
             unlock(&server, name, connector.unwrap_or_default()).await

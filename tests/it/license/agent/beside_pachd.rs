@@ -107,13 +107,16 @@ async fn agents_report_a_pachd_whose_heartbeat_was_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_report_a_paused_pachd() {
-    let (replicas, _) = start_with_registered_pachd().await;
-    let info = ClusterInfo { paused: true, ..ClusterInfo::default() };
-    let pachd = MockPachd::start(vec![responds("admin_v2.API/InspectCluster", &info)]).await;
-    let _agent = start_agent_beside(&replicas, &pachd);
-    let cluster =
-        wait_fleet_cluster(&replicas, "a problem", |it| !it.agent_problem.is_empty()).await;
-    assert_eq!(cluster.reason, "the agent runs, but reports: pachd is paused");
+    // Before 2.8, a paused pachd lacks the version service too, but does not say that it is paused.
+    for says_so in [true, false] {
+        let (replicas, _) = start_with_registered_pachd().await;
+        let info = ClusterInfo { paused: says_so, ..ClusterInfo::default() };
+        let pachd = MockPachd::start(vec![responds("admin_v2.API/InspectCluster", &info)]).await;
+        let _agent = start_agent_beside(&replicas, &pachd);
+        let cluster =
+            wait_fleet_cluster(&replicas, "a problem", |it| !it.agent_problem.is_empty()).await;
+        assert_eq!(cluster.reason, "the agent runs, but reports: pachd is paused");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
