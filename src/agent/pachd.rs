@@ -22,6 +22,7 @@ use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_text::file_name;
+use muster_text::shorten;
 use muster_types::component::{Component, DATABASE_PREFIX, PAUSED, REJECTED_PREFIX};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -274,15 +275,7 @@ pub(super) fn reason(status: &Status) -> &str {
 
 /// Replaces control characters, and cuts the text, so that enterprise servers accept it.
 pub(super) fn limit_text(text: &str, bytes_max: usize) -> String {
-    let mut limited = String::new();
-    for character in text.chars() {
-        let character = if character.is_control() { ' ' } else { character };
-        if limited.len() + character.len_utf8() > bytes_max {
-            break;
-        }
-        limited.push(character);
-    }
-    limited
+    shorten::first_bytes(&text.replace(char::is_control, " "), bytes_max).to_owned()
 }
 
 #[cfg(test)]

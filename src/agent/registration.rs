@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use muster_base::net::dial::DIAL_TIMEOUT;
 use muster_base::net::metadata::{TOKEN, WARNINGS};
-use muster_base::net::muster_address::resolve_list;
+use muster_base::net::muster_address::narrow_list;
 use muster_base::runtime::backoff::Backoff;
 use muster_base::secrets::entropy;
 use muster_pachyderm::license_v2::api_client::ApiClient;
@@ -106,7 +106,7 @@ impl Registrar<'_> {
         loop {
             let attempt = async {
                 let credentials = LicenseServerCredentials {
-                    license_server: resolve_list(&registration.server).await,
+                    license_server: narrow_list(&registration.server).await,
                     id: registration.id.clone(),
                     secret: secret.clone(),
                 };

@@ -68,7 +68,7 @@ impl DryRun<'_> {
 
     pub(crate) fn effects_on<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Effects {
         let mut comparison = Comparison::new(self.before, &self.after);
-        if self.may_call("/muster.v1.Notification/List") {
+        if self.may_call(rpcs::NOTIFICATION_LIST.path) {
             comparison.include_receivers();
         }
         for id in self.search.scan(ids) {

@@ -58,9 +58,10 @@ struct Hint {
     text: String,
     /// It is also printed if standard error is no terminal.
     is_for_scripts: bool,
+    /// The role that it recommends.
+    role: Option<&'static str>,
 }
 
-const ROLE_HINT: &str = "ask for the role ";
 const READING_ROLES: [&str; 2] = ["fleetViewer", "accessViewer"];
 
 impl Failure {
@@ -113,27 +114,32 @@ impl Failure {
     #[must_use]
     pub fn hint(self, text: impl Into<String>) -> Self {
         let is_for_scripts = !self.is_pachctl_format;
-        self.with_hint(Hint { text: text.into(), is_for_scripts })
+        self.with_hint(Hint { text: text.into(), is_for_scripts, role: None })
     }
 
     /// A hint that also follows a failure in pachctl's format if standard error is no terminal.
     #[must_use]
     pub fn next_step(self, text: impl Into<String>) -> Self {
-        self.with_hint(Hint { text: text.into(), is_for_scripts: true })
+        self.with_hint(Hint { text: text.into(), is_for_scripts: true, role: None })
     }
 
     /// Recommends a role instead of any that was recommended before.
     #[must_use]
-    pub fn ask_for_role(mut self, role: &str) -> Self {
-        self.hints.retain(|hint| !hint.text.starts_with(ROLE_HINT));
-        self.hint(format!("{ROLE_HINT}{role}"))
+    pub fn ask_for_role(mut self, role: &'static str) -> Self {
+        self.hints.retain(|hint| hint.role.is_none());
+        let is_for_scripts = !self.is_pachctl_format;
+        self.with_hint(Hint {
+            text: format!("ask for the role {role}"),
+            is_for_scripts,
+            role: Some(role),
+        })
     }
 
     /// For a change that reads first. If that is denied, a role that can only read would not be enough.
     #[must_use]
-    pub fn of_change_by(self, role: &str) -> Self {
-        let mut roles = self.hints.iter().filter_map(|hint| hint.text.strip_prefix(ROLE_HINT));
-        if roles.any(|recommended| READING_ROLES.contains(&recommended)) {
+    pub fn of_change_by(self, role: &'static str) -> Self {
+        let mut recommended = self.hints.iter().filter_map(|hint| hint.role);
+        if recommended.any(|it| READING_ROLES.contains(&it)) {
             self.ask_for_role(role)
         } else {
             self

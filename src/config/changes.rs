@@ -4,38 +4,38 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
 
-use super::definitions::{SETTINGS, SettingDefinition};
+use super::definitions::{self as setting, SETTINGS, Setting};
 use super::settings::Settings;
 
 /// Settings that `serve::reload` applies to a running replica.
-pub const RELOADABLE: [&str; 9] = [
-    "no-rate-limits",
-    "rate-limit",
-    "trusted-proxy",
-    "unlimited-address",
-    "limit-loopback",
-    "heartbeat-grace",
-    "drain-delay",
-    "drain-timeout",
-    "log-level",
+pub(super) const RELOADABLE: [Setting; 9] = [
+    setting::NO_RATE_LIMITS,
+    setting::RATE_LIMIT,
+    setting::TRUSTED_PROXY,
+    setting::UNLIMITED_ADDRESS,
+    setting::LIMIT_LOOPBACK,
+    setting::HEARTBEAT_GRACE,
+    setting::DRAIN_DELAY,
+    setting::DRAIN_TIMEOUT,
+    setting::LOG_LEVEL,
 ];
-const FIRST_START_ONLY: [&str; 8] = [
-    "join",
-    "join-ca",
-    "join-token",
-    "join-token-file",
-    "bootstrap-token",
-    "bootstrap-token-file",
-    "restore",
-    "restore-from",
+const FIRST_START_ONLY: [Setting; 8] = [
+    setting::JOIN,
+    setting::JOIN_CA,
+    setting::JOIN_TOKEN,
+    setting::JOIN_TOKEN_FILE,
+    setting::BOOTSTRAP_TOKEN,
+    setting::BOOTSTRAP_TOKEN_FILE,
+    setting::RESTORE,
+    setting::RESTORE_FROM,
 ];
 /// Files that are only read at the start, unlike certificates.
-const READ_AT_START: [&str; 5] = [
-    "data-key-file",
-    "previous-data-key-file",
-    "backup-key-file",
-    "issuer-ca",
-    "license-public-key",
+const READ_AT_START: [Setting; 5] = [
+    setting::DATA_KEY_FILE,
+    setting::PREVIOUS_DATA_KEY_FILE,
+    setting::BACKUP_KEY_FILE,
+    setting::ISSUER_CA,
+    setting::LICENSE_PUBLIC_KEY,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct ActiveSettings {
 impl ActiveSettings {
     /// Reads the key files that the settings name.
     pub fn new(settings: Settings) -> ActiveSettings {
-        let digests = READ_AT_START.map(|name| (name, digest_of_files(settings.values(name))));
+        let digests = READ_AT_START.map(|key| (key.name, digest_of_files(settings.values(key))));
         ActiveSettings { settings, contents: BTreeMap::from(digests) }
     }
 
@@ -84,7 +84,7 @@ impl ActiveSettings {
     pub fn update(&mut self, new: &ActiveSettings) -> Vec<SettingChange> {
         let changes = SETTINGS.iter().filter_map(|key| self.difference(key, new)).collect();
 
-        for name in RELOADABLE {
+        for name in RELOADABLE.map(|key| key.name) {
             match new.settings.values.get(name) {
                 Some(value) => self.settings.values.insert(name, value.clone()),
                 None => self.settings.values.remove(name),
@@ -94,9 +94,9 @@ impl ActiveSettings {
     }
 
     /// How one setting differs in `new`: by its value, or by the content of its files.
-    fn difference(&self, key: &SettingDefinition, new: &ActiveSettings) -> Option<SettingChange> {
+    fn difference(&self, key: Setting, new: &ActiveSettings) -> Option<SettingChange> {
         let name = key.name;
-        let has_same_value = self.settings.values(name) == new.settings.values(name);
+        let has_same_value = self.settings.values(key) == new.settings.values(key);
         if has_same_value && self.contents.get(name) == new.contents.get(name) {
             return None;
         }
@@ -107,14 +107,18 @@ impl ActiveSettings {
         if has_same_value {
             new_value.push_str(" with other content");
         }
-        Some(SettingChange { name, old: old_value, new: new_value, effect: effect_of_change(name) })
+        Some(SettingChange { name, old: old_value, new: new_value, effect: effect_of_change(key) })
     }
 }
 
-fn effect_of_change(name: &'static str) -> ChangeEffect {
-    if RELOADABLE.contains(&name) {
+pub fn is_reloadable(name: &str) -> bool {
+    RELOADABLE.iter().any(|key| key.name == name)
+}
+
+fn effect_of_change(key: Setting) -> ChangeEffect {
+    if RELOADABLE.contains(&key) {
         ChangeEffect::Applied
-    } else if FIRST_START_ONLY.contains(&name) {
+    } else if FIRST_START_ONLY.contains(&key) {
         ChangeEffect::Unused
     } else {
         ChangeEffect::NeedsRestart
@@ -130,16 +134,4 @@ fn digest_of_files(paths: &[String]) -> [u8; 32] {
         }
     }
     hash.finalize().into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_listed_names_are_settings() {
-        for name in RELOADABLE.iter().chain(&FIRST_START_ONLY).chain(&READ_AT_START) {
-            assert!(SETTINGS.iter().any(|key| key.name == *name), "{name}");
-        }
-    }
 }

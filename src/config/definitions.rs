@@ -1,6 +1,8 @@
 //! The definitions of all settings. Flags, environment variables and file keys are derived from
 //! them.
 
+use std::fmt;
+
 use clap::{Arg, ArgAction, ArgMatches};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +14,10 @@ pub(super) enum ValueKind {
     Switch,
 }
 
-#[derive(Debug)]
+/// One of the constants of this module. It is displayed as its name.
+pub(super) type Setting = &'static SettingDefinition;
+
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct SettingDefinition {
     /// In kebab case, for `--name`, `MUSTER_NAME` and `name = …`.
     pub(super) name: &'static str,
@@ -24,6 +29,12 @@ pub(super) struct SettingDefinition {
     pub(super) help: &'static str,
     /// Masked in all output.
     pub(super) secret: bool,
+}
+
+impl fmt::Display for SettingDefinition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
 }
 
 const fn single(
@@ -54,119 +65,123 @@ const fn switch(name: &'static str, help: &'static str) -> SettingDefinition {
     }
 }
 
-/// The default of a setting, or an empty string.
-pub(super) fn default(name: &str) -> &'static str {
-    SETTINGS.iter().find(|key| key.name == name).map_or("", |key| key.default)
+/// Defines a constant for each setting, and the list of all.
+macro_rules! settings {
+    ($($name:ident = $definition:expr,)+) => {
+        $(pub(super) const $name: Setting = &$definition;)+
+
+        /// All settings, in the order of `--print-config`.
+        pub(super) const SETTINGS: &[Setting] = &[$($name),+];
+    };
 }
 
-/// All settings, in the order of `--print-config`.
-pub(super) const SETTINGS: &[SettingDefinition] = &[
-    single("data", "DIR", "", "Directory for the replica's log, snapshots and identity. Required."),
-    single(
+settings! {
+    DATA = single("data", "DIR", "", "Directory for the replica's log, snapshots and identity. Required."),
+    NAME = single(
         "name",
         "NAME",
         "",
         "Name of the replica, which must be unique in its group and a valid DNS name. [default: \
          muster]",
     ),
-    single("grpc-listen", "ADDRESS", "0.0.0.0:31650", "Listen address of the gRPC API."),
-    single(
+    GRPC_LISTEN = single("grpc-listen", "ADDRESS", "0.0.0.0:31650", "Listen address of the gRPC API."),
+    LOGIN_LISTEN = single(
         "login-listen",
         "ADDRESS",
         "",
         "Listen address of the console, the JSON API and the login callbacks of identity \
          providers. [default: the host of grpc-listen with port 31657]",
     ),
-    single(
+    IDENTITY_LISTEN = single(
         "identity-listen",
         "ADDRESS",
         "",
         "Listen address of the built-in identity provider. [default: the host of grpc-listen with \
          port 31658]",
     ),
-    single(
+    SHARED_LISTEN = single(
         "shared-listen",
         "ADDRESS",
         "",
         "Additional listen address that serves the gRPC API, the console, the JSON API, the login \
          callbacks and the identity provider together.",
     ),
-    single(
+    OPS_LISTEN = single(
         "ops-listen",
         "ADDRESS",
         "0.0.0.0:31656",
         "Listen address for health probes and metrics, always plain HTTP.",
     ),
-    single(
+    PEER_LISTEN = single(
         "peer-listen",
         "ADDRESS",
         "",
         "Listen address for connections from other replicas. [default: 0.0.0.0:31659 in a group \
          or with peer-ca, otherwise 127.0.0.1:31659]",
     ),
-    list(
+    INITIAL_CLUSTER = list(
         "initial-cluster",
         "NAME=HOST:PORT,…",
         "Replicas with which the group starts, including this one; a single replica needs no \
          list. After the first start, the addresses are only used to find replicas that have \
          moved.",
     ),
-    single(
+    PEER_ADDRESS = single(
         "peer-address",
         "HOST:PORT",
         "",
         "Address at which other replicas reach this one, if it differs from peer-listen.",
     ),
-    single(
+    REGION = single(
         "region",
         "NAME",
         "",
         "Region of the replica, such as eu: a Kubernetes label value, and the same name as for \
          the clusters of the region.",
     ),
-    single(
+    ZONE = single(
         "zone",
         "NAME",
         "",
         "Failure domain within the region, such as an availability zone. Replicas in the same \
          zone are expected to fail together.",
     ),
-    single(
+    NODE = single(
         "node",
         "NAME",
         "",
         "Machine or Kubernetes node of this replica, so that `muster status` can report voters that \
          would fail together. Default: the host of its peer address, unless that is a loopback address.",
     ),
-    single(
+    ROLE = single(
         "role",
         "voter|observer",
         "voter",
         "Role of a replica that joins. An observer is never promoted, and serves reads of the \
          license and the fleet from its own state.",
     ),
-    single(
+    JOIN = single(
         "join",
         "ADDRESS",
         "",
         "API address of a member of the group to join: [grpc://|grpcs://]HOST:PORT. Ignored after \
          the first start.",
     ),
-    single(
+    JOIN_CA = single(
         "join-ca",
         "FILE",
         "",
         "CA certificates (PEM) to trust for the address in join or auto-join, instead of those of \
          the system.",
     ),
-    single(
+    JOIN_TOKEN_FILE = single(
         "join-token-file",
         "FILE",
         "",
         "File with the token that authorizes the replica to join. `muster replica token` creates \
          one.",
     ),
-    SettingDefinition {
+    JOIN_TOKEN = SettingDefinition {
         name: "join-token",
         kind: ValueKind::Single,
         default: "",
@@ -175,66 +190,66 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
                variable, because other users can see flags.",
         secret: true,
     },
-    single(
+    AUTO_JOIN = single(
         "auto-join",
         "ADDRESS",
         "",
         "API address of the group that a replica with an empty data directory joins, unless it \
          creates that group with those in initial-cluster. All replicas can have the same value.",
     ),
-    single(
+    AUTO_JOIN_TOKEN_FILE = single(
         "auto-join-token-file",
         "FILE",
         "",
         "File with a secret that authorizes any number of replicas to join with auto-join. The \
          members of the group need it, too.",
     ),
-    single(
+    POD_UID = single(
         "pod-uid",
         "ID",
         "",
         "UID of the Kubernetes pod. With auto-join, a new pod that finds the data of a removed \
          replica renames that directory to `DIR.removed`, and joins again.",
     ),
-    switch(
+    DEFER_FINALIZATION = switch(
         "defer-finalization",
         "Manual finalization of upgrades. While any replica has this setting, the group keeps its \
          feature level, and can be rolled back, until you run `muster upgrade finalize`.",
     ),
-    single(
+    PROMOTE_AFTER = single(
         "promote-after",
         "DURATION",
         "10s",
         "Time for which a learner must keep up with the leader before it becomes a voter.",
     ),
-    single(
+    REPLACE_AFTER = single(
         "replace-after",
         "DURATION",
         "1m",
         "Time for which a member must be unreachable before a new replica with the same name \
          replaces it. It must be longer than a restart.",
     ),
-    single(
+    DATA_KEY_FILE = single(
         "data-key-file",
         "FILE",
         "",
         "File with the key that encrypts stored secrets, a text of at least 32 bytes. All \
          replicas must have the same key.",
     ),
-    list(
+    PREVIOUS_DATA_KEY_FILE = list(
         "previous-data-key-file",
         "FILE",
         "File with a previous data key, which only decrypts. It is needed until all stored \
          secrets are encrypted with the current key.",
     ),
-    single(
+    BOOTSTRAP_TOKEN_FILE = single(
         "bootstrap-token-file",
         "FILE",
         "",
         "File with the secret with which the initial replicas authenticate each other at the \
          first start.",
     ),
-    SettingDefinition {
+    BOOTSTRAP_TOKEN = SettingDefinition {
         name: "bootstrap-token",
         kind: ValueKind::Single,
         default: "",
@@ -243,63 +258,63 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
                Prefer a file or an environment variable, because other users can see flags.",
         secret: true,
     },
-    single(
+    PEER_CA = single(
         "peer-ca",
         "FILE",
         "",
         "CA certificates (PEM), one of which must have signed the certificate of each other \
          replica.",
     ),
-    single(
+    PEER_CERT = single(
         "peer-cert",
         "FILE",
         "",
         "Certificate (PEM) for connections with other replicas. It must have the replica's name \
          as a DNS name and be valid for servers and clients.",
     ),
-    single("peer-key", "FILE", "", "Private key (PEM) of peer-cert."),
-    single(
+    PEER_KEY = single("peer-key", "FILE", "", "Private key (PEM) of peer-cert."),
+    TLS_CERT = single(
         "tls-cert",
         "FILE",
         "",
         "Certificate chain (PEM) of the APIs, the console, the login callbacks and the identity \
          provider. Without it, they use plaintext.",
     ),
-    single("tls-key", "FILE", "", "Private key (PEM) of tls-cert."),
-    single(
+    TLS_KEY = single("tls-key", "FILE", "", "Private key (PEM) of tls-cert."),
+    SHARED_TLS_CERT = single(
         "shared-tls-cert",
         "FILE",
         "",
         "Certificate chain (PEM) of shared-listen, which uses plaintext without it. With it, \
          plaintext requests are redirected to HTTPS.",
     ),
-    single("shared-tls-key", "FILE", "", "Private key (PEM) of shared-tls-cert."),
-    switch(
+    SHARED_TLS_KEY = single("shared-tls-key", "FILE", "", "Private key (PEM) of shared-tls-cert."),
+    PLAINTEXT_LOGIN = switch(
         "plaintext-login",
         "Plaintext for the console, the JSON API, the login callbacks and the identity provider \
          despite tls-cert, as in Pachyderm, for example behind a proxy that terminates TLS.",
     ),
-    single(
+    ISSUER_CA = single(
         "issuer-ca",
         "FILE",
         "",
         "CA certificates (PEM) to trust for identity providers and receivers of notifications, in \
          addition to those of the system.",
     ),
-    single(
+    LOCALHOST_ISSUER = single(
         "localhost-issuer",
         "URL",
         "",
         "URL at which the server reaches the issuer if the auth configuration sets \
          localhost_issuer. [default: this replica]",
     ),
-    list(
+    VARIABLE_FILE = list(
         "variable-file",
         "NAME=PATH",
         "File with the value of one of Pachyderm's secret variables, such as `LICENSE_KEY`. A change \
          of the file applies without a restart.",
     ),
-    single(
+    SETUP_FILE = single(
         "setup-file",
         "FILE",
         "",
@@ -307,131 +322,131 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          They apply only while the group has no clusters and no login configuration, and commands \
          can change them later.",
     ),
-    single(
+    NEW_ISSUER = single(
         "new-issuer",
         "URL",
         "",
         "New issuer URL that `IDP_CONFIG` is allowed to set while clusters still use the previous \
          one. Agents then switch their clusters to the new issuer.",
     ),
-    switch(
+    NOTIFY_ROOT_TOKEN = switch(
         "notify-root-token",
         "Whether to alert when the root token is used or replaced. This opens one warning \
          incident, which is resolved after 15 minutes without further use.",
     ),
-    switch(
+    ALLOW_MOCK_CONNECTORS = switch(
         "allow-mock-connectors",
         "Whether to allow mock connectors, which do not authenticate users. Only for tests.",
     ),
-    single(
+    CONNECTOR_CHECK_INTERVAL = single(
         "connector-check-interval",
         "DURATION",
         "1m",
         "Interval at which this replica checks the identity provider of each connector; 0s turns \
          the checks off.",
     ),
-    single(
+    SSO_LIFETIME = single(
         "sso-lifetime",
         "DURATION",
         "8h",
         "Lifetime of a single sign-on session, during which a browser can open other applications \
          without signing in again. At most 30d; 0s turns single sign-on off.",
     ),
-    single("brand-name", "TEXT", "", "Name of the company on the sign-in pages."),
-    single(
+    BRAND_NAME = single("brand-name", "TEXT", "", "Name of the company on the sign-in pages."),
+    BRAND_LOGO = single(
         "brand-logo",
         "FILE",
         "",
         "Logo on the sign-in pages: a PNG, JPEG, WebP or SVG image of at most 64 KiB.",
     ),
-    single("brand-color", "COLOUR", "", "Colour of the sign-in pages' buttons, such as #1a56db."),
-    single("brand-help-url", "URL", "", "Address of a help link on the sign-in pages."),
-    single(
+    BRAND_COLOR = single("brand-color", "COLOUR", "", "Colour of the sign-in pages' buttons, such as #1a56db."),
+    BRAND_HELP_URL = single("brand-help-url", "URL", "", "Address of a help link on the sign-in pages."),
+    LOGIN_LIFETIME = single(
         "login-lifetime",
         "DURATION",
         "3m",
         "Time limit for a user to finish a login, at most 10m.",
     ),
-    single(
+    SESSION_DURATION = single(
         "session-duration",
         "DURATION",
         "720h",
         "Time for which a user stays logged in. If it is not set, SESSION_DURATION_MINUTES is \
          used.",
     ),
-    switch("no-console", "Whether to disable the web console at /console of login-listen."),
-    single(
+    NO_CONSOLE = switch("no-console", "Whether to disable the web console at /console of login-listen."),
+    CONSOLE_URL = single(
         "console-url",
         "URL",
         "",
         "Address at which browsers reach login-listen, such as `https://muster.example`. \
          Notifications link to it, and the console accepts requests from it.",
     ),
-    switch("no-json-api", "Whether to disable the JSON API at /api of login-listen."),
-    switch("insecure", "Whether to allow plaintext connections from other hosts."),
-    list(
+    NO_JSON_API = switch("no-json-api", "Whether to disable the JSON API at /api of login-listen."),
+    INSECURE = switch("insecure", "Whether to allow plaintext connections from other hosts."),
+    OWN_ADDRESS = list(
         "own-address",
         "ADDRESS",
         "Additional address at which clients reach this server, and which it recognizes as its \
          own.",
     ),
-    list(
+    LICENSE_PUBLIC_KEY = list(
         "license-public-key",
         "FILE",
         "Public key (PEM) of a license authority whose activation codes are accepted.",
     ),
-    switch("no-default-license-key", "Whether to reject activation codes that Pachyderm signed."),
-    single(
+    NO_DEFAULT_LICENSE_KEY = switch("no-default-license-key", "Whether to reject activation codes that Pachyderm signed."),
+    DEPLOYMENT_ID = single(
         "deployment-id",
         "ID",
         "",
         "Deployment ID reported to clients. The group stores it; if it was never set, clients get \
          the cluster ID.",
     ),
-    single("compat-version", "VERSION", "2.11.6", "Pachyderm version reported to clients."),
-    single("tick", "DURATION", "100ms", "Unit of the Raft timers, at most 10s."),
-    single(
+    COMPAT_VERSION = single("compat-version", "VERSION", "2.11.6", "Pachyderm version reported to clients."),
+    TICK = single("tick", "DURATION", "100ms", "Unit of the Raft timers, at most 10s."),
+    ELECTION_TICKS = single(
         "election-ticks",
         "COUNT",
         "10",
         "Minimum number of ticks without a leader before a follower starts an election; at least \
          three times heartbeat-ticks. A group with long round trips uses longer timeouts.",
     ),
-    single(
+    HEARTBEAT_TICKS = single(
         "heartbeat-ticks",
         "COUNT",
         "2",
         "Ticks between two heartbeats of the leader to its followers.",
     ),
-    single(
+    SNAPSHOT_ENTRIES = single(
         "snapshot-entries",
         "COUNT",
         "10000",
         "Number of log entries after which the replica writes a snapshot. If the state is large, \
          the snapshot is delayed until the log has grown by half of the last snapshot's size.",
     ),
-    single(
+    SNAPSHOT_BYTES = single(
         "snapshot-bytes",
         "BYTES",
         "67108864",
         "Bytes of log entries after which the replica writes a snapshot.",
     ),
-    single("audit-records", "COUNT", "50000", "Maximum number of audit records in the group."),
-    single("audit-age", "DURATION", "400d", "Age at which the group deletes an audit record."),
-    single(
+    AUDIT_RECORDS = single("audit-records", "COUNT", "50000", "Maximum number of audit records in the group."),
+    AUDIT_AGE = single("audit-age", "DURATION", "400d", "Age at which the group deletes an audit record."),
+    AUDIT_FILE = single(
         "audit-file",
         "FILE",
         "",
         "File to which the replica also writes the audit log, as JSON lines.",
     ),
-    single("audit-file-bytes", "BYTES", "67108864", "Size at which the audit file is rotated."),
-    single(
+    AUDIT_FILE_BYTES = single("audit-file-bytes", "BYTES", "67108864", "Size at which the audit file is rotated."),
+    AUDIT_FILES = single(
         "audit-files",
         "COUNT",
         "10",
         "Number of rotated audit files to keep, as FILE.1, FILE.2 and so on.",
     ),
-    single(
+    BACKUP_SCHEDULE = single(
         "backup-schedule",
         "CRON",
         "",
@@ -439,7 +454,7 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          interval such as `@every 6h`. Times are in UTC, unless the value starts with a time zone \
          such as `CRON_TZ=Europe/Berlin`.",
     ),
-    single(
+    BACKUP_TO = single(
         "backup-to",
         "DESTINATION",
         "",
@@ -447,123 +462,123 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`, `GOOGLE_*` or `AZURE_*` \
          variables configure the access.",
     ),
-    single(
+    BACKUP_KEEP = single(
         "backup-keep",
         "COUNT",
         "30",
         "Number of the newest scheduled backups to keep; 0 keeps all.",
     ),
-    single(
+    BACKUP_MAX_AGE = single(
         "backup-max-age",
         "DURATION",
         "",
         "Age at which a scheduled backup is deleted, unless it is the newest one or is kept as a \
          daily or weekly backup.",
     ),
-    single(
+    BACKUP_KEEP_DAILY = single(
         "backup-keep-daily",
         "COUNT",
         "0",
         "Number of days whose last backup is kept in addition, whatever its age. Only days with a \
          backup count.",
     ),
-    single(
+    BACKUP_KEEP_WEEKLY = single(
         "backup-keep-weekly",
         "COUNT",
         "0",
         "Number of weeks, from Monday to Sunday, whose last backup is kept in addition, whatever \
          its age. Only weeks with a backup count.",
     ),
-    list(
+    BACKUP_KEY_FILE = list(
         "backup-key-file",
         "FILE",
         "File with a key for the encryption of whole backups, a line of at least 32 bytes. The \
          first key encrypts, and all keys decrypt.",
     ),
-    single(
+    RESTORE = single(
         "restore",
         "latest|NAME|none",
         "",
         "Backup from which a new group is created if the data directory is empty and no group \
          exists. With none, the group starts empty although there are backups.",
     ),
-    single(
+    RESTORE_FROM = single(
         "restore-from",
         "LOCATION",
         "",
         "Directory or bucket with the backup to restore, in the form of backup-to. [default: \
          backup-to]",
     ),
-    switch(
+    DRILL = switch(
         "drill",
         "Whether this is a restored copy for a test. It runs alone, sends no notifications or logouts, \
          writes no backups and no audit file, and accepts no heartbeats or agents.",
     ),
-    single("request-timeout", "DURATION", "30s", "Time limit for a request."),
-    single(
+    REQUEST_TIMEOUT = single("request-timeout", "DURATION", "30s", "Time limit for a request."),
+    MAX_STALENESS = single(
         "max-staleness",
         "DURATION",
         "10m",
         "Maximum age of the replica's state for reads that accept a stale state.",
     ),
-    single(
+    CONNECTION_AGE = single(
         "connection-age",
         "DURATION",
         "10m",
         "Approximate time after which the server asks a client to reconnect, so that clients \
          spread over the replicas.",
     ),
-    single("token-sweep", "DURATION", "10m", "Interval at which expired tokens are deleted."),
-    switch("no-rate-limits", "Whether to disable all rate limits."),
-    list(
+    TOKEN_SWEEP = single("token-sweep", "DURATION", "10m", "Interval at which expired tokens are deleted."),
+    NO_RATE_LIMITS = switch("no-rate-limits", "Whether to disable all rate limits."),
+    RATE_LIMIT = list(
         "rate-limit",
         "NAME=COUNT/DURATION,…",
         "Rate limit that allows COUNT events at once and refills evenly over DURATION; NAME=off \
          disables it. The names are heartbeat-secret, heartbeat-id, heartbeat-address, token, \
          sign-in, login, callback, open, health, principal and password.",
     ),
-    list("trusted-proxy", "NETWORK", "Network of proxies whose x-forwarded-for is trusted."),
-    list(
+    TRUSTED_PROXY = list("trusted-proxy", "NETWORK", "Network of proxies whose x-forwarded-for is trusted."),
+    UNLIMITED_ADDRESS = list(
         "unlimited-address",
         "NETWORK",
         "Network of clients that are exempt from rate limits and connection limits.",
     ),
-    switch("limit-loopback", "Whether the limits also apply to clients on the same host."),
-    single(
+    LIMIT_LOOPBACK = switch("limit-loopback", "Whether the limits also apply to clients on the same host."),
+    OWN_HEARTBEAT_INTERVAL = single(
         "own-heartbeat-interval",
         "DURATION",
         "1h",
         "Interval of the server's heartbeats to its own license server.",
     ),
-    single(
+    HEARTBEAT_GRACE = single(
         "heartbeat-grace",
         "DURATION",
         "1m",
         "Minimum time without a heartbeat before a cluster is LATE. MISSING takes at least 3 \
          times as long, and LOST at least 10 times.",
     ),
-    single(
+    DRAIN_DELAY = single(
         "drain-delay",
         "DURATION",
         "5s",
         "Time after SIGTERM for which a replica in a group still serves but reports that it is \
          not ready, so that load balancers can remove it.",
     ),
-    single(
+    DRAIN_TIMEOUT = single(
         "drain-timeout",
         "DURATION",
         "20s",
         "Time limit for requests in progress after drain-delay.",
     ),
-    single("log-format", "text|json", "text", "Format of the log messages on standard error."),
-    single(
+    LOG_FORMAT = single("log-format", "text|json", "text", "Format of the log messages on standard error."),
+    LOG_LEVEL = single(
         "log-level",
         "FILTER",
         "info",
         "Least severe level to log: error, warn, info, debug or trace. It can be set for each \
          module, as in `info,muster::api=debug`.",
     ),
-];
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Flags {

@@ -21,7 +21,7 @@ mod values;
 mod variable_files;
 
 pub use auth_config::{AuthConfig, OidcDocument};
-pub use changes::{ActiveSettings, ChangeEffect, RELOADABLE, SettingChange};
+pub use changes::{ActiveSettings, ChangeEffect, SettingChange, is_reloadable};
 pub use compat_version::CompatVersion;
 pub use definitions::Flags;
 pub use identity::{

@@ -8,6 +8,7 @@ use muster_base::secrets::redact;
 use super::definitions::{Flags, SETTINGS, SettingDefinition, ValueKind};
 use super::names;
 use super::secret::Secret;
+use crate::definitions::Setting;
 
 /// The source of a value, with the path or name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,12 +139,12 @@ impl Settings {
         self
     }
 
-    pub(super) fn values(&self, name: &str) -> &[String] {
-        self.values.get(name).map_or(&[], |(values, _)| values)
+    pub(super) fn values(&self, setting: Setting) -> &[String] {
+        self.values.get(setting.name).map_or(&[], |(values, _)| values)
     }
 
-    pub(super) fn origin(&self, name: &str) -> SettingSource {
-        self.values.get(name).map_or(SettingSource::Default, |(_, origin)| origin.clone())
+    pub(super) fn origin(&self, setting: Setting) -> SettingSource {
+        self.values.get(setting.name).map_or(SettingSource::Default, |(_, origin)| origin.clone())
     }
 
     /// The value of a setting in TOML, if it is set. Secrets are masked.
@@ -164,7 +165,7 @@ impl Settings {
                 lines.push(format!("# {} is not set", key.name));
                 continue;
             };
-            lines.push(format!("{} = {shown}  # {}", key.name, self.origin(key.name)));
+            lines.push(format!("{} = {shown}  # {}", key.name, self.origin(key)));
         }
         for name in self.pachyderm.keys() {
             lines.push(format!("# {name} is set in the environment"));

@@ -8,6 +8,7 @@ use muster_base::secrets::data_key::DataKey;
 use sha2::{Digest as _, Sha256};
 
 use super::Config;
+use crate::definitions as setting;
 
 impl Config {
     /// A digest of each shared setting, by its name; zero if it is not set. It covers the meaning of
@@ -15,29 +16,29 @@ impl Config {
     pub fn shared_settings(&self) -> BTreeMap<String, u32> {
         let backups = self.backups.as_ref();
         let mut digests = vec![
-            ("data-key-file", self.data_key.as_ref().map(DataKey::id).map_or(0, digest)),
-            ("heartbeat-grace", digest(self.heartbeat_grace.as_millis())),
-            ("sso-lifetime", digest(self.sso_lifetime.as_millis())),
-            ("session-duration", digest(self.session_lifetime.as_millis())),
-            ("allow-mock-connectors", digest(self.allow_mock_connectors)),
-            ("license-public-key", self.license_keys_digest()),
-            ("no-default-license-key", digest(self.default_license_key)),
-            ("compat-version", digest(&self.compat_version)),
-            ("audit-records", digest(self.audit.records)),
-            ("audit-age", digest(self.audit.age.as_millis())),
-            ("backup-schedule", backups.map_or(0, |backups| digest(&backups.schedule))),
+            (setting::DATA_KEY_FILE, self.data_key.as_ref().map(DataKey::id).map_or(0, digest)),
+            (setting::HEARTBEAT_GRACE, digest(self.heartbeat_grace.as_millis())),
+            (setting::SSO_LIFETIME, digest(self.sso_lifetime.as_millis())),
+            (setting::SESSION_DURATION, digest(self.session_lifetime.as_millis())),
+            (setting::ALLOW_MOCK_CONNECTORS, digest(self.allow_mock_connectors)),
+            (setting::LICENSE_PUBLIC_KEY, self.license_keys_digest()),
+            (setting::NO_DEFAULT_LICENSE_KEY, digest(self.default_license_key)),
+            (setting::COMPAT_VERSION, digest(&self.compat_version)),
+            (setting::AUDIT_RECORDS, digest(self.audit.records)),
+            (setting::AUDIT_AGE, digest(self.audit.age.as_millis())),
+            (setting::BACKUP_SCHEDULE, backups.map_or(0, |backups| digest(&backups.schedule))),
         ];
         if let Some(backups) = backups {
             digests.extend([
-                ("backup-to", digest(backups.destination.to_string().trim_end_matches('/'))),
-                ("backup-key-file", self.backup_keys.id().map_or(0, digest)),
-                ("backup-keep", digest(backups.retention.keep)),
-                ("backup-max-age", digest(backups.retention.max_age.as_millis())),
-                ("backup-keep-daily", digest(backups.retention.daily)),
-                ("backup-keep-weekly", digest(backups.retention.weekly)),
+                (setting::BACKUP_TO, digest(backups.destination.to_string().trim_end_matches('/'))),
+                (setting::BACKUP_KEY_FILE, self.backup_keys.id().map_or(0, digest)),
+                (setting::BACKUP_KEEP, digest(backups.retention.keep)),
+                (setting::BACKUP_MAX_AGE, digest(backups.retention.max_age.as_millis())),
+                (setting::BACKUP_KEEP_DAILY, digest(backups.retention.daily)),
+                (setting::BACKUP_KEEP_WEEKLY, digest(backups.retention.weekly)),
             ]);
         }
-        digests.into_iter().map(|(name, digest)| (name.to_owned(), digest)).collect()
+        digests.into_iter().map(|(name, digest)| (name.to_string(), digest)).collect()
     }
 
     /// It reads the files, whose paths, order and line breaks do not count.

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use crate::definitions::VARIABLE_FILE;
 use crate::secret::Secret;
 use crate::settings::Settings;
 
-const SETTING: &str = "variable-file";
 const VARIABLES: [&str; 6] = [
     "LICENSE_KEY",
     "ENTERPRISE_SECRET",
@@ -30,11 +30,11 @@ impl VariableFile {
 
 impl Settings {
     fn variable_files(&self) -> Vec<VariableFile> {
-        self.values(SETTING).iter().filter_map(|text| VariableFile::parse(text)).collect()
+        self.values(VARIABLE_FILE).iter().filter_map(|text| VariableFile::parse(text)).collect()
     }
 
     pub fn has_variable_files(&self) -> bool {
-        !self.values(SETTING).is_empty()
+        !self.values(VARIABLE_FILE).is_empty()
     }
 
     pub fn has_file_for(&self, variable: &str) -> bool {
@@ -44,18 +44,19 @@ impl Settings {
     /// The messages have no paths, because somebody may have given the secret in place of one.
     pub(super) fn check_variable_files(&mut self) {
         let files = self.variable_files();
-        if files.len() < self.values(SETTING).len() {
+        if files.len() < self.values(VARIABLE_FILE).len() {
             self.problems.push(format!(
-                "{SETTING}: must be NAME=PATH with one of the names {}",
+                "{VARIABLE_FILE}: must be NAME=PATH with one of the names {}",
                 VARIABLES.join(", ")
             ));
         }
 
         for VariableFile { name, path } in files {
             if !path.exists() {
-                self.warnings.push(format!("{SETTING}: the file for {name} does not exist"));
+                self.warnings.push(format!("{VARIABLE_FILE}: the file for {name} does not exist"));
             } else if let Err(error) = muster_text::read(&path) {
-                self.problems.push(format!("{SETTING}: cannot read the file for {name}: {error}"));
+                self.problems
+                    .push(format!("{VARIABLE_FILE}: cannot read the file for {name}: {error}"));
             }
         }
     }

@@ -335,12 +335,11 @@ fn listed_name(notice: &Notice) -> Option<String> {
 }
 
 fn shorten(subject: &str) -> String {
-    let shown = subject.chars().map(space_if_control);
-    if subject.chars().count() > SUBJECT_CHARS_MAX {
-        shown.take(SHORTENED_CHARS).chain(['…']).collect()
-    } else {
-        shown.collect()
+    let shown: String = subject.chars().map(space_if_control).collect();
+    if shown.chars().count() <= SUBJECT_CHARS_MAX {
+        return shown;
     }
+    muster_text::shorten::with_ellipsis(&shown, SHORTENED_CHARS + 1).into_owned()
 }
 
 /// One line of at most `bytes_max` after escaping.

@@ -4,7 +4,7 @@ use futures::future::{OptionFuture, join};
 use muster_actors::context::ServerContext;
 use muster_api::{ApiTls, DiagnosticsSource, Listener, Versions};
 use muster_base::net::connection_limits::{Connections, Listeners};
-use muster_web::{LimitedPages, Pages, SharedPort};
+use muster_web::{LimitedPages, SharedPort};
 use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +38,15 @@ pub(super) struct Server {
 }
 
 impl Server {
+    fn start(
+        server: &'static ServerContext,
+        name: &'static str,
+        stop: CancellationToken,
+        served: impl Future<Output: Send + 'static> + Send + 'static,
+    ) -> Server {
+        Server { stop, task: Some(server.supervisor.essential(name, served)) }
+    }
+
     /// Closes the listeners, and waits for the requests in progress. Only the first call waits.
     pub(super) async fn stop(&mut self) -> Result<(), JoinError> {
         self.stop.cancel();
@@ -51,59 +60,114 @@ pub(super) fn serve(
     limits: &Listeners,
     diagnostics: DiagnosticsSource,
 ) -> std::io::Result<Servers> {
-    let ServerContext { config, supervisor, .. } = server;
-    let listener = move |name, tcp, connections: &Connections, tls, versions| Listener {
+    muster_web::set_brand(&server.config.brand);
+    let pages_tls = if server.config.plaintext_login { None } else { ports.api_tls.clone() };
+
+    let provider_pages = LimitedPages {
+        pages: muster_web::provider::start(server)?,
+        connections: limits.identity.clone(),
+    };
+    let provider =
+        serve_provider(server, &provider_pages, ports.loopback, ports.identity, pages_tls.clone());
+
+    // The login pages call the API, and the shared port serves both.
+    let stop_api = CancellationToken::new();
+    let api_port = Listener {
+        tls: ports.api_tls,
+        ..plaintext_listener(server, "api", ports.api, &limits.api, Versions::Http2)
+    };
+    let (local_api, grpc) = muster_api::serve(server, api_port, diagnostics, stop_api.clone());
+    let login_pages = LimitedPages {
+        pages: muster_web::start(server, local_api.clone())?,
+        connections: limits.login.clone(),
+    };
+    let login = ports.login.map(|tcp| serve_login(server, &login_pages, tcp, pages_tls));
+
+    let mut shared = None;
+    if let Some(tcp) = ports.shared {
+        let routes =
+            SharedPort { server, api: local_api, login: login_pages, provider: provider_pages };
+        shared = Some(serve_shared(
+            routes,
+            tcp,
+            ports.shared_tls,
+            limits.api.clone(),
+            stop_api.clone(),
+        )?);
+    }
+    let api = Server::start(server, "api", stop_api, join(grpc, OptionFuture::from(shared)));
+    Ok(Servers { api, login, provider })
+}
+
+fn serve_provider(
+    server: &'static ServerContext,
+    pages: &LimitedPages,
+    loopback: TcpListener,
+    public: Option<TcpListener>,
+    tls: Option<ApiTls>,
+) -> Server {
+    let stop = CancellationToken::new();
+    let loopback = serve_pages(server, "identity", pages, loopback, None, stop.clone());
+    let public = public.map(|tcp| serve_pages(server, "identity", pages, tcp, tls, stop.clone()));
+    Server::start(server, "identity-provider", stop, join(loopback, OptionFuture::from(public)))
+}
+
+fn serve_login(
+    server: &'static ServerContext,
+    pages: &LimitedPages,
+    tcp: TcpListener,
+    tls: Option<ApiTls>,
+) -> Server {
+    let stop = CancellationToken::new();
+    let served = serve_pages(server, "login", pages, tcp, tls, stop.clone());
+    Server::start(server, "login-pages", stop, served)
+}
+
+fn serve_pages(
+    server: &ServerContext,
+    name: &'static str,
+    pages: &LimitedPages,
+    tcp: TcpListener,
+    tls: Option<ApiTls>,
+    stop: CancellationToken,
+) -> impl Future<Output = ()> + use<> {
+    let handler = pages.pages.handler(tls.is_some());
+    let listener = plaintext_listener(server, name, tcp, &pages.connections, Versions::Http1);
+    Listener { tls, ..listener }.serve(handler, stop)
+}
+
+fn serve_shared(
+    routes: SharedPort,
+    tcp: TcpListener,
+    tls: Option<ApiTls>,
+    connections: Connections,
+    stop: CancellationToken,
+) -> std::io::Result<impl Future<Output = ()>> {
+    let server = routes.server;
+    let address = tcp.local_addr()?;
+    // This port can be closed and opened again, each time with a new listener.
+    let listener = move |tcp| Listener {
+        tls: tls.clone(),
+        without_tls: Some(SharedPort::redirect_to_https(server)),
+        ..plaintext_listener(server, "shared", tcp, &connections, Versions::Both)
+    };
+    Ok(shared_port::serve(&server.replica, tcp, address, listener, routes.handler(), stop))
+}
+
+fn plaintext_listener(
+    server: &ServerContext,
+    name: &'static str,
+    tcp: TcpListener,
+    connections: &Connections,
+    versions: Versions,
+) -> Listener {
+    Listener {
         name,
         tcp,
         connections: connections.clone(),
-        tls,
+        tls: None,
         without_tls: None,
         versions,
-        connection_age: config.connection_age,
-    };
-    let pages_tls = if config.plaintext_login { None } else { ports.api_tls.clone() };
-    let serve_pages = |pages: &Pages, name, tcp, limit, tls: Option<ApiTls>, stop: &_| {
-        let handler = pages.handler(tls.is_some());
-        let stop = CancellationToken::clone(stop);
-        listener(name, tcp, limit, tls, Versions::Http1).serve(handler, stop)
-    };
-    muster_web::set_brand(&config.brand);
-
-    let stop = CancellationToken::new();
-    let provider_pages = muster_web::provider::start(server)?;
-    let serve_provider =
-        |tcp, tls| serve_pages(&provider_pages, "identity", tcp, &limits.identity, tls, &stop);
-    let public = ports.identity.map(|tcp| serve_provider(tcp, pages_tls.clone()));
-    let served = join(serve_provider(ports.loopback, None), OptionFuture::from(public));
-    let provider = Server { stop, task: Some(supervisor.essential("identity-provider", served)) };
-
-    let stop = CancellationToken::new();
-    let grpc = listener("api", ports.api, &limits.api, ports.api_tls, Versions::Http2);
-    let (local_api, grpc) = muster_api::serve(server, grpc, diagnostics, stop.clone());
-    let login_pages = muster_web::start(server, local_api.clone())?;
-    let shared_address = ports.shared.as_ref().map(TcpListener::local_addr).transpose()?;
-    let shared = ports.shared.zip(shared_address).map(|(tcp, address)| {
-        let routes = SharedPort {
-            server,
-            api: local_api,
-            login: LimitedPages { pages: login_pages.clone(), connections: limits.login.clone() },
-            provider: LimitedPages { pages: provider_pages, connections: limits.identity.clone() },
-        };
-        let connections = limits.api.clone();
-        let tls = ports.shared_tls;
-        let shared = move |tcp| Listener {
-            without_tls: Some(SharedPort::redirect_to_https(server)),
-            ..listener("shared", tcp, &connections, tls.clone(), Versions::Both)
-        };
-        shared_port::serve(&server.replica, tcp, address, shared, routes.handler(), stop.clone())
-    });
-    let served = join(grpc, OptionFuture::from(shared));
-    let api = Server { stop, task: Some(supervisor.essential("api", served)) };
-
-    let login = ports.login.map(|tcp| {
-        let stop = CancellationToken::new();
-        let served = serve_pages(&login_pages, "login", tcp, &limits.login, pages_tls, &stop);
-        Server { stop, task: Some(supervisor.essential("login-pages", served)) }
-    });
-    Ok(Servers { api, login, provider })
+        connection_age: server.config.connection_age,
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use muster_base::net::rate_limits::{HashSeed, RateLimits};
 use muster_base::runtime::telemetry::{LogControl, RELOAD_TARGET};
 use muster_base::secrets::entropy;
-use muster_config::{ActiveSettings, ChangeEffect, Config, RELOADABLE, SettingChange, Settings};
+use muster_config::{ActiveSettings, ChangeEffect, Config, SettingChange, Settings, is_reloadable};
 use muster_replica::health::SharedSettings;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::signal::unix::Signal;
@@ -60,7 +60,7 @@ impl LiveSettings {
         // The only step that can fail comes first.
         self.log.set_level(&config.log.level).map_err(|error| vec![error.to_string()])?;
         let mut reloaded = config.shared_settings();
-        reloaded.retain(|name, _| RELOADABLE.contains(&name.as_str()));
+        reloaded.retain(|name, _| is_reloadable(name));
         self.shared.send_modify(|shared| shared.extend(reloaded));
         self.limits.reconfigure(&config.rate_rules, config.address_rules);
         self.heartbeat_grace.send_replace(config.heartbeat_grace);

@@ -17,6 +17,7 @@ pub mod pem;
 mod read;
 mod rfc3339;
 mod short_duration;
+pub mod shorten;
 pub mod yaml;
 
 pub use anchor::heading_anchor;

@@ -16,7 +16,7 @@ pub const CONSOLE_CALLBACK: &str = "/oauth/callback/?inline=true";
 const SAVE_SECRETS: &str = "\
 secret=$(kubectl get deployment pachd --ignore-not-found -o 'jsonpath={..env[?(@.name==\"AUTH_ROOT_TOKEN\")]..secretKeyRef.name}')
 test -s root-token || kubectl get secret \"${secret:-pachyderm-auth}\" --ignore-not-found -o 'jsonpath={.data.root-token}' | base64 -d > root-token
-test -s root-token || openssl rand -hex 32 > root-token
+test -s root-token || echo 'No root token was found. Check the namespace. Only for a cluster without auth, run: openssl rand -hex 32 > root-token'
 test -s console-secret || openssl rand -hex 32 | tr -d '\\n' > console-secret";
 
 /// The ID of the OIDC client of a cluster's Console.
@@ -51,7 +51,7 @@ impl AgentSetup<'_> {
         }];
         steps.push(Step {
             explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
-                          cluster's root token, or generate one for a new cluster. If auth was \
+                          cluster's root token. If auth was \
                           activated with pachctl, first write its root token into the file \
                           yourself. Keep the file, because the values below delete the Secret \
                           pachyderm-auth. Also generate a secret for Pachyderm's Console:",
@@ -60,8 +60,11 @@ impl AgentSetup<'_> {
 
         if self.has_private_ca {
             steps.push(Step {
-                explanation: "Save Muster's CA certificate as ca.crt, and give it to pachd:",
-                to_paste: "kubectl create secret generic muster-ca --from-file=ca.crt".to_owned(),
+                explanation: "Save Muster's CA certificate as ca.crt, and give it to pachd. If pachd or its \
+                              proxy already has a TLS Secret, first read \"Values of Pachyderm's chart\" in the \
+                              guide on central management:",
+                // Console 2.7 mounts `tls.crt` of this Secret. Without a key, pachd ignores that file.
+                to_paste: "kubectl create secret generic muster-ca --from-file=ca.crt --from-file=tls.crt=ca.crt".to_owned(),
             });
         }
         let [secret, install] = self.kubernetes_commands();
@@ -73,12 +76,14 @@ impl AgentSetup<'_> {
         });
 
         steps.push(Step {
-            explanation: "Install the agent. IMAGE is your image of Muster. If the cluster's users sign in \
+            explanation: "Install the agent. IMAGE is your image of Muster. Outside of Muster's repository, \
+                          give the path of the release's chart instead. If the cluster's users sign in \
                           through another provider, add --set enrollment.replaceLogin=true:",
             to_paste: install,
         });
         steps.push(Step {
-            explanation: "Or run the agent without Kubernetes:",
+            explanation: "Or run the agent without Kubernetes. Add --replace-login if users sign in through \
+                          another provider, and --console-secret-file console-secret for Pachyderm's Console:",
             to_paste: self.agent_command(),
         });
         steps

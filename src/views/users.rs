@@ -1,13 +1,18 @@
 //! What the command line and the console say about a person.
 
 use muster_proto::v1::{DescribeUserResponse, UserAccount};
+use muster_state::auth::user_name::UserName;
 
 use crate::directory::TimeFormat;
 use crate::shell::quote;
 
 /// Adds the prefix `user:` to a bare e-mail address.
 pub fn principal_of(text: &str) -> String {
-    if text.contains('@') && !text.contains(':') { format!("user:{text}") } else { text.to_owned() }
+    if text.contains('@') && !text.contains(':') {
+        UserName::of_address(text).into_principal()
+    } else {
+        text.to_owned()
+    }
 }
 
 /// `CONNECTOR:USER_ID`.

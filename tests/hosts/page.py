@@ -13,11 +13,12 @@ from provider import CLIENT_ID, CLIENT_SECRET, REDIRECT_URI
 
 ROOT = HERE.parents[1]
 PAGE = ROOT / "docs/guides/installation.md"
+RESTORE_PAGE = ROOT / "docs/guides/restore.md"
 PACKAGES = Path(os.environ["PACKAGES"])
 
 
-def commands(heading):
-    found = guide.commands(f"## {heading}", PAGE)
+def commands(heading, page=PAGE):
+    found = guide.commands(f"## {heading}", page)
     assert found, f"the section {heading} has no commands"
     return found
 

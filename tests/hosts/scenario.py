@@ -184,7 +184,7 @@ def restore(replicas, pachd):
         host.boot()
         prepare(host)
 
-    page.run(*page.commands("Restore the group"))
+    page.run(*page.commands("On hosts", page.RESTORE_PAGE))
     shell("muster status --wait 5m")
     for host in replicas:
         wait_until_ready(host)

@@ -103,8 +103,8 @@ def restore(release, *flags):
 
 
 def read_root_token(release):
-    """Runs that step of "Restore a backup", and checks that the server accepts the token."""
-    (step,) = (it for it in commands("### Restore a backup") if "get secret" in it)
+    """Runs that step of the guide on restores, and checks that the server accepts the token."""
+    (step,) = (it for it in commands("## On Kubernetes", ROOT / "docs/guides/restore.md") if "get secret" in it)
     run(release, step)
     server = ["--address", f"grpcs://{release.service_address()}:31650", "--server-cert", release.certificate]
     assert "pach:root" in release.run("muster", "auth", "whoami", "--token-file", "root-token", *server)

@@ -11,13 +11,13 @@ use muster_identity::connectors::directory::{
 };
 use muster_identity::connectors::{Connector, ConnectorError};
 use muster_log::{Absence, Account, DirectoryServer, EntryChange, Finding};
+use muster_state::auth::user_name::UserName;
 use muster_state::directory::findings::{absence_of, ends_access, is_absent};
 use muster_state::directory::lag::{LagGuard, may_predate_gain};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
-use muster_text::case;
 use tokio::time::{Instant, timeout_at};
 
 const PARALLEL_CONNECTIONS: usize = 4;
@@ -199,7 +199,8 @@ impl<'a> DirectoryScan<'a> {
 
         let user_id = AccountRef::of_row(account).user_id;
         let entry_id = entry.stable_id.clone().filter(|id| id != user_id).unwrap_or_default();
-        let has_moved = current_address(account).is_some_and(|it| !case::is_same(&it.email, email));
+        let has_moved =
+            current_address(account).is_some_and(|it| !UserName::are_same(&it.email, email));
         let is_changed = has_moved || entry_id != account.entry_id;
         if is_changed
             && !lag_guard.awaits_replication(account)

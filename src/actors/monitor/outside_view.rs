@@ -188,7 +188,8 @@ fn defect(served: &ServedCertificate, earlier: &History) -> Option<String> {
 }
 
 fn shorten(reason: &str) -> String {
-    reason.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX).collect()
+    muster_text::shorten::first_chars(&reason.replace(char::is_control, ""), REASON_CHARS_MAX)
+        .to_owned()
 }
 
 impl Handler<CheckReachability> for MonitorActor {

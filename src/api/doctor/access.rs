@@ -8,7 +8,8 @@ use muster_log::OidcConfig;
 use muster_proto::v1::DoctorFinding;
 use muster_state::State;
 use muster_state::auth::bindings::Resource;
-use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::GROUP_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::directory::coverage::GapKind;
 use muster_state::identity::accounts::AccountRef;
 use muster_views::shell::quote;
@@ -209,7 +210,7 @@ pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorF
     let bindings = state.auth().bindings().get(&Resource::Cluster).into_iter().flatten();
     let administrators: Vec<_> = bindings
         .filter(|(name, roles)| {
-            let is_person = name.starts_with(GROUP_PREFIX) || name.starts_with(USER_PREFIX);
+            let is_person = name.starts_with(GROUP_PREFIX) || UserName::is_user(name);
             is_person && roles.iter().any(|role| role.name == "clusterAdmin")
         })
         .collect();

@@ -14,7 +14,7 @@ use muster_replica::CallOrigin;
 use muster_replica::status::rejection;
 use muster_state::audit::rejection_name;
 use muster_state::auth::principal::ROOT;
-use muster_state::rpcs::{AuditPolicy, Rpc, WHO_AM_I};
+use muster_state::rpcs::{self, AuditPolicy, Rpc};
 use muster_state::{limits, secret};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
@@ -23,8 +23,6 @@ use tonic::{Code, Status};
 
 use super::rate_limit::ClientAddress;
 use crate::caller::REQUEST_ID;
-
-const ROTATE_ROOT_TOKEN: &str = "/auth_v2.API/RotateRootToken";
 
 /// A request that has no response yet.
 pub(crate) struct AuditedRequest {
@@ -89,7 +87,7 @@ impl AuditedRequest {
     fn note_root_token(&self) -> bool {
         let Some(token) = &self.token else { return false };
         let notifies = self.server.config.notify_root_token;
-        let is_sign_in = self.rpc.path == WHO_AM_I;
+        let is_sign_in = self.rpc.path == rpcs::AUTH_WHO_AM_I.path;
         if !notifies && !is_sign_in {
             return false;
         }
@@ -98,7 +96,7 @@ impl AuditedRequest {
         let is_root = self.server.reader.with_local(|state| {
             state.auth().tokens().get(&digest).is_some_and(|it| &*it.subject == ROOT)
         });
-        if !is_root && self.rpc.path != ROTATE_ROOT_TOKEN {
+        if !is_root && self.rpc.path != rpcs::AUTH_ROTATE_ROOT_TOKEN.path {
             return false;
         }
         let is_first_use = notifies && self.server.replica.report_root_token(self.server.delays());
@@ -257,7 +255,7 @@ fn code_name(code: Code) -> String {
 mod tests {
     use muster_log::RejectionKind;
     use muster_replica::CallError;
-    use muster_state::{rejection, rpcs};
+    use muster_state::rejection;
 
     use super::*;
 

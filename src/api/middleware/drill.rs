@@ -1,17 +1,18 @@
 //! The requests that a drill refuses, because they would take its old state to the outside.
 
 use muster_actors::context::ServerContext;
+use muster_state::rpcs;
 use tonic::Status;
 
 /// Their callers keep what they have, and try again.
 const OF_CLUSTERS: [&str; 3] =
-    ["/license_v2.API/Heartbeat", "/muster.v1.Agent/Sync", "/muster.v1.Agent/SubmitSecrets"];
+    [rpcs::LICENSE_HEARTBEAT.path, rpcs::AGENT_SYNC.path, rpcs::AGENT_SUBMIT_SECRETS.path];
 
 const OF_OPERATORS: [&str; 4] = [
-    "/muster.v1.Management/Enroll",
-    "/muster.v1.Membership/Join",
-    "/muster.v1.Notification/Test",
-    "/muster.v1.Replica/FetchSnapshot",
+    rpcs::MANAGEMENT_ENROLL.path,
+    rpcs::MEMBERSHIP_JOIN.path,
+    rpcs::NOTIFICATION_TEST.path,
+    rpcs::REPLICA_FETCH_SNAPSHOT.path,
 ];
 
 pub(crate) fn check(server: &ServerContext, path: &str) -> Result<(), Status> {
@@ -28,16 +29,4 @@ pub(crate) fn check(server: &ServerContext, path: &str) -> Result<(), Status> {
         return Err(Status::failed_precondition(text));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_refused_methods_exist() {
-        for path in OF_CLUSTERS.iter().chain(&OF_OPERATORS) {
-            assert!(muster_state::rpcs::find(path).is_some(), "{path}");
-        }
-    }
 }

@@ -2,21 +2,22 @@
 
 use muster_actors::context::ServerContext;
 use muster_replica::health::ServingMode;
+use muster_state::rpcs;
 use tokio::time::Instant;
 use tonic::Status;
 
 /// With these, replicas form the group, and an operator finds out why it is closed.
 const ALWAYS_SERVED: [&str; 8] = [
-    "/admin_v2.API/InspectCluster",
-    "/enterprise_v2.API/GetState",
-    "/grpc.health.v1.Health/Check",
-    "/grpc.health.v1.Health/Watch",
-    "/muster.v1.Membership/Join",
-    "/muster.v1.Replica/Group",
-    "/muster.v1.Replica/Status",
-    "/versionpb_v2.API/GetVersion",
+    rpcs::ADMIN_INSPECT_CLUSTER.path,
+    rpcs::ENTERPRISE_GET_STATE.path,
+    rpcs::HEALTH_CHECK.path,
+    rpcs::HEALTH_WATCH.path,
+    rpcs::MEMBERSHIP_JOIN.path,
+    rpcs::REPLICA_GROUP.path,
+    rpcs::REPLICA_STATUS.path,
+    rpcs::VERSION_GET_VERSION.path,
 ];
-const ACTIVATE_AUTH: &str = "/auth_v2.API/Activate";
+const ACTIVATE_AUTH: &str = rpcs::AUTH_ACTIVATE.path;
 
 pub(crate) async fn check(server: &ServerContext, path: &str) -> Result<(), Status> {
     let serving_mode = server.reader.with_local(|state| server.replica.serving_mode(state));
@@ -38,17 +39,5 @@ async fn check_current_state(server: &ServerContext, path: &str) -> Result<(), S
             "this new group rejects client requests until auth is activated: run muster status to \
              see what is missing",
         )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_named_methods_exist() {
-        for path in ALWAYS_SERVED.into_iter().chain([ACTIVATE_AUTH]) {
-            assert!(muster_state::rpcs::find(path).is_some(), "{path}");
-        }
     }
 }

@@ -15,7 +15,10 @@ use tonic::Status;
 /// Items of a filter. They are looked up in a set, so their number hardly affects a search.
 const FILTER_ITEMS_MAX: usize = 1024;
 
-/// Each repeated field of a request, the number of items that one request may have in it, and
+/// Items in all lists of a request that have no row in [`LISTS`], together.
+const OTHER_ITEMS_MAX: usize = 1024;
+
+/// Repeated fields with a limit of their own, the number of items that one request may have in it, and
 /// their name in the error. Replicated rules may allow fewer.
 #[rustfmt::skip]
 const LISTS: &[(&str, usize, &str)] = &[
@@ -128,6 +131,7 @@ enum Content {
 struct ItemCounts {
     /// For each row of [`LISTS`].
     lists: [usize; LISTS.len()],
+    other_lists: usize,
     fields: usize,
 }
 
@@ -173,7 +177,7 @@ impl FieldLimits {
     /// them at the same position.
     pub(crate) fn check(&self, path: &str, message: &[u8]) -> Result<(), Status> {
         let Some(position) = self.requests.get(path) else { return Ok(()) };
-        let mut counts = ItemCounts { lists: [0; LISTS.len()], fields: 0 };
+        let mut counts = ItemCounts { lists: [0; LISTS.len()], other_lists: 0, fields: 0 };
         self.check_message(*position, message, 0, &mut counts)
     }
 
@@ -261,12 +265,8 @@ impl Field {
             return Ok(());
         }
         let row = self.list.and_then(|row| Some((LISTS.get(row)?, counts.lists.get_mut(row)?)));
-        let Some(((_, items_max, items), count)) = row else {
-            return Err(Status::internal(format!(
-                "internal error: no size limit is defined for the list {}",
-                self.name
-            )));
-        };
+        let ((_, items_max, items), count) =
+            row.unwrap_or((&("", OTHER_ITEMS_MAX, "list items"), &mut counts.other_lists));
 
         *count += match (&self.content, bytes) {
             // A packed list, in which each number ends with a byte below 128.
@@ -338,11 +338,11 @@ mod tests {
     const LIST: &str = "/muster.v1.Fleet/List";
 
     #[test]
-    fn every_repeated_field_of_every_request_has_a_limit() {
+    fn each_limit_is_for_a_field_of_a_request() {
         let fields = request_fields();
-        let repeated = fields.iter().filter(|(_, field)| field.is_repeated).map(|(name, _)| name);
-        let limited: Vec<&str> = LISTS.iter().map(|(name, ..)| *name).collect();
-        assert_eq!(repeated.collect::<Vec<_>>(), limited);
+        for (name, ..) in LISTS {
+            assert!(fields[*name].is_repeated, "{name}");
+        }
         for (name, _) in TEXTS {
             assert!(matches!(fields[*name].content, Content::Text { .. }), "{name}");
         }

@@ -1,5 +1,7 @@
 //! The gRPC services. Handlers convert requests and responses, and contain no business rules.
 
+use muster_state::auth::user_name::UserName;
+
 /// Implements the RPCs of a service. Each group has a body, and then the RPCs that run it, each with the
 /// function that the body calls as its handler.
 macro_rules! methods {
@@ -52,7 +54,7 @@ pub(crate) mod version;
 /// A bare e-mail address names a user.
 fn with_user_prefix(name: String) -> String {
     let is_address = name.contains('@') && !name.contains(':');
-    if is_address { format!("{}{name}", muster_state::auth::principal::USER_PREFIX) } else { name }
+    if is_address { UserName::of_address(&name).into_principal() } else { name }
 }
 
 /// A handler returns its message, or a whole response if it adds metadata.

@@ -107,6 +107,7 @@ pub enum DialError {
     #[error("the certificate of {address} is not trusted: {reason}")]
     Untrusted {
         address: Address,
+        kind: TlsFailure,
         /// The error of the TLS library.
         reason: String,
     },
@@ -118,6 +119,40 @@ pub enum DialError {
     },
     #[error("no server answers at {address}: {answer}")]
     OnlyProxy { address: Address, answer: ProxyAnswer },
+}
+
+/// The failures of a handshake that have different remedies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsFailure {
+    /// The server has answered in another protocol.
+    NoTls,
+    Expired,
+    WrongName,
+    /// Usually an unknown CA.
+    Other,
+}
+
+impl TlsFailure {
+    fn of(error: &rustls::Error) -> TlsFailure {
+        use rustls::CertificateError::{
+            Expired, ExpiredContext, NotValidForName, NotValidForNameContext,
+        };
+
+        if matches!(
+            error,
+            rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)
+        ) {
+            return TlsFailure::NoTls;
+        }
+        let rustls::Error::InvalidCertificate(error) = error else { return TlsFailure::Other };
+        if matches!(error, Expired | ExpiredContext { .. }) {
+            return TlsFailure::Expired;
+        }
+        if matches!(error, NotValidForName | NotValidForNameContext { .. }) {
+            return TlsFailure::WrongName;
+        }
+        TlsFailure::Other
+    }
 }
 
 impl DialError {
@@ -303,8 +338,8 @@ fn open_tcp_to_proxy(uri: Uri) -> BoxFuture<'static, io::Result<TokioIo<TcpStrea
 fn dial_error(address: &Address, error: &tonic::transport::Error) -> DialError {
     let address = address.clone();
     let reason = root_cause(error);
-    if is_certificate_error(error) {
-        DialError::Untrusted { address, reason }
+    if let Some(error) = tls_error(error) {
+        DialError::Untrusted { address, kind: TlsFailure::of(error), reason }
     } else if reason == outbound::BLOCKED {
         DialError::InvalidOptions { address, reason }
     } else {
@@ -371,18 +406,16 @@ pub(super) fn root_cause(error: &tonic::transport::Error) -> String {
     text
 }
 
-fn is_certificate_error(error: &tonic::transport::Error) -> bool {
+fn tls_error(error: &tonic::transport::Error) -> Option<&rustls::Error> {
     let mut next = error.source();
     while let Some(error) = next {
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        let is_inner =
-            inner.is_some_and(<dyn std::error::Error + Send + Sync>::is::<rustls::Error>);
-        if is_inner || error.is::<rustls::Error>() {
-            return true;
+        if let Some(found) = inner.and_then(|it| it.downcast_ref()).or(error.downcast_ref()) {
+            return Some(found);
         }
         next = error.source();
     }
-    false
+    None
 }
 
 #[cfg(test)]

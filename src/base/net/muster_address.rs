@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::address::{Address, AddressError};
-use super::dial::{self, DialError, Route, TrustedCertificates, UsedSockets};
+use super::dial::{self, DialError, Route, TlsFailure, TrustedCertificates, UsedSockets};
 
 /// For both ports together.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,10 +59,20 @@ impl MusterAddress {
 
     /// For those who need one address, even while no server answers.
     pub async fn resolve(&self) -> Address {
-        self.answering().await.unwrap_or(&self.in_pachyderm_syntax).clone()
+        self.answering().await.unwrap_or(self.resolve_offline()).clone()
     }
 
-    async fn answering(&self) -> Option<&Address> {
+    pub fn resolve_offline(&self) -> &Address {
+        &self.in_pachyderm_syntax
+    }
+
+    /// Whether it is a URL that can mean two ports.
+    pub fn is_ambiguous(&self) -> bool {
+        self.in_browser.is_some()
+    }
+
+    /// None if it is a URL at whose two ports no server answers.
+    pub async fn answering(&self) -> Option<&Address> {
         let pachd_port = &self.in_pachyderm_syntax;
         let Some(https_port) = &self.in_browser else { return Some(pachd_port) };
 
@@ -89,19 +99,21 @@ async fn speaks_tls(address: &Address) -> bool {
     let attempt = Box::pin(dial::connect_once(address, &TrustedCertificates::System, route));
     match timeout(PROBE_TIMEOUT, attempt).await {
         Ok(Ok(_)) => true,
-        Ok(Err(DialError::Untrusted { reason, .. })) => reason.contains("certificate"),
+        Ok(Err(DialError::Untrusted { kind, .. })) => kind != TlsFailure::NoTls,
         Ok(Err(_)) | Err(_) => false,
     }
 }
 
-/// Resolves each address of a list with commas. What is no URL stays as it is written.
-pub async fn resolve_list(list: &str) -> String {
+/// Narrows each address of a list with commas. What is no URL stays as it is written.
+pub async fn narrow_list(list: &str) -> String {
     let mut addresses = Vec::new();
     for text in list.split(',') {
-        addresses.push(match text.trim().parse::<MusterAddress>() {
-            Ok(url) if url.in_browser.is_some() => url.resolve().await.to_string(),
-            Ok(_) | Err(_) => text.to_owned(),
-        });
+        match text.trim().parse::<MusterAddress>() {
+            Ok(url) if url.is_ambiguous() => {
+                addresses.extend(url.narrowed().await.iter().map(Address::to_string));
+            }
+            Ok(_) | Err(_) => addresses.push(text.to_owned()),
+        }
     }
     addresses.join(",")
 }

@@ -9,7 +9,7 @@ use muster_proto::v1::{
     AccessGrant, BoundRole, ClusterFilter, DescribeUserRequest, GetAccessRequest,
     GetAccessResponse, LeftoverRole, ListAccessRequest, ListRequest,
 };
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_text::go_duration;
 use muster_views::management::{end_text, resource_text};
 use serde_json::{Value, json};
@@ -207,7 +207,7 @@ pub(crate) fn access_text(access: &GetAccessResponse) -> String {
 fn principal_properties(access: &GetAccessResponse) -> String {
     let now = access.time.as_ref();
     let mut lines = vec![("principal", access.principal.clone())];
-    if access.principal.starts_with(USER_PREFIX) {
+    if UserName::is_user(&access.principal) {
         let groups = match access.groups_seen_at.as_ref() {
             None => "not known, so policies for the user's groups are not listed".to_owned(),
             seen => format!("{} (seen {})", or_dash(&access.groups.join(", ")), ago(seen, now)),

@@ -25,7 +25,7 @@ impl Name {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct UserName {
+pub(crate) struct UserArgument {
     /// Address, earlier address or login name of the user, in any case and with or without `user:`, or
     /// `user:CONNECTOR:ID` of an account.
     #[arg(id = "user", value_name = "USER", required = true)]
@@ -41,7 +41,7 @@ pub(crate) struct UserName {
     flag: Option<String>,
 }
 
-impl UserName {
+impl UserArgument {
     pub(crate) fn get(&self) -> &str {
         self.positional.as_deref().or(self.flag.as_deref()).unwrap_or_default()
     }

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use muster_base::net::address::Address;
+use muster_base::net::dial::TlsFailure;
 use muster_base::net::dial::{self, DialError, TrustedCertificates};
 use muster_base::net::failover::{KnownReplicas, ReplicaCache, ServerChannel, Servers};
+use muster_base::net::muster_address::MusterAddress;
 use muster_state::rpcs::{self, AuditPolicy};
 use muster_views::shell::quote;
 use tokio::time::Instant;
@@ -70,6 +72,21 @@ pub(super) async fn exactly(invocation: &Invocation, target: Target) -> Result<S
     Ok(Server::new(invocation, target, ServerChannel::fixed(channel)))
 }
 
+/// For an address that is stored: gives an `https` URL the port at which its server answers. Other
+/// texts stay as they are.
+pub(crate) async fn port_of_url(text: String) -> String {
+    let url = text.parse().ok().filter(MusterAddress::is_ambiguous);
+    let Some(url) = url else { return text };
+    if let Some(address) = url.answering().await {
+        return address.to_string();
+    }
+    let address = url.resolve_offline();
+    output::write_stderr_line(&format!(
+        "warning: no server answers at {text}, so it means {address}; if you mean port 443, add it"
+    ));
+    address.to_string()
+}
+
 /// The audit log records every change, so a call whose success it leaves out is none.
 fn is_read(path: &str) -> bool {
     rpcs::find(path).is_some_and(|rpc| rpc.audit == AuditPolicy::Denials)
@@ -126,7 +143,7 @@ pub(crate) fn failure(error: &DialError, context: Option<&str>) -> Failure {
             failure.hint("check the address, or name other replicas with --address A,B,C")
         }
         DialError::OnlyProxy { .. } => failure.hint(PROXY_HINT),
-        DialError::Untrusted { reason, .. } => failure.hint(tls_hint(reason, context)),
+        DialError::Untrusted { kind, .. } => failure.hint(tls_hint(*kind, context)),
         DialError::InvalidOptions { .. } | DialError::NoAddress => failure,
     }
 }
@@ -141,8 +158,8 @@ pub(super) fn pachctl_failure(error: &DialError, context: Option<&str>) -> Failu
             .hint(format!(
                 "check the address and that the server is running; last error: {reason}"
             )),
-        DialError::Untrusted { address, reason } => {
-            failure(address, reason).next_step(tls_hint(reason, context))
+        DialError::Untrusted { address, kind, reason } => {
+            failure(address, reason).next_step(tls_hint(*kind, context))
         }
         DialError::OnlyProxy { address, answer } => {
             failure(address, &answer.to_string()).hint(PROXY_HINT)
@@ -152,17 +169,22 @@ pub(super) fn pachctl_failure(error: &DialError, context: Option<&str>) -> Failu
     }
 }
 
-/// The remedy for a failed handshake, by the text of rustls.
-fn tls_hint(reason: &str, context: Option<&str>) -> String {
-    if reason.contains("InvalidContentType") {
-        return "the server does not seem to use TLS: use grpc:// in the address".to_owned();
+fn tls_hint(kind: TlsFailure, context: Option<&str>) -> String {
+    match kind {
+        TlsFailure::NoTls => {
+            "the server does not seem to use TLS: use grpc:// in the address".to_owned()
+        }
+        TlsFailure::Expired => {
+            "renew the server's certificate, or correct this machine's clock".to_owned()
+        }
+        TlsFailure::WrongName => {
+            "use a host name that the server's certificate contains".to_owned()
+        }
+        TlsFailure::Other => ca_hint(context),
     }
-    if reason.contains("certificate expired") || reason.contains("certificate: Expired") {
-        return "renew the server's certificate, or correct this machine's clock".to_owned();
-    }
-    if reason.contains("not valid for name") {
-        return "use a host name that the server's certificate contains".to_owned();
-    }
+}
+
+fn ca_hint(context: Option<&str>) -> String {
     let once = "set --ca-cert to the server's CA certificate";
     match context {
         Some(name) => format!(

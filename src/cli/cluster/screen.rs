@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use muster_text::escape::escape;
+use muster_text::shorten;
 
 /// For terminals that do not report their size.
 const ROWS_DEFAULT: u16 = 24;
@@ -43,12 +44,7 @@ impl ScreenSize {
     }
 
     fn line(self, text: &str) -> String {
-        let text = escape(text);
-        if text.chars().count() <= self.columns {
-            return format!("{text}\x1b[K");
-        }
-        let start: String = text.chars().take(self.columns.saturating_sub(1)).collect();
-        format!("{start}…\x1b[K")
+        format!("{}\x1b[K", shorten::with_ellipsis(&escape(text), self.columns))
     }
 }
 

@@ -5,6 +5,7 @@ use muster_proto::v1::{
     ListIncidentsResponse,
 };
 use muster_text::format_duration;
+use muster_text::shorten;
 use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -38,9 +39,15 @@ fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
     let lasted = times.map(|(start, end)| format_duration(milliseconds_between(&start, &end)));
     // The title of an incident about Muster names its subject. An earlier release sends no title.
     let (problem, subject) = if incident.works_again {
-        (format!("works again (was {})", incident.problem), shorten(&incident.subject))
+        (
+            format!("works again (was {})", incident.problem),
+            shorten::with_ellipsis(&incident.subject, SUBJECT_CHARS_MAX).into_owned(),
+        )
     } else if is_about_cluster(incident) || incident.title.is_empty() {
-        (incident.problem.clone(), shorten(&incident.subject))
+        (
+            incident.problem.clone(),
+            shorten::with_ellipsis(&incident.subject, SUBJECT_CHARS_MAX).into_owned(),
+        )
     } else {
         (incident.title.clone(), String::new())
     };
@@ -61,13 +68,6 @@ fn row(incident: &FleetIncident, now: Option<&Timestamp>) -> [String; 10] {
 fn without_end<T>(row: [T; 10]) -> [T; 8] {
     let [id, severity, state, problem, subject, region, opened, _, _, note] = row;
     [id, severity, state, problem, subject, region, opened, note]
-}
-
-fn shorten(subject: &str) -> String {
-    if subject.chars().count() <= SUBJECT_CHARS_MAX {
-        return subject.to_owned();
-    }
-    subject.chars().take(SUBJECT_CHARS_MAX - 1).chain(['…']).collect()
 }
 
 fn state_name(incident: &FleetIncident) -> &'static str {

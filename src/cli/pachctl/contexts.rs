@@ -18,6 +18,7 @@ use super::document::Node;
 use super::logins::Logins;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server, with_timeout};
+use crate::client::dial::port_of_url;
 use crate::client::failures::raw;
 use crate::client::remote::read_roots;
 use crate::environment::Environment;
@@ -179,7 +180,10 @@ pub(crate) async fn run(command: Config, invocation: &Invocation) -> Result<(), 
     match command {
         Config::Get(get) => run_get(get, &ConfigFile::load(environment)?, environment),
         Config::Set(set) => run_set(set, environment),
-        Config::Update(Update::Context(changes)) => {
+        Config::Update(Update::Context(mut changes)) => {
+            if let Some(address) = changes.pachd_address.take() {
+                changes.pachd_address = Some(port_of_url(address).await);
+            }
             edit(environment, |file| update(changes, file, environment))
         }
         Config::Delete(Delete::Context { name }) => edit(environment, |file| delete(file, &name)),

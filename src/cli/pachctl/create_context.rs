@@ -1,6 +1,7 @@
 //! Creates contexts from a Kubernetes context or from an address.
 
 use clap::Args;
+use muster_base::net::address::Address;
 use muster_base::net::muster_address::MusterAddress;
 use muster_views::shell::quote;
 
@@ -8,6 +9,7 @@ use super::config::{ConfigFile, ContextKind};
 use super::context::{Context, IMPORTED};
 use super::contexts::require_unused_name;
 use super::kube;
+use crate::client::dial::port_of_url;
 use crate::environment::Environment;
 use crate::output::{self, Failure};
 
@@ -73,9 +75,10 @@ pub(crate) struct Connect {
 
 /// Activates the context for an address, and creates it if it does not exist.
 pub(crate) async fn connect(arguments: &Connect, environment: &Environment) -> Result<(), Failure> {
-    let typed: MusterAddress =
-        arguments.address.parse().map_err(|error| Failure::pachctl(format!("{error}")))?;
-    let address = typed.resolve().await;
+    let address: Address = port_of_url(arguments.address.clone())
+        .await
+        .parse()
+        .map_err(|error| Failure::pachctl(format!("{error}")))?;
     let mut file = ConfigFile::load_to_change(environment)?;
     let name = if arguments.alias.is_empty() { &arguments.address } else { &arguments.alias };
 

@@ -1,7 +1,6 @@
 //! `muster enterprise …`: the registration of a cluster with the enterprise server.
 
 use clap::{Args, Subcommand};
-use muster_base::net::muster_address::resolve_list;
 use muster_pachyderm::enterprise_v2::pause_status_response::PauseStatus;
 use muster_pachyderm::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
@@ -19,6 +18,7 @@ use super::context::{Context, IMPORTED};
 use super::contexts::IgnoredArgs;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server};
+use crate::client::dial::port_of_url;
 use crate::client::failures::raw;
 use crate::cluster::single_replica;
 use crate::format::go_format;
@@ -194,7 +194,7 @@ impl Register {
         })?;
 
         let license_server =
-            given_or(resolve_list(&self.enterprise_server_address).await, &server.address);
+            given_or(port_of_url(self.enterprise_server_address).await, &server.address);
         for warning in
             single_replica::warnings(server, license_server.parse().ok().as_ref(), None).await
         {

@@ -6,7 +6,8 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AccessPolicy, ListPoliciesRequest};
-use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, HOLDER_PREFIXES};
+use muster_state::auth::user_name::UserName;
 use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_text::go_duration;
 use prost_types::Timestamp;
@@ -92,12 +93,11 @@ impl Settings {
     fn principals(&self) -> Vec<String> {
         let mut all: Vec<_> =
             self.principal.iter().flat_map(|list| split_principals(list)).collect();
-        for (prefix, names) in [(USER_PREFIX, &self.user), (GROUP_PREFIX, &self.group)] {
-            all.extend(
-                names
-                    .iter()
-                    .map(|name| format!("{prefix}{}", name.trim().trim_start_matches(prefix))),
-            );
+        for address in self.user.iter().map(|name| UserName::without_prefix(name.trim())) {
+            all.push(UserName::of_address(address).into_principal());
+        }
+        for group in self.group.iter().map(|name| name.trim().trim_start_matches(GROUP_PREFIX)) {
+            all.push(format!("{GROUP_PREFIX}{group}"));
         }
         all
     }
@@ -143,8 +143,8 @@ fn split_principals(list: &str) -> Vec<String> {
     let mut principals: Vec<String> = Vec::new();
     for part in list.split(',') {
         let name = part.trim_start();
-        let is_next = name == ALL_CLUSTER_USERS
-            || [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX].iter().any(|it| name.starts_with(it));
+        let is_next =
+            name == ALL_CLUSTER_USERS || HOLDER_PREFIXES.iter().any(|it| name.starts_with(it));
         match principals.last_mut() {
             Some(last) if !is_next => last.extend([",", part]),
             _ => principals.push(name.to_owned()),

@@ -20,7 +20,7 @@ use tonic::Code;
 
 use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::arguments::name::UserName;
+use crate::arguments::name::UserArgument;
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
 use crate::client::remote::Remote;
@@ -78,7 +78,7 @@ pub(crate) enum LockCommand {
 #[derive(Debug, Args)]
 pub(crate) struct UserArgs {
     #[command(flatten)]
-    user: UserName,
+    user: UserArgument,
     /// How long to wait for reachable clusters that have not confirmed yet.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration::parse)]
     wait: Duration,

@@ -20,7 +20,7 @@ use self::locks::{LockCommand, lock_json};
 use self::sessions::Session;
 use crate::access::review::ReportedRoles;
 use crate::arguments::listing::{ListOptions, Listing};
-use crate::arguments::name::UserName;
+use crate::arguments::name::UserArgument;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
 use crate::cluster::fleet_failure;
@@ -59,7 +59,7 @@ pub(crate) struct List {
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
     #[command(flatten)]
-    user: UserName,
+    user: UserArgument,
     #[command(flatten)]
     remote: Remote,
 }

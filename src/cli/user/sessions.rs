@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -57,9 +57,9 @@ pub(crate) struct Revoke {
 }
 
 fn principal(user: &str) -> Result<String, String> {
-    match user.strip_prefix(USER_PREFIX).unwrap_or(user) {
+    match UserName::address_in(user).unwrap_or(user) {
         "" => Err("it is empty".to_owned()),
-        email => Ok(format!("{USER_PREFIX}{email}")),
+        email => Ok(UserName::of_address(email).into_principal()),
     }
 }
 

@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use url::Url;
 
 use super::Check;
+use crate::definitions::{self as setting, Setting};
 use crate::resolved::Brand;
 
 /// Each page contains the logo.
@@ -14,14 +15,14 @@ const LOGO_KIB_MAX: u64 = 64;
 impl Check<'_> {
     pub(super) fn brand(&mut self) -> Brand {
         Brand {
-            name: self.text("brand-name").filter(|name| !name.trim().is_empty()),
-            logo: self.if_set("brand-logo", logo),
-            color: self.if_set("brand-color", color),
-            help_url: self.if_set("brand-help-url", help_url),
+            name: self.text(setting::BRAND_NAME).filter(|name| !name.trim().is_empty()),
+            logo: self.if_set(setting::BRAND_LOGO, logo),
+            color: self.if_set(setting::BRAND_COLOR, color),
+            help_url: self.if_set(setting::BRAND_HELP_URL, help_url),
         }
     }
 
-    fn if_set<T>(&mut self, name: &str, read: fn(&str) -> Result<T, String>) -> Option<T> {
+    fn if_set<T>(&mut self, name: Setting, read: fn(&str) -> Result<T, String>) -> Option<T> {
         self.text(name)?;
         self.read(name, read)
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use muster_base::net::rate_limits::{AddressRules, Network, RateRules};
 
 use super::Check;
+use crate::definitions::{self as setting, Setting};
 use crate::resolved::ApiTlsFiles;
 use crate::settings::SettingSource;
 use crate::values;
@@ -14,22 +15,22 @@ const LOGIN_LIFETIME_MAX: Duration = Duration::from_mins(10);
 
 impl Check<'_> {
     pub(super) fn login_lifetime(&mut self) -> Option<Duration> {
-        let span = self.read("login-lifetime", values::parse_duration)?;
+        let span = self.read(setting::LOGIN_LIFETIME, values::parse_duration)?;
         if span < Duration::from_secs(1) || span > LOGIN_LIFETIME_MAX {
-            self.problem("login-lifetime", "must be from 1s to 10m");
+            self.problem(setting::LOGIN_LIFETIME, "must be from 1s to 10m");
         }
         Some(span)
     }
 
     pub(super) fn session_lifetime(&mut self) -> Option<Duration> {
-        let span = self.read("session-duration", values::parse_duration)?;
-        let is_default = self.settings.origin("session-duration") == SettingSource::Default;
+        let span = self.read(setting::SESSION_DURATION, values::parse_duration)?;
+        let is_default = self.settings.origin(setting::SESSION_DURATION) == SettingSource::Default;
         if is_default && let Some(minutes) = self.pachyderm("SESSION_DURATION_MINUTES") {
             return self.pachyderm_session_lifetime(&minutes);
         }
 
         if span < Duration::from_secs(1) {
-            self.problem("session-duration", "must be at least 1s");
+            self.problem(setting::SESSION_DURATION, "must be at least 1s");
         }
         Some(span)
     }
@@ -44,14 +45,14 @@ impl Check<'_> {
     }
 
     pub(super) fn rate_rules(&mut self) -> RateRules {
-        if self.switch("no-rate-limits") {
+        if self.switch(setting::NO_RATE_LIMITS) {
             return RateRules::off();
         }
         let mut rules = RateRules::default();
-        for text in self.settings.values("rate-limit") {
+        for text in self.settings.values(setting::RATE_LIMIT) {
             let set = values::rate(text).and_then(|(name, rate)| rules.set(name, rate));
             if let Err(what) = set {
-                self.problem_with("rate-limit", text, &what);
+                self.problem_with(setting::RATE_LIMIT, text, &what);
             }
         }
         rules
@@ -59,13 +60,13 @@ impl Check<'_> {
 
     pub(super) fn address_rules(&mut self) -> AddressRules {
         AddressRules {
-            proxies: self.networks("trusted-proxy"),
-            unlimited: self.networks("unlimited-address"),
-            limit_loopback: self.switch("limit-loopback"),
+            proxies: self.networks(setting::TRUSTED_PROXY),
+            unlimited: self.networks(setting::UNLIMITED_ADDRESS),
+            limit_loopback: self.switch(setting::LIMIT_LOOPBACK),
         }
     }
 
-    pub(super) fn networks(&mut self, name: &str) -> Vec<Network> {
+    pub(super) fn networks(&mut self, name: Setting) -> Vec<Network> {
         let mut networks = Vec::new();
         for text in self.settings.values(name) {
             match text.parse() {
@@ -76,7 +77,11 @@ impl Check<'_> {
         networks
     }
 
-    pub(super) fn tls_files(&mut self, cert_name: &str, key_name: &str) -> Option<ApiTlsFiles> {
+    pub(super) fn tls_files(
+        &mut self,
+        cert_name: Setting,
+        key_name: Setting,
+    ) -> Option<ApiTlsFiles> {
         match (self.text(cert_name), self.text(key_name)) {
             (Some(cert), Some(key)) => {
                 self.warn_if_readable_by_all(key_name);

@@ -3,11 +3,12 @@
 use url::Url;
 
 use super::Check;
+use crate::definitions as setting;
 
 impl Check<'_> {
     pub(super) fn console_url(&mut self) -> Option<String> {
-        self.text("console-url")?;
-        self.read("console-url", origin)
+        self.text(setting::CONSOLE_URL)?;
+        self.read(setting::CONSOLE_URL, origin)
     }
 }
 

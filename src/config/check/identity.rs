@@ -7,16 +7,20 @@ use muster_types::v1::ClientSettings;
 
 use super::Check;
 use crate::auth_config::AuthConfig;
+use crate::definitions as setting;
 use crate::identity;
 use crate::resolved::IdentityEnvironment;
 
 impl Check<'_> {
     pub(super) fn localhost_issuer(&mut self) -> Option<String> {
-        const NAME: &str = "localhost-issuer";
-        let text = self.text(NAME)?;
+        let text = self.text(setting::LOCALHOST_ISSUER)?;
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
         if !matches!(scheme.as_deref(), Some("http" | "https")) {
-            self.problem_with(NAME, &text, "is not a URL such as http://127.0.0.1:31658");
+            self.problem_with(
+                setting::LOCALHOST_ISSUER,
+                &text,
+                "is not a URL such as http://127.0.0.1:31658",
+            );
         }
         Some(text)
     }

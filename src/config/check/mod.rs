@@ -26,7 +26,7 @@ use muster_base::secrets::redact;
 use muster_cluster::folder;
 use muster_cluster::types::is_valid_replica_name;
 
-use super::definitions::SETTINGS;
+use super::definitions::{self as setting, SETTINGS, Setting};
 use super::resolved::{Config, ListenAddress};
 use super::settings::{FILE, SettingSource, Settings};
 use super::{CompatVersion, ConfigError, values};
@@ -50,7 +50,7 @@ impl Config {
             return Err(ConfigError(settings.problems.clone()));
         }
 
-        let data = settings.values("data").last();
+        let data = settings.values(setting::DATA).last();
         let mut check = Check {
             settings,
             problems: settings.problems.clone(),
@@ -78,16 +78,12 @@ impl Config {
     }
 }
 
-fn is_file(name: &str) -> bool {
-    SETTINGS.iter().any(|key| key.name == name && key.value_name == FILE)
-}
-
 struct Check<'a> {
     settings: &'a Settings,
     problems: Vec<String>,
     warnings: Vec<String>,
     /// Settings with an invalid value, which is replaced by the default for further checks.
-    invalid: BTreeSet<String>,
+    invalid: BTreeSet<&'static str>,
     /// The data folder has a replica, whose identity takes precedence over settings for the
     /// first start.
     has_started: bool,
@@ -101,60 +97,64 @@ impl Check<'_> {
         let join = self.at_first_start(Self::join);
         let auto_join_token = self.auto_join_token();
         let auto_join = self.at_first_start(|check| check.auto_join(auto_join_token.as_ref()));
-        let joins = self.text("join").is_some() || self.text("auto-join").is_some();
-        let is_alone = initial_cluster.is_empty() && !joins && self.text("peer-ca").is_none();
+        let joins = self.text(setting::JOIN).is_some() || self.text(setting::AUTO_JOIN).is_some();
+        let is_alone =
+            initial_cluster.is_empty() && !joins && self.text(setting::PEER_CA).is_none();
         let peer_default = if is_alone { "127.0.0.1:31659" } else { "0.0.0.0:31659" };
 
-        let data = self.required("data");
-        let grpc_listen = self.read("grpc-listen", values::socket);
-        let ops_listen = self.read("ops-listen", values::socket);
-        let login_listen = self.listen_address(grpc_listen, "login-listen", LOGIN_PORT);
-        let identity_listen = self.listen_address(grpc_listen, "identity-listen", IDENTITY_PORT);
-        let peer_listen = match self.text("peer-listen") {
-            Some(_) => self.read("peer-listen", values::socket),
+        let data = self.required(setting::DATA);
+        let grpc_listen = self.read(setting::GRPC_LISTEN, values::socket);
+        let ops_listen = self.read(setting::OPS_LISTEN, values::socket);
+        let login_listen = self.listen_address(grpc_listen, setting::LOGIN_LISTEN, LOGIN_PORT);
+        let identity_listen =
+            self.listen_address(grpc_listen, setting::IDENTITY_LISTEN, IDENTITY_PORT);
+        let peer_listen = match self.text(setting::PEER_LISTEN) {
+            Some(_) => self.read(setting::PEER_LISTEN, values::socket),
             None => peer_default.parse().ok(),
         };
 
-        let bootstrap_token =
-            self.at_first_start(|check| check.secret("bootstrap-token", "bootstrap-token-file"));
+        let bootstrap_token = self.at_first_start(|check| {
+            check.secret(setting::BOOTSTRAP_TOKEN, setting::BOOTSTRAP_TOKEN_FILE)
+        });
         let peer_address = self.peer_address();
-        let promote_after = self.read("promote-after", values::parse_duration);
-        let replace_after = self.read("replace-after", values::parse_duration);
+        let promote_after = self.read(setting::PROMOTE_AFTER, values::parse_duration);
+        let replace_after = self.read(setting::REPLACE_AFTER, values::parse_duration);
 
         let data_key = self.data_key();
         let peer_tls = self.peer_tls();
-        let api_tls = self.tls_files("tls-cert", "tls-key");
+        let api_tls = self.tls_files(setting::TLS_CERT, setting::TLS_KEY);
         let shared_listen = self.shared_listen();
-        let shared_tls = self.tls_files("shared-tls-cert", "shared-tls-key");
+        let shared_tls = self.tls_files(setting::SHARED_TLS_CERT, setting::SHARED_TLS_KEY);
 
-        let compat_version = self.read("compat-version", values::version);
+        let compat_version = self.read(setting::COMPAT_VERSION, values::version);
         let timers = self.timers();
         let snapshots = self.snapshots();
         let audit = self.audit();
 
-        let backup_to = self.destination("backup-to");
+        let backup_to = self.destination(setting::BACKUP_TO);
         let backups = self.backups(backup_to.clone());
         let backup_keys = self.backup_keys();
         let restore = self.at_first_start(Self::restore);
-        let restore_from = match self.text("restore-from") {
-            Some(_) => self.at_first_start(|check| check.destination("restore-from")),
+        let restore_from = match self.text(setting::RESTORE_FROM) {
+            Some(_) => self.at_first_start(|check| check.destination(setting::RESTORE_FROM)),
             None => backup_to,
         };
 
-        let request_timeout = self.read("request-timeout", values::parse_duration);
-        let own_heartbeat_interval = self.read("own-heartbeat-interval", values::parse_duration);
-        let heartbeat_grace = self.read("heartbeat-grace", values::parse_duration);
-        let max_staleness = self.read("max-staleness", values::parse_duration);
-        let connection_age = self.read("connection-age", values::parse_duration);
-        let token_sweep = self.read("token-sweep", values::parse_duration);
+        let request_timeout = self.read(setting::REQUEST_TIMEOUT, values::parse_duration);
+        let own_heartbeat_interval =
+            self.read(setting::OWN_HEARTBEAT_INTERVAL, values::parse_duration);
+        let heartbeat_grace = self.read(setting::HEARTBEAT_GRACE, values::parse_duration);
+        let max_staleness = self.read(setting::MAX_STALENESS, values::parse_duration);
+        let connection_age = self.read(setting::CONNECTION_AGE, values::parse_duration);
+        let token_sweep = self.read(setting::TOKEN_SWEEP, values::parse_duration);
         let rate_rules = self.rate_rules();
         let address_rules = self.address_rules();
-        let drain_delay = self.read("drain-delay", values::parse_duration);
-        let drain_timeout = self.read("drain-timeout", values::parse_duration);
+        let drain_delay = self.read(setting::DRAIN_DELAY, values::parse_duration);
+        let drain_timeout = self.read(setting::DRAIN_TIMEOUT, values::parse_duration);
 
         let connector_check_interval =
-            self.read("connector-check-interval", values::parse_duration);
-        let sso_lifetime = self.read("sso-lifetime", values::parse_duration);
+            self.read(setting::CONNECTOR_CHECK_INTERVAL, values::parse_duration);
+        let sso_lifetime = self.read(setting::SSO_LIFETIME, values::parse_duration);
         let login_lifetime = self.login_lifetime();
         let session_lifetime = self.session_lifetime();
 
@@ -162,7 +162,7 @@ impl Check<'_> {
         let environment = self.environment();
         let brand = self.brand();
         let own_addresses = self.own_addresses();
-        let license_keys = self.settings.values("license-public-key").iter().map(Into::into);
+        let license_keys = self.settings.values(setting::LICENSE_PUBLIC_KEY).iter().map(Into::into);
 
         let (major, minor, micro, additional) = compat_version?;
         Some(Config {
@@ -170,19 +170,19 @@ impl Check<'_> {
             // Already reported if it is missing. The remaining checks still run.
             data: data.unwrap_or_default().into(),
             revisions_file: self.revisions_file(),
-            name: self.text("name").unwrap_or_else(|| "muster".to_owned()),
+            name: self.text(setting::NAME).unwrap_or_else(|| "muster".to_owned()),
             grpc_listen: grpc_listen?,
             login_listen: login_listen?,
             identity_listen: identity_listen?,
             shared_listen,
             shared_tls,
-            allow_mock_connectors: self.switch("allow-mock-connectors"),
-            defer_finalization: self.switch("defer-finalization"),
-            notify_root_token: self.switch("notify-root-token"),
-            drill: self.switch("drill"),
-            pod_uid: self.text("pod-uid"),
-            node: self.text("node"),
-            new_issuer: self.text("new-issuer"),
+            allow_mock_connectors: self.switch(setting::ALLOW_MOCK_CONNECTORS),
+            defer_finalization: self.switch(setting::DEFER_FINALIZATION),
+            notify_root_token: self.switch(setting::NOTIFY_ROOT_TOKEN),
+            drill: self.switch(setting::DRILL),
+            pod_uid: self.text(setting::POD_UID),
+            node: self.text(setting::NODE),
+            new_issuer: self.text(setting::NEW_ISSUER),
             connector_check_interval: connector_check_interval?,
             sso_lifetime: sso_lifetime?,
             ops_listen: ops_listen?,
@@ -199,17 +199,17 @@ impl Check<'_> {
             data_key,
             peer_tls,
             api_tls,
-            plaintext_login: self.switch("plaintext-login"),
-            issuer_ca: self.text("issuer-ca").map(PathBuf::from),
+            plaintext_login: self.switch(setting::PLAINTEXT_LOGIN),
+            issuer_ca: self.text(setting::ISSUER_CA).map(PathBuf::from),
             localhost_issuer: self.localhost_issuer(),
             login_lifetime: login_lifetime?,
             session_lifetime: session_lifetime?,
-            console: !self.switch("no-console"),
+            console: !self.switch(setting::NO_CONSOLE),
             console_url: self.console_url(),
-            json_api: !self.switch("no-json-api"),
+            json_api: !self.switch(setting::NO_JSON_API),
             own_addresses,
             license_keys: license_keys.collect(),
-            default_license_key: !self.switch("no-default-license-key"),
+            default_license_key: !self.switch(setting::NO_DEFAULT_LICENSE_KEY),
             deployment_id: self.deployment_id(),
             compat_version: CompatVersion { major, minor, micro, additional },
             timers: timers?,
@@ -237,10 +237,10 @@ impl Check<'_> {
     }
 
     fn own_addresses(&mut self) -> Vec<String> {
-        let given = self.settings.values("own-address");
+        let given = self.settings.values(setting::OWN_ADDRESS);
         for text in given {
             if let Err(error) = text.parse::<Address>() {
-                self.problem_with("own-address", text, &format!("is invalid: {error}"));
+                self.problem_with(setting::OWN_ADDRESS, text, &format!("is invalid: {error}"));
             }
         }
         given.to_vec()
@@ -250,7 +250,7 @@ impl Check<'_> {
     fn listen_address(
         &mut self,
         api: Option<SocketAddr>,
-        name: &str,
+        name: Setting,
         port: u16,
     ) -> Option<ListenAddress> {
         let is_default = self.text(name).is_none();
@@ -263,11 +263,11 @@ impl Check<'_> {
     }
 
     fn shared_listen(&mut self) -> Option<SocketAddr> {
-        if self.text("shared-listen").is_some() {
-            return self.read("shared-listen", values::socket);
+        if self.text(setting::SHARED_LISTEN).is_some() {
+            return self.read(setting::SHARED_LISTEN, values::socket);
         }
-        if self.text("shared-tls-cert").is_some() {
-            self.problem("shared-tls-cert", "has no effect without --shared-listen");
+        if self.text(setting::SHARED_TLS_CERT).is_some() {
+            self.problem(setting::SHARED_TLS_CERT, "has no effect without --shared-listen");
         }
         None
     }
@@ -276,32 +276,35 @@ impl Check<'_> {
     fn require_encryption(&mut self, config: &Config) {
         let api = "--tls-cert and --tls-key";
         let api_listeners = [
-            ("grpc-listen", config.grpc_listen),
-            ("login-listen", config.login_listen.address),
-            ("identity-listen", config.identity_listen.address),
+            (setting::GRPC_LISTEN, config.grpc_listen),
+            (setting::LOGIN_LISTEN, config.login_listen.address),
+            (setting::IDENTITY_LISTEN, config.identity_listen.address),
         ];
-        let peer = ("peer-listen", config.peer_listen, "--peer-ca, --peer-cert and --peer-key");
+        let peer =
+            (setting::PEER_LISTEN, config.peer_listen, "--peer-ca, --peer-cert and --peer-key");
         // By default, login-listen and identity-listen use the host of grpc-listen.
-        let is_api_host_known = !self.invalid.contains("grpc-listen");
+        let is_api_host_known = !self.invalid.contains(setting::GRPC_LISTEN.name);
         // An incomplete set of TLS files is reported separately.
-        let is_set = |name: &&str| self.text(name).is_some();
-        let is_api_plain = !["tls-cert", "tls-key"].iter().any(is_set);
-        let is_peer_plain = !["peer-ca", "peer-cert", "peer-key"].iter().any(is_set);
-        let is_shared_plain = !["shared-tls-cert", "shared-tls-key"].iter().any(is_set);
+        let is_set = |name: &Setting| self.text(name).is_some();
+        let is_api_plain = ![setting::TLS_CERT, setting::TLS_KEY].iter().any(is_set);
+        let is_peer_plain =
+            ![setting::PEER_CA, setting::PEER_CERT, setting::PEER_KEY].iter().any(is_set);
+        let is_shared_plain =
+            ![setting::SHARED_TLS_CERT, setting::SHARED_TLS_KEY].iter().any(is_set);
 
         let mut plain = Vec::new();
         if is_api_plain && is_api_host_known {
             plain.extend(api_listeners.map(|(name, address)| (name, address, api)));
         }
         if is_shared_plain && let Some(address) = config.shared_listen {
-            plain.push(("shared-listen", address, "--shared-tls-cert and --shared-tls-key"));
+            plain.push((setting::SHARED_LISTEN, address, "--shared-tls-cert and --shared-tls-key"));
         }
         if is_peer_plain {
             plain.push(peer);
         }
 
         for (name, address, flags) in plain {
-            if !self.invalid.contains(name) && !address.ip().is_loopback() {
+            if !self.invalid.contains(name.name) && !address.ip().is_loopback() {
                 let what = format!(
                     "would accept plaintext from other hosts: set {flags}, listen on 127.0.0.1, or \
                      set --insecure"
@@ -314,42 +317,42 @@ impl Check<'_> {
     /// Detects a key or certificate in a variable that takes a file name, a common mistake in
     /// containers.
     fn reject_file_contents(&mut self) {
-        for key in SETTINGS.iter().filter(|key| is_file(key.name)) {
-            if self.settings.values(key.name).iter().any(|value| muster_text::is_content(value)) {
-                self.problem(key.name, "must be the name of a file, not its content");
+        for key in SETTINGS.iter().filter(|key| key.value_name == FILE) {
+            if self.settings.values(key).iter().any(|value| muster_text::is_content(value)) {
+                self.problem(key, "must be the name of a file, not its content");
             }
         }
     }
 
     /// Validates values that depend on each other.
     fn check_combinations(&mut self, config: &Config) {
-        if !self.switch("insecure") {
+        if !self.switch(setting::INSECURE) {
             self.require_encryption(config);
         }
 
         let election = config.timers.tick * config.timers.election_ticks * 2;
         if config.replace_after <= election {
             self.problem(
-                "replace-after",
+                setting::REPLACE_AFTER,
                 &format!("must be longer than an election: {election:?}"),
             );
         }
         if !is_valid_replica_name(&config.name) {
-            self.problem("name", "is not a DNS name: use letters, digits and hyphens");
+            self.problem(setting::NAME, "is not a DNS name: use letters, digits and hyphens");
         }
 
         if !HEARTBEAT_GRACE.contains(&config.heartbeat_grace) {
-            self.problem("heartbeat-grace", "must be 1s to 1h");
+            self.problem(setting::HEARTBEAT_GRACE, "must be 1s to 1h");
         }
         if config.sso_lifetime.as_secs() > muster_state::limits::ID_TOKEN_SECONDS_MAX {
-            self.problem("sso-lifetime", "must be at most 30d");
+            self.problem(setting::SSO_LIFETIME, "must be at most 30d");
         }
         // Every request would fail.
         if config.request_timeout.is_zero() {
-            self.problem("request-timeout", "must be above 0");
+            self.problem(setting::REQUEST_TIMEOUT, "must be above 0");
         }
         if config.own_heartbeat_interval.is_zero() {
-            self.problem("own-heartbeat-interval", "must be above 0");
+            self.problem(setting::OWN_HEARTBEAT_INTERVAL, "must be above 0");
         }
     }
 
@@ -375,13 +378,13 @@ impl Check<'_> {
             config.peer_address.is_none() && config.peer_listen.ip().is_unspecified();
         if config.join.is_some() && lacks_address {
             self.problem(
-                "peer-address",
+                setting::PEER_ADDRESS,
                 "is required with --join: the other replicas connect to it",
             );
         }
         if config.auto_join.is_some() && lacks_address {
             self.problem(
-                "peer-address",
+                setting::PEER_ADDRESS,
                 "is required with --auto-join: the other replicas connect to it",
             );
         }
@@ -394,37 +397,37 @@ impl Check<'_> {
 
     fn check_initial_cluster(&mut self, config: &Config) {
         let is_initial = config.initial_cluster.iter().any(|seed| seed.name == config.name);
-        if !is_initial && self.text("auto-join").is_none() {
+        if !is_initial && self.text(setting::AUTO_JOIN).is_none() {
             self.problem(
-                "name",
+                setting::NAME,
                 "is missing in --initial-cluster: the list must include this replica",
             );
         }
 
         // An unreadable file is already reported.
-        let has_token_file = self.text("bootstrap-token-file").is_some();
+        let has_token_file = self.text(setting::BOOTSTRAP_TOKEN_FILE).is_some();
         let needs_token = config.initial_cluster.len() > 1 && !self.has_started;
         if needs_token && config.bootstrap_token.is_none() && !has_token_file {
             self.problem(
-                "bootstrap-token-file",
+                setting::BOOTSTRAP_TOKEN_FILE,
                 "is required with --initial-cluster: all replicas in the list need the same secret",
             );
         }
     }
 
     fn deployment_id(&self) -> Option<String> {
-        self.text("deployment-id").or_else(|| self.pachyderm("CLUSTER_DEPLOYMENT_ID"))
+        self.text(setting::DEPLOYMENT_ID).or_else(|| self.pachyderm("CLUSTER_DEPLOYMENT_ID"))
     }
 
     fn pachyderm(&self, name: &str) -> Option<String> {
         self.settings.pachyderm.get(name).map(|secret| secret.expose().to_owned())
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    fn text(&self, name: Setting) -> Option<String> {
         self.settings.values(name).last().filter(|text| !text.is_empty()).cloned()
     }
 
-    fn required(&mut self, name: &str) -> Option<String> {
+    fn required(&mut self, name: Setting) -> Option<String> {
         let text = self.text(name);
         if text.is_none() {
             self.problem(name, "is required");
@@ -432,7 +435,7 @@ impl Check<'_> {
         text
     }
 
-    fn switch(&mut self, name: &str) -> bool {
+    fn switch(&mut self, name: Setting) -> bool {
         match self.text(name).as_deref() {
             Some("true") => true,
             None | Some("false") => false,
@@ -446,25 +449,25 @@ impl Check<'_> {
         }
     }
 
-    fn parsed<T: FromStr<Err: fmt::Display>>(&mut self, name: &str) -> Option<T> {
+    fn parsed<T: FromStr<Err: fmt::Display>>(&mut self, name: Setting) -> Option<T> {
         self.read(name, |text| text.parse().map_err(|error: T::Err| format!("is invalid: {error}")))
     }
 
     /// Parses a value. If it is invalid, reports that and returns the default, so that other checks
     /// can run.
-    fn read<T>(&mut self, name: &str, read: impl Fn(&str) -> Result<T, String>) -> Option<T> {
+    fn read<T>(&mut self, name: Setting, read: impl Fn(&str) -> Result<T, String>) -> Option<T> {
         let text = self.text(name).unwrap_or_default();
         match read(&text) {
             Ok(value) => Some(value),
             Err(what) => {
                 self.problem_with(name, &text, &what);
-                self.invalid.insert(name.to_owned());
-                read(super::definitions::default(name)).ok()
+                self.invalid.insert(name.name);
+                read(name.default).ok()
             }
         }
     }
 
-    fn problem(&mut self, name: &str, what: &str) {
+    fn problem(&mut self, name: Setting, what: &str) {
         let line = match self.settings.origin(name) {
             SettingSource::Default => format!("{name} {what}"),
             origin @ (SettingSource::File(_)
@@ -476,9 +479,9 @@ impl Check<'_> {
         self.problems.push(line);
     }
 
-    fn problem_with(&mut self, name: &str, value: &str, what: &str) {
+    fn problem_with(&mut self, name: Setting, value: &str, what: &str) {
         let origin = self.settings.origin(name);
-        if muster_text::is_content(value) && is_file(name) {
+        if muster_text::is_content(value) && name.value_name == FILE {
             // Already reported, and the value may be a secret.
             return;
         }

@@ -7,42 +7,43 @@ use muster_base::runtime::telemetry::{LogFormat, LogOptions};
 use muster_state::limits::AUDIT_RECORDS_MAX;
 
 use super::Check;
+use crate::definitions as setting;
 use crate::resolved::AuditOptions;
 use crate::values;
 
 impl Check<'_> {
     pub(super) fn audit(&mut self) -> Option<AuditOptions> {
-        let records = self.parsed("audit-records");
-        let age = self.read("audit-age", values::parse_duration);
-        let file_bytes = self.parsed("audit-file-bytes");
-        let files = self.parsed("audit-files");
+        let records = self.parsed(setting::AUDIT_RECORDS);
+        let age = self.read(setting::AUDIT_AGE, values::parse_duration);
+        let file_bytes = self.parsed(setting::AUDIT_FILE_BYTES);
+        let files = self.parsed(setting::AUDIT_FILES);
         let audit = AuditOptions {
             records: records?,
             age: age?,
-            file: self.text("audit-file").map(PathBuf::from),
+            file: self.text(setting::AUDIT_FILE).map(PathBuf::from),
             file_bytes: file_bytes?,
             files: files?,
         };
         if !(1..=AUDIT_RECORDS_MAX).contains(&audit.records) {
             let what = format!("must be between 1 and {AUDIT_RECORDS_MAX}");
-            self.problem("audit-records", &what);
+            self.problem(setting::AUDIT_RECORDS, &what);
         }
         if audit.age < Duration::from_secs(1) {
-            self.problem("audit-age", "must be at least 1s");
+            self.problem(setting::AUDIT_AGE, "must be at least 1s");
         }
         if audit.file_bytes == 0 {
-            self.problem("audit-file-bytes", "must be at least 1");
+            self.problem(setting::AUDIT_FILE_BYTES, "must be at least 1");
         }
         Some(audit)
     }
 
     pub(super) fn log(&mut self) -> Option<LogOptions> {
-        let format = self.read("log-format", |text| match text {
+        let format = self.read(setting::LOG_FORMAT, |text| match text {
             "text" => Ok(LogFormat::Text),
             "json" => Ok(LogFormat::Json),
             _ => Err("must be text or json".to_owned()),
         });
-        let level = self.read("log-level", |text| match LogOptions::validate_level(text) {
+        let level = self.read(setting::LOG_LEVEL, |text| match LogOptions::validate_level(text) {
             Ok(()) => Ok(text.to_owned()),
             Err(error) => Err(format!("is not a valid filter: {error}")),
         });

@@ -4,24 +4,26 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::Check;
+use crate::definitions as setting;
 use crate::resolved::PachydermEnvironment;
 use crate::revisions;
 use crate::secret::Secret;
 use crate::settings::{PACHYDERM, SettingSource, Settings, toml_error};
 
-const SETTING: &str = "setup-file";
-
 impl Check<'_> {
     /// The settings of a bundle are those that name a file for the set-up.
     pub(super) fn revisions_file(&self) -> Option<PathBuf> {
-        let SettingSource::File(settings) = self.settings.origin(SETTING) else { return None };
+        let SettingSource::File(settings) = self.settings.origin(setting::SETUP_FILE) else {
+            return None;
+        };
         Some(Path::new(&settings).with_file_name(revisions::FILE))
     }
 
     pub(super) fn setup(&mut self) -> Option<PachydermEnvironment> {
-        let path = self.text(SETTING)?;
+        let path = self.text(setting::SETUP_FILE)?;
         self.at_first_start(|check| {
-            let read = read_variables(&path).inspect_err(|reason| check.problem(SETTING, reason));
+            let read = read_variables(&path)
+                .inspect_err(|reason| check.problem(setting::SETUP_FILE, reason));
             let settings = Settings {
                 pachyderm: read.ok()?,
                 values: BTreeMap::new(),
@@ -31,7 +33,7 @@ impl Check<'_> {
             let mut inner = Check::of_variables(&settings);
             let setup = inner.environment();
             for problem in inner.problems {
-                check.problem(SETTING, &format!("is invalid: {problem}"));
+                check.problem(setting::SETUP_FILE, &format!("is invalid: {problem}"));
             }
             Some(setup)
         })

@@ -39,9 +39,17 @@ pub enum ConnectorError {
     #[error("invalid response from the identity provider: {0}")]
     InvalidResponse(&'static str),
     /// A value of a response whose signature is valid, or single words of another one. The texts
-    /// are short and printable.
+    /// are short and printable. `what` is only shown: a case that callers treat differently is a variant.
     #[error("the response has a wrong {what}: expected {expected}, received {received}")]
     Mismatch { what: &'static str, expected: String, received: String },
+    /// The SAML provider has authenticated the user, but not in one of the required ways.
+    #[error(
+        "the response has a wrong authentication context: expected {expected}, received {received}"
+    )]
+    WrongAuthnContext { expected: String, received: String },
+    /// The SAML provider has not responded with `Success`.
+    #[error("the response has a wrong status: expected Success, received {received}")]
+    SamlStatus { subject: RefusedSubject, received: String },
     #[error("the assertion was already used")]
     Replayed,
     /// The password is correct, but it must be changed first.
@@ -52,19 +60,21 @@ pub enum ConnectorError {
     AccountExpired,
 }
 
+/// What a SAML provider has refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusedSubject {
+    User,
+    Request,
+}
+
 impl ConnectorError {
     pub fn is_missing_second_factor(&self) -> bool {
-        matches!(
-            self,
-            Self::SecondFactorMissing { .. }
-                | Self::Mismatch { what: "authentication context", .. }
-        )
+        matches!(self, Self::SecondFactorMissing { .. } | Self::WrongAuthnContext { .. })
     }
 
     /// Whether it is the status with which a SAML provider refuses a user, and not the request.
     pub fn is_saml_refusal(&self) -> bool {
-        matches!(self, Self::Mismatch { what: "status", received, .. }
-            if received.contains("/RequestDenied") || received.contains("/AuthnFailed"))
+        matches!(self, Self::SamlStatus { subject: RefusedSubject::User, .. })
     }
 }
 

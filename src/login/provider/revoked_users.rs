@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use muster_log::Grant;
 use muster_state::LogTime;
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::identity::grants::user_of;
 
 use super::claims::AccessTokenClaims;
@@ -37,7 +37,7 @@ impl Provider {
     /// Whether all tokens of its user were revoked after an access token was issued.
     pub(super) fn is_user_revoked(&self, view: &ProviderView, claims: &AccessTokenClaims) -> bool {
         let email = claims.user.get("email").and_then(serde_json::Value::as_str);
-        let user = email.map(|email| format!("{USER_PREFIX}{email}")).or_else(|| {
+        let user = email.map(|email| UserName::of_address(email).into_principal()).or_else(|| {
             let encrypted = URL_SAFE_NO_PAD.decode(&claims.principal).ok()?;
             self.0.server.data_key()?.decrypt(PRINCIPAL_PURPOSE, &encrypted).ok()
         });

@@ -15,6 +15,7 @@ use muster_replica::{Call, CallError, CallOrigin};
 use muster_state::State;
 use muster_state::auth::logins::{LoginProgress, OidcLogin};
 use muster_state::auth::principal::GROUP_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::level::Feature;
 use muster_state::secret::{Digest, nonce_digest, token_digest};
 use tokio::time::Instant;
@@ -325,7 +326,7 @@ pub(super) fn groups_claim(state: &State, user: &OidcUser) -> GroupsClaim {
 fn successful_login(state: &State, digest: &Digest, user: &OidcUser) -> FinishLogin {
     FinishLogin {
         login_digest: digest.to_vec().into(),
-        subject: format!("{}{}", muster_state::auth::principal::USER_PREFIX, user.email),
+        subject: UserName::of_address(&user.email).into_principal(),
         groups: Some(groups_claim(state, user)),
     }
 }

@@ -8,7 +8,7 @@ use muster_identity::oidc_config::DecryptedOidcConfig;
 use muster_log::{Internal, IssueUserToken, RejectionKind};
 use muster_replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, NotDone, RETRY_DELAY};
 use muster_state::auth::logins::LoginProgress;
-use muster_state::auth::principal;
+use muster_state::auth::user_name::UserName;
 use muster_state::level::Feature;
 use muster_state::rejection;
 use muster_state::secret::{Digest, token_digest};
@@ -79,7 +79,7 @@ impl LoginFlow {
         // A token without `iat` counts as older than any revocation.
         let issued_us = user.issued_at.saturating_mul(1_000_000).max(1);
         let command = IssueUserToken {
-            subject: format!("{}{}", principal::USER_PREFIX, user.email),
+            subject: UserName::of_address(&user.email).into_principal(),
             ttl_seconds: remaining.min(self.0.config.session_lifetime).as_secs(),
             groups: Some(groups_claim(&state, &user)),
             id_token_issued_us: if state.has(Feature::RevokedGrants) { issued_us } else { 0 },

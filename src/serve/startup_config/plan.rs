@@ -8,6 +8,7 @@ use muster_config::PachydermEnvironment;
 use muster_replica::CallError;
 use muster_state::State;
 use muster_state::auth::bindings;
+use muster_text::shorten;
 
 use super::identity::{IdentityPlan, SetupContext, mistyped_key};
 use super::retry::error_text;
@@ -36,7 +37,7 @@ impl SetupError {
     }
 
     pub(super) fn invalid_entry(kind: &str, name: &str, error: &dyn Display) -> SetupError {
-        let name: String = name.chars().take(NAME_CHARS_MAX).collect();
+        let name = shorten::first_chars(name, NAME_CHARS_MAX);
         SetupError::invalid(&format!("the {kind} {name:?}"), error)
     }
 }

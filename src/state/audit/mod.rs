@@ -403,7 +403,7 @@ impl ReplicatedCommand for RecordCalls {
                 let policy = if counts && event.principal == ANONYMOUS {
                     RecordPolicy::Limited
                 } else if (counts_known && is_read(&event.rpc))
-                    || (limits_sign_ins && event.rpc == crate::rpcs::WHO_AM_I)
+                    || (limits_sign_ins && event.rpc == crate::rpcs::AUTH_WHO_AM_I.path)
                 {
                     RecordPolicy::LimitedPerResource
                 } else {

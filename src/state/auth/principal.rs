@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use muster_log::{Internal, Rejection, RejectionKind};
 
+use super::user_name::USER_PREFIX;
 use crate::{limits, rejection};
 
 /// The root user, who always has the role clusterAdmin.
@@ -17,8 +18,6 @@ pub(super) const AUTH_SERVER: &str = "internal:auth-server";
 
 pub const ROBOT_PREFIX: &str = "robot:";
 
-pub const USER_PREFIX: &str = "user:";
-
 pub const GROUP_PREFIX: &str = "group:";
 
 const ROOT_PREFIX: &str = "pach:";
@@ -26,6 +25,8 @@ const INTERNAL_PREFIX: &str = "internal:";
 const PIPELINE_PREFIX: &str = "pipeline:";
 const PREFIXES: [&str; 6] =
     [USER_PREFIX, ROBOT_PREFIX, GROUP_PREFIX, PIPELINE_PREFIX, ROOT_PREFIX, INTERNAL_PREFIX];
+/// Of the principals to whom administrators give roles.
+pub const HOLDER_PREFIXES: [&str; 3] = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {

@@ -10,6 +10,7 @@ use muster_pachyderm::auth_v2::Permission;
 use super::principal;
 use super::principal::Principal;
 use crate::access::AccessRule;
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::end_access::Scope;
 use crate::level::Feature;
@@ -118,7 +119,7 @@ impl ReplicatedCommand for RevokeTokensOf {
 /// Ends what a user could exchange for a new token. Feature level 3 does so for this name, and from
 /// level 4 it is done for all accounts and addresses of the user.
 fn end_logins(state: &mut State, subject: &str) -> TokensRemoved {
-    if !state.has(Feature::RevokedGrants) || !subject.starts_with(principal::USER_PREFIX) {
+    if !state.has(Feature::RevokedGrants) || !UserName::is_user(subject) {
         return TokensRemoved::default();
     }
     if !state.has(Feature::Accounts) {

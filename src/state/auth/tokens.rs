@@ -10,10 +10,10 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use muster_hooks::mutant;
 use muster_log::{Rejection, RejectionKind, TokensRemoved};
-use muster_text::case;
 
 use crate::auth::revocation_list::{RevocationList, RevokedToken};
 use crate::auth::subject_revocations::SubjectRevocations;
+use crate::auth::user_name::UserName;
 use crate::secret::Digest;
 use crate::time::LogTime;
 use crate::{limits, rejection};
@@ -58,7 +58,7 @@ impl AuthToken {
 
 /// The key of a subject in `other_spellings`, if it has one.
 fn other_spelling(subject: &Arc<str>) -> Option<(String, Arc<str>)> {
-    let folded = case::fold(subject);
+    let folded = UserName::folded(subject);
     (folded != **subject).then(|| (folded, Arc::clone(subject)))
 }
 
@@ -111,7 +111,7 @@ impl AuthTokens {
 
     /// The spellings of a principal that have unrevoked tokens.
     pub(crate) fn spellings(&self, principal: &str) -> Vec<&str> {
-        let folded = case::fold(principal);
+        let folded = UserName::folded(principal);
         let plain = self.unrevoked_counts.get_key_value(folded.as_str()).map(|(name, _)| name);
         let others = self.other_spellings.range((folded.clone(), Arc::<str>::from(""))..);
         let others = others.take_while(|(key, _)| *key == folded).map(|(_, name)| name);

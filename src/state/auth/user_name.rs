@@ -1,10 +1,14 @@
-//! The principal of a user.
+//! The principal of a user. Only this module knows its prefix, and which names mean the same user.
+//!
+//! Stored records and messages have principals as plain strings, so some functions take those.
 
 use muster_text::case;
 
-use super::principal::USER_PREFIX;
 use crate::management::locks::check_user;
 use crate::secret;
+
+/// The list of all prefixes in `principal` needs it.
+pub(super) const USER_PREFIX: &str = "user:";
 
 /// `user:ADDRESS`. Clusters distinguish upper and lower case, and so does `==`. Muster treats all
 /// spellings as one person, and so do the methods that ignore case.
@@ -24,6 +28,35 @@ impl UserName {
 
     pub fn principal(&self) -> &str {
         &self.0
+    }
+
+    pub fn into_principal(self) -> String {
+        self.0
+    }
+
+    /// Whether a principal is that of a user. Its address may still be malformed.
+    pub fn is_user(principal: &str) -> bool {
+        principal.starts_with(USER_PREFIX)
+    }
+
+    /// None if the principal is not that of a user.
+    pub fn address_in(principal: &str) -> Option<&str> {
+        principal.strip_prefix(USER_PREFIX)
+    }
+
+    /// For a name that may be a principal or only an address.
+    pub fn without_prefix(name: &str) -> &str {
+        name.trim_start_matches(USER_PREFIX)
+    }
+
+    /// Whether two principals, addresses or login names are spellings of the same one.
+    pub fn are_same(one: &str, other: &str) -> bool {
+        case::is_same(one, other)
+    }
+
+    /// A text that is equal for all such spellings. It is stored, so it must not change.
+    pub fn folded(name: &str) -> String {
+        case::fold(name)
     }
 
     pub fn address(&self) -> &str {

@@ -4,9 +4,10 @@
 use muster_log::{GroupsClaim, IssueUserToken, Rejection, RejectionKind, TokenIssued, reply};
 
 use super::logins::LoginProgress;
-use super::principal::{Principal, USER_PREFIX};
+use super::principal::Principal;
 use super::{AuthState, groups, principal};
 use crate::access::AccessRule;
+use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
 use crate::secret::Digest;
@@ -69,7 +70,7 @@ impl ReplicatedCommand for IssueUserToken {
 
 fn check_is_user(subject: &str) -> Result<(), Rejection> {
     principal::check(subject)?;
-    if subject == USER_PREFIX || !subject.starts_with(USER_PREFIX) {
+    if UserName::address_in(subject).is_none_or(str::is_empty) {
         return Err(rejection::with_subject(RejectionKind::PrincipalPrefixUnknown, subject));
     }
     Ok(())

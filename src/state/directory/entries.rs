@@ -1,10 +1,9 @@
 //! Gives an account the address and the ID that its LDAP entry has now, without waiting for a login.
 
 use muster_log::{Account, EntryChange};
-use muster_text::case;
 
 use crate::State;
-use crate::auth::principal::USER_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{add_address, current_address};
 use crate::management::locks::check_user;
@@ -14,7 +13,7 @@ impl State {
     pub(super) fn follow_entry(&mut self, connector: &str, change: &EntryChange) {
         let key = AccountRef { connector, user_id: &change.user_id };
         let Some(mut account) = self.stored_account(key).cloned() else { return };
-        let name = format!("{USER_PREFIX}{}", change.address);
+        let name = UserName::of_address(&change.address).into_principal();
         if check_user(&name).is_err() || change.entry_id.len() > limits::TEXT_BYTES_MAX {
             return;
         }
@@ -38,7 +37,7 @@ impl State {
 /// Makes `email` the current address, unless it is that already.
 fn move_to(account: &mut Account, email: &str, now: LogTime) -> bool {
     let Some(current) = current_address(account) else { return false };
-    if case::is_same(&current.email, email) {
+    if UserName::are_same(&current.email, email) {
         return false;
     }
 

@@ -8,7 +8,8 @@ use super::findings::{ends_access, is_absent, reason};
 use super::reason::{Reason, Reasons, part_of};
 use crate::access::AccessRule;
 use crate::audit::command_records::{RecordPolicy, sanitized};
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
@@ -148,7 +149,7 @@ impl State {
     fn audit_account(&mut self, key: AccountRef<'_>, action: &str, change: &str) {
         let address = self.stored_account(key).and_then(current_address);
         let user = address.map_or_else(|| key.name(), |address| address.email.clone());
-        let resource = format!("{USER_PREFIX}{user}: {change}");
+        let resource = format!("{}: {change}", UserName::of_address(&user).principal());
 
         let record = AuditRecord {
             principal: connector_principal(key.connector).name().to_owned(),

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use muster_log::{
     Account, AccountId, BrowserSession, Grant, Person, RecordRefusal, Rejection, reply,
 };
-use muster_text::case;
 use prost::Message as _;
 
 use super::addresses::{add_address, current_address, note_first_uses};
@@ -23,7 +22,7 @@ use super::grants::grant_invalid;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::audit::command_records::sanitized;
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::findings::is_absent;
@@ -47,7 +46,7 @@ impl Row for Account {
         let names = addresses
             .chain(others)
             .chain([AccountRef::of_row(self).user_id, &self.refused_address]);
-        names.filter(|name| !name.is_empty()).map(case::fold).collect()
+        names.filter(|name| !name.is_empty()).map(UserName::folded).collect()
     }
 
     fn bytes(&self) -> usize {
@@ -169,7 +168,7 @@ impl State {
         let account = self.account_or_new(AccountRef::of_grant(grant));
         let newest = current_address(&account);
         let has_changed = newest.zip(grant.person.as_ref()).is_some_and(|(newest, person)| {
-            !case::is_same(&newest.email, &person.email)
+            !UserName::are_same(&newest.email, &person.email)
                 || newest.is_verified != person.email_verified
         });
         if account.is_refused || has_changed {
@@ -379,7 +378,7 @@ impl ReplicatedCommand for RecordRefusal {
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
 
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
-        state.extend_lock(&format!("{USER_PREFIX}{}", self.email), key.to_id());
+        state.extend_lock(&UserName::of_address(&self.email).into_principal(), key.to_id());
 
         let mut account = state.account_or_new(key);
         if state.has(Feature::People) && state.management.locks.is_account_locked(key) {
@@ -408,7 +407,7 @@ fn expire_sessions<'a>(
     let now = state.time;
     let table = state.identity.sign_ins.sessions.clone();
     for email in emails {
-        let user = format!("{USER_PREFIX}{email}");
+        let user = UserName::of_address(email).into_principal();
         let sessions = table.of_owner(&user).filter_map(|id| table.get(id, now));
         for session in sessions.filter(|session| AccountRef::of_session(session) == account) {
             // A session is still valid at `ends_us`, so that time must be before now.

@@ -9,10 +9,9 @@
 //! - A *link* records that two accounts are one person, after their common address was passed on.
 
 use muster_log::{Account, AccountAddress, AccountId};
-use muster_text::case;
 
 use super::accounts::AccountRef;
-use crate::auth::principal::USER_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::{LogTime, State, limits};
 
 /// The address of the last login, or the one that the directory has given the user since.
@@ -69,7 +68,7 @@ impl Holder<'_> {
     /// use that address afterwards.
     fn has_passed_to(self, other: Holder<'_>) -> bool {
         let Some(current) = current_address(self.account) else { return false };
-        let has_moved = !case::is_same(&current.email, &self.address.email);
+        let has_moved = !UserName::are_same(&current.email, &self.address.email);
         if other.account.id == self.account.id || !has_moved {
             return false;
         }
@@ -95,7 +94,7 @@ impl State {
         let mut holders = Vec::new();
         for account in self.accounts_named(email) {
             let spellings =
-                held_addresses(account).filter(|address| case::is_same(&address.email, email));
+                held_addresses(account).filter(|address| UserName::are_same(&address.email, email));
             holders.extend(spellings.map(|address| Holder { account, address }));
         }
         holders
@@ -103,7 +102,7 @@ impl State {
 
     /// The accounts that have or had this address, ID or other name.
     pub(crate) fn accounts_named(&self, name: &str) -> Vec<&Account> {
-        self.identity.sign_ins.accounts.named(&case::fold(name))
+        self.identity.sign_ins.accounts.named(&UserName::folded(name))
     }
 
     /// Takes an address from the holders who have passed it on. Returns the last use of the address
@@ -139,7 +138,7 @@ impl State {
             return;
         }
 
-        let name = format!("{USER_PREFIX}{}", last_use.email);
+        let name = UserName::of_address(&last_use.email).into_principal();
         self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
         self.sign_out_of_clusters(&name, LogTime(last_use.seen_us), "the address has a new owner");
     }
@@ -152,11 +151,11 @@ impl State {
                 continue;
             };
             for address in &mut account.addresses {
-                if case::is_same(&address.email, email) {
+                if UserName::are_same(&address.email, email) {
                     address.is_passed_on = true;
                 }
             }
-            account.other_names.retain(|name| !case::is_same(name, email));
+            account.other_names.retain(|name| !UserName::are_same(name, email));
 
             // Accounts of the same connector get no link, because they may be two different people
             // who had the address one after the other.

@@ -16,7 +16,8 @@ use muster_log::{
 use super::accounts::{AccountRef, ClaimsSource};
 use super::{clients, codes};
 use crate::access::AccessRule;
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::secret::Digest;
@@ -37,7 +38,7 @@ pub fn user_of(grant: &Grant) -> String {
 }
 
 pub fn principal_of(person: Option<&Person>) -> String {
-    format!("{USER_PREFIX}{}", person.map_or("", |person| person.email.as_str()))
+    UserName::of_address(person.map_or("", |person| person.email.as_str())).into_principal()
 }
 
 /// The user of a code or refresh token, if it was issued to this client.

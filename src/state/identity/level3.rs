@@ -13,7 +13,8 @@ use super::IdentityState;
 use super::end_access::Ended;
 use super::grants::principal_of;
 use super::table::Row as _;
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand as _;
 use crate::{LogTime, State, limits};
 
@@ -81,7 +82,7 @@ impl State {
     /// The spellings of a user in all logins, tokens, grants and sessions. Locks are rare, so the
     /// tables have no index for this.
     pub(crate) fn spellings_of(&self, user: &str) -> BTreeSet<String> {
-        let email = user.strip_prefix(USER_PREFIX).unwrap_or_default();
+        let email = UserName::address_in(user).unwrap_or_default();
         let is_user = |person: &&Person| person.email.eq_ignore_ascii_case(email);
         let grants = self.identity.refresh_tokens().iter().filter_map(|it| it.grant.as_ref());
         let sessions = self.identity.sign_ins.sessions.iter().filter_map(|it| it.person.as_ref());

@@ -8,12 +8,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use muster_log::Person;
-use muster_text::case;
 
 use super::accounts::AccountRef;
 use super::addresses::{add_address, note_first_uses};
 use super::user::User;
-use crate::auth::principal::USER_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::{LogTime, State, limits};
 
 /// An account has signed in with an address.
@@ -68,9 +67,9 @@ impl State {
     /// The user with any spelling of the principal `name`. Such searches are rare, so the tables
     /// have no index for them.
     pub(super) fn find_user_by_logins(&self, name: &str) -> User {
-        let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
+        let Some(email) = UserName::address_in(name) else { return User::default() };
         let mut uses: Vec<_> =
-            self.address_uses().filter(|used| case::is_same(used.email, email)).collect();
+            self.address_uses().filter(|used| UserName::are_same(used.email, email)).collect();
         // The number of accounts is limited, so verified and recent uses come first.
         uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
 
@@ -88,7 +87,9 @@ impl State {
 
         let other_uses = self.uses_of_other_addresses(&user, email);
         user.names.extend(
-            uses.iter().chain(&other_uses).map(|used| format!("{USER_PREFIX}{}", used.email)),
+            uses.iter()
+                .chain(&other_uses)
+                .map(|used| UserName::of_address(&used.email).into_principal()),
         );
         user.is_known = !user.names.is_empty();
         user.names.insert(name.to_owned());
@@ -111,11 +112,11 @@ impl State {
     fn uses_of_other_addresses(&self, user: &User, email: &str) -> Vec<AddressUse<'_>> {
         let mut uses: Vec<_> = self
             .address_uses()
-            .filter(|used| user.has_account(used.account) && !case::is_same(used.email, email))
+            .filter(|used| user.has_account(used.account) && !UserName::are_same(used.email, email))
             .collect();
         for other in self.address_uses().filter(|used| !user.has_account(used.account)) {
             uses.retain(|used| {
-                let is_shared = case::is_same(used.email, other.email);
+                let is_shared = UserName::are_same(used.email, other.email);
                 !is_shared || (used.is_verified && !used.has_passed_to(&other))
             });
         }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{EndedGrant, EndedGrants, RevokedUser};
-use muster_text::case;
 
+use crate::auth::user_name::UserName;
 use crate::limits;
 use crate::snapshot::RecordChunks;
 use crate::time::LogTime;
@@ -28,7 +28,7 @@ pub struct RevokedGrants {
 /// The key of a revocation that covers a principal in any upper and lower case. No principal begins
 /// with `~`, so the key differs from every key for a single spelling.
 fn any_spelling_key(user: &str) -> String {
-    format!("~{}", case::fold(user))
+    format!("~{}", UserName::folded(user))
 }
 
 impl RevokedGrants {

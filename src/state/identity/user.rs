@@ -8,11 +8,10 @@
 use std::collections::BTreeSet;
 
 use muster_log::{Account, AccountId, Rejection, RejectionKind};
-use muster_text::case;
 
 use super::accounts::AccountRef;
 use super::addresses::{current_address, held_addresses};
-use crate::auth::principal::USER_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::level::Feature;
 use crate::{State, limits, rejection};
 
@@ -33,12 +32,12 @@ impl User {
 
     /// Whether the user has exactly this spelling of an address.
     pub(super) fn has_email(&self, email: &str) -> bool {
-        self.names.iter().any(|name| name.strip_prefix(USER_PREFIX) == Some(email))
+        self.names.iter().any(|name| UserName::address_in(name) == Some(email))
     }
 
     /// Whether the user has any spelling of this principal.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.names.iter().any(|known| case::is_same(known, name))
+        self.names.iter().any(|known| UserName::are_same(known, name))
     }
 }
 
@@ -48,7 +47,7 @@ impl State {
         if !self.has(Feature::People) {
             return self.find_user_by_logins(name);
         }
-        let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
+        let Some(email) = UserName::address_in(name) else { return User::default() };
 
         let accounts = self.linked_accounts(self.accounts_with_address(email));
         self.user_with(accounts, [name.to_owned()])
@@ -58,7 +57,7 @@ impl State {
     /// `CONNECTOR:USER_ID`. Rejects a name that several people have.
     pub fn find_person(&self, name: &str) -> Result<User, Rejection> {
         let by_address = self.find_user(name);
-        let login_name = name.strip_prefix(USER_PREFIX).unwrap_or(name);
+        let login_name = UserName::address_in(name).unwrap_or(name);
         if by_address.is_known || !self.has(Feature::People) {
             return Ok(by_address);
         }
@@ -91,7 +90,10 @@ impl State {
 
         let mut claimants = self.accounts_named(email);
         claimants.retain(|account| {
-            account.addresses.iter().any(|it| !it.is_passed_on && case::is_same(&it.email, email))
+            account
+                .addresses
+                .iter()
+                .any(|it| !it.is_passed_on && UserName::are_same(&it.email, email))
         });
         claimants
     }
@@ -106,8 +108,8 @@ impl State {
 
         let mut candidates = self.accounts_named(name);
         candidates.retain(|account| {
-            case::is_same(AccountRef::of_row(account).user_id, name)
-                || account.other_names.iter().any(|other| case::is_same(other, name))
+            UserName::are_same(AccountRef::of_row(account).user_id, name)
+                || account.other_names.iter().any(|other| UserName::are_same(other, name))
         });
         candidates
     }
@@ -151,7 +153,7 @@ impl State {
             // An unverified address counts only if no account holds it.
             let belongs_to_user = address.is_verified || self.holders_of(&address.email).is_empty();
             if belongs_to_user && !address.is_passed_on && !address.email.is_empty() {
-                user.names.insert(format!("{USER_PREFIX}{}", address.email));
+                user.names.insert(UserName::of_address(&address.email).into_principal());
             }
         }
 
@@ -165,9 +167,9 @@ impl State {
 
     /// The spellings of these names that have a token, a finished login, or a record of a login.
     fn spellings_with_logins(&self, names: &BTreeSet<String>) -> Vec<String> {
-        let folded: BTreeSet<String> = names.iter().map(|name| case::fold(name)).collect();
+        let folded: BTreeSet<String> = names.iter().map(|name| UserName::folded(name)).collect();
         let mut spellings: Vec<&str> = self.auth.logins.finished_subjects().collect();
-        spellings.retain(|name| folded.contains(&case::fold(name)));
+        spellings.retain(|name| folded.contains(&UserName::folded(name)));
         spellings.extend(names.iter().flat_map(|name| self.auth.tokens.spellings(name)));
 
         let recorded = names.iter().flat_map(|name| self.management.users().spellings(name));

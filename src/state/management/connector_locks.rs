@@ -13,10 +13,10 @@
 use std::sync::Arc;
 
 use muster_log::{Absence, FleetEventKind, UserLock};
-use muster_text::case;
 
 use crate::audit::command_records::sanitized;
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::directory::findings::is_absent;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
@@ -60,7 +60,7 @@ impl State {
         reason: &str,
     ) -> Option<UserLock> {
         let email = &current_address(self.stored_account(account)?)?.email;
-        let mut name = format!("{USER_PREFIX}{email}");
+        let mut name = UserName::of_address(email).into_principal();
         // An address that now belongs to somebody else must not become the name of the lock.
         // The lock then gets a placeholder, such as `user:former/ann@example.com`.
         if !person.has_name(&name) {
@@ -81,14 +81,14 @@ impl State {
     /// Whether the principal `name` has the current address of an account that is still in the
     /// directory of this connector.
     pub(crate) fn has_present_holder(&self, connector: &str, name: &str) -> bool {
-        let email = name.trim_start_matches(USER_PREFIX);
+        let email = UserName::without_prefix(name);
         self.holders_of(email).iter().any(|holder| {
             let account = AccountRef::of_row(holder.account);
             let address = current_address(holder.account);
             // `is_absent` finds a removal that was carried out, and `pending_finding` finds a
             // removal that is still waiting.
             account.connector == connector
-                && address.is_some_and(|address| case::is_same(&address.email, email))
+                && address.is_some_and(|address| UserName::are_same(&address.email, email))
                 && !is_absent(holder.account)
                 && self.pending_finding(account).absence() == Absence::None
         })
@@ -97,7 +97,7 @@ impl State {
     /// Runs when an account has tried to log in with an address that a connector has locked. Unless
     /// that account is itself locked or deactivated, it is taken for the next owner of the address.
     pub(super) fn yield_address_to(&mut self, account: AccountRef<'_>, name: &str) {
-        let email = name.trim_start_matches(USER_PREFIX);
+        let email = UserName::without_prefix(name);
         if !self.management.locks.is_account_locked(account)
             && !self.is_deactivated(account, email)
             && !self.may_be_reported_leaver(account, email)

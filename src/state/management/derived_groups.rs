@@ -11,11 +11,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use muster_log::{Account, KnownUser};
-use muster_text::case;
 
 use super::sorted_distinct;
 use crate::State;
-use crate::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use crate::auth::principal::GROUP_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{Holder, current_address, held_addresses};
 use crate::level::Feature;
@@ -26,8 +26,10 @@ impl State {
         if let Some(current) = current_address(account)
             && !current.email.is_empty()
         {
-            let known =
-                self.management.users.get_or_new(&format!("{USER_PREFIX}{}", current.email));
+            let known = self
+                .management
+                .users
+                .get_or_new(&UserName::of_address(&current.email).into_principal());
             self.management.users.set(KnownUser { seen_us: self.time.0, ..known });
         }
     }
@@ -41,10 +43,10 @@ impl State {
             return;
         }
 
-        let current_name = format!("{USER_PREFIX}{}", current.email);
+        let current_name = UserName::of_address(&current.email).into_principal();
         for address in held_addresses(&account) {
             let is_deciding_account = self.decides_groups(&account, &address.email);
-            let name = format!("{USER_PREFIX}{}", address.email);
+            let name = UserName::of_address(&address.email).into_principal();
             // To a cluster and to Muster, each spelling is another user.
             let spellings =
                 self.management.users.spellings(&name).into_iter().map(|known| known.user.clone());
@@ -71,7 +73,7 @@ impl State {
         let rank = |holder: &Holder<'_>| {
             let account = holder.account;
             let is_current = current_address(account)
-                .is_some_and(|address| case::is_same(&address.email, email));
+                .is_some_and(|address| UserName::are_same(&address.email, email));
             // If the account now has another address, its later logins were not made with this one.
             let cluster_login_us = if is_current {
                 account.cluster_login_us

@@ -11,13 +11,13 @@ use muster_log::{
     CreateEnrollmentToken, EnrollmentToken, ManagedCluster, Rejection, RejectionKind,
     RevokeEnrollmentToken, UserLock, reply,
 };
-use muster_text::case;
 use prost::Message as _;
 
 use super::enrollment::attribute_change;
 use super::{ADMINISTRATOR, Management, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::user::User;
 use crate::level::Feature;
@@ -101,7 +101,7 @@ impl EnrollmentTokens {
     pub(super) fn resume_after(&mut self, lock: &UserLock) {
         for token in self.clone().iter().filter(|token| token.is_suspended) {
             let mut names = lock.spellings.iter().chain([&lock.user]);
-            if names.any(|name| case::is_same(name, &token.created_by)) {
+            if names.any(|name| UserName::are_same(name, &token.created_by)) {
                 self.set(EnrollmentToken { is_suspended: false, ..token.clone() });
             }
         }

@@ -7,11 +7,11 @@
 use muster_log::{
     AccountId, FleetEventKind, Grant, KnownUser, LockApplied, LockUser, Rejection, UserLock, reply,
 };
-use muster_text::case;
 
 use super::policies::is_mistyped_user;
 use super::{Management, sorted_distinct};
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::identity::accounts::{AccountRef, ClaimsSource};
 use crate::identity::end_access::Scope;
 use crate::identity::grants::user_of;
@@ -121,7 +121,7 @@ impl State {
 
     /// Whether an account outside the lock has logged in with this address since the lock began.
     fn has_new_owner(&self, name: &str, lock: &UserLock) -> bool {
-        let holders = self.holders_of(name.trim_start_matches(USER_PREFIX));
+        let holders = self.holders_of(UserName::without_prefix(name));
         holders.iter().any(|holder| {
             holder.address.seen_us > lock.locked_us
                 && !lock.accounts.contains(&AccountRef::of_row(holder.account).to_id())
@@ -176,7 +176,7 @@ pub(super) fn lock(
 
     lock.revision = state.management.next_revision(state.time);
     state.management.locks.set(lock.clone());
-    state.management.orphaned_locks.remove(&case::fold(&command.user));
+    state.management.orphaned_locks.remove(&UserName::folded(&command.user));
     Ok(reply::Kind::LockApplied(LockApplied {
         lock: Some(lock),
         was_locked,
@@ -199,7 +199,9 @@ fn find_user_to_lock(state: &State, given_name: &str, lock_name: &str) -> User {
 /// The spellings that stay when a user is locked again. An ended lock keeps only the spellings of its
 /// own address, because the other addresses may have got new owners since the unlock.
 fn spellings_to_keep(lock: &UserLock) -> impl Iterator<Item = &String> {
-    lock.spellings.iter().filter(move |name| !lock.is_unlocked || case::is_same(name, &lock.user))
+    lock.spellings
+        .iter()
+        .filter(move |name| !lock.is_unlocked || UserName::are_same(name, &lock.user))
 }
 
 /// Records the event of a new lock, and returns the lock without storing it.

@@ -5,13 +5,13 @@
 
 use muster_log::{AccountId, FleetEventKind, LockApplied, LockUser, Rejection, UserLock, reply};
 use muster_pachyderm::auth_v2::Permission;
-use muster_text::case;
 
 use super::locks::check_user;
 use super::policies::is_mistyped_user;
 use super::{level4, require_management};
 use crate::access::AccessRule;
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
@@ -76,7 +76,7 @@ impl ReplicatedCommand for LockUser {
         if !self.reason.is_empty() {
             lock.reason.clone_from(&self.reason);
         }
-        state.management.orphaned_locks.remove(&case::fold(&self.user));
+        state.management.orphaned_locks.remove(&UserName::folded(&self.user));
 
         let applied = state.enforce_lock(lock, person);
         Ok(reply::Kind::LockApplied(LockApplied { was_locked, ..applied }))
@@ -96,9 +96,9 @@ impl State {
         }
 
         // No account has this address, but a locked account may have tried to log in with it.
-        let email = name.strip_prefix(USER_PREFIX)?;
+        let email = UserName::address_in(name)?;
         let mut refused_accounts = self.accounts_named(email);
-        refused_accounts.retain(|account| case::is_same(&account.refused_address, email));
+        refused_accounts.retain(|account| UserName::are_same(&account.refused_address, email));
         refused_accounts
             .into_iter()
             .find_map(|account| locks.of_account(AccountRef::of_row(account)).next())
@@ -157,7 +157,7 @@ impl State {
         let Some(newest_address) = addresses.max_by_key(|address| address.seen_us) else {
             return name.to_owned();
         };
-        let principal = format!("{USER_PREFIX}{}", newest_address.email);
+        let principal = UserName::of_address(&newest_address.email).into_principal();
         if person.has_name(&principal) { principal } else { name.to_owned() }
     }
 

@@ -13,9 +13,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{Rejection, RejectionKind, UserLock};
-use muster_text::case;
 
-use crate::auth::principal::USER_PREFIX;
+use crate::auth::user_name::UserName;
 use crate::identity::accounts::AccountRef;
 use crate::monitoring::attributes::invalid;
 use crate::{LogTime, State, limits, rejection};
@@ -43,10 +42,11 @@ enum Key {
 /// The entries of a lock in `by_key`. A lock from a lower feature level may lack `folds_case` or
 /// `blocks_spellings`, and then matches fewer names.
 fn keys(lock: &UserLock) -> impl Iterator<Item = (Key, u64)> {
-    let name = lock.folds_case.then(|| Key::FoldedName(case::fold(&lock.user)));
+    let name = lock.folds_case.then(|| Key::FoldedName(UserName::folded(&lock.user)));
     let accounts = lock.accounts.iter().map(|id| Key::Account(AccountRef::of_id(id).text()));
     let spellings = if lock.blocks_spellings { lock.spellings.as_slice() } else { &[] };
-    let spellings = spellings.iter().map(|spelling| Key::FoldedSpelling(case::fold(spelling)));
+    let spellings =
+        spellings.iter().map(|spelling| Key::FoldedSpelling(UserName::folded(spelling)));
     accounts.chain(name).chain(spellings).map(|key| (key, lock.revision))
 }
 
@@ -64,7 +64,7 @@ impl Locks {
     ) -> impl Iterator<Item = &'a UserLock> + use<'a> {
         let ascii_match = self.by_user.get(user.to_ascii_lowercase().as_str()).map(Arc::as_ref);
         let unindexed_lock = ascii_match.filter(|lock| !lock.folds_case);
-        self.with_key(Key::FoldedName(case::fold(user))).chain(unindexed_lock)
+        self.with_key(Key::FoldedName(UserName::folded(user))).chain(unindexed_lock)
     }
 
     pub fn is_account_locked(&self, account: AccountRef<'_>) -> bool {
@@ -82,7 +82,7 @@ impl Locks {
     /// The active locks that refuse this address. A lock that is named after the address comes
     /// first, and may appear again for one of its spellings.
     pub fn of_address<'a>(&'a self, user: &str) -> impl Iterator<Item = &'a UserLock> + use<'a> {
-        let by_spelling = self.with_key(Key::FoldedSpelling(case::fold(user)));
+        let by_spelling = self.with_key(Key::FoldedSpelling(UserName::folded(user)));
         self.named_after(user).chain(by_spelling).filter(|lock| !lock.is_unlocked)
     }
 
@@ -125,7 +125,7 @@ impl Locks {
         let by_name = self.get(user);
         let by_spelling = self
             .active()
-            .filter(|lock| lock.spellings.iter().any(|name| case::is_same(name, user)));
+            .filter(|lock| lock.spellings.iter().any(|name| UserName::are_same(name, user)));
         by_name.into_iter().chain(by_spelling).find(|lock| !lock.is_unlocked)
     }
 
@@ -205,7 +205,7 @@ pub fn was_locked(lock: &UserLock) -> bool {
 /// Rejects everything but a user: root, in particular, cannot be locked.
 pub fn check_user(user: &str) -> Result<(), Rejection> {
     limits::check_text("user", user, limits::PRINCIPAL_BYTES_MAX)?;
-    match user.strip_prefix(USER_PREFIX) {
+    match UserName::address_in(user) {
         Some(email) if !email.is_empty() && email.trim() == email => Ok(()),
         _ => Err(invalid("user", "it must be an e-mail address, or user:EMAIL")),
     }

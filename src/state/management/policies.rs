@@ -17,9 +17,8 @@ use super::{ADMINISTRATOR, require_management, sorted_distinct};
 use crate::access::AccessRule;
 use crate::audit::command_records::RecordPolicy;
 use crate::auth::bindings::{RoleSet, find_roles};
-use crate::auth::principal::{
-    ALL_CLUSTER_USERS, GROUP_PREFIX, Principal, ROBOT_PREFIX, USER_PREFIX,
-};
+use crate::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, Principal};
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Cluster;
 use crate::level::Feature;
@@ -177,7 +176,7 @@ fn check_roles(policy: &AccessPolicy) -> Result<(), Rejection> {
 /// address.
 pub(super) fn is_mistyped_user(principal: &str) -> bool {
     let is_odd = |c: char| c.is_whitespace() || ",;<>*:".contains(c);
-    principal.strip_prefix(USER_PREFIX).is_some_and(|email| email.contains(is_odd))
+    UserName::address_in(principal).is_some_and(|email| email.contains(is_odd))
 }
 
 /// Accepts exactly one user, group or robot, or `allClusterUsers`.
@@ -185,7 +184,7 @@ pub fn check_principal(principal: &str) -> Result<(), Rejection> {
     limits::check_text("principal", principal, limits::PRINCIPAL_BYTES_MAX)?;
     check_visible("principal", principal)?;
 
-    let prefixes = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX];
+    let prefixes = HOLDER_PREFIXES;
     let name = prefixes.iter().find_map(|prefix| principal.strip_prefix(prefix));
     // The name of a group can have commas, so only a comma before a prefix shows a list.
     let is_list = prefixes.iter().any(|prefix| principal.contains(&format!(",{prefix}")));

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 
 use muster_hooks::mutant;
 use muster_log::{BoundRole, ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
-use muster_text::case;
 
 use super::{ADMINISTRATOR, Management, policies, require_management};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::{LogTime, State, limits};
@@ -51,7 +51,7 @@ impl Management {
     pub(super) fn keep_orphaned_locks(&mut self, users: Vec<String>) {
         let room = limits::LOCKS_MAX.saturating_sub(self.orphaned_locks.len());
         self.orphaned_locks
-            .extend(users.into_iter().take(room).map(|user| (case::fold(&user), user)));
+            .extend(users.into_iter().take(room).map(|user| (UserName::folded(&user), user)));
     }
 
     /// The users in a stored report whose locks are still orphaned.
@@ -80,7 +80,7 @@ impl Management {
 
     /// Whether this user has an orphaned lock, ignoring case.
     pub fn has_orphaned_lock(&self, user: &str) -> bool {
-        self.orphaned_locks().iter().any(|name| case::is_same(name, user))
+        self.orphaned_locks().iter().any(|name| UserName::are_same(name, user))
     }
 
     /// Whether this log time or revision lies in a span that a restore has discarded.

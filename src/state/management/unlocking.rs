@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use muster_log::{
     FleetEventKind, LockUser, Rejection, ReleaseFromLock, UnlockUser, UserLock, reply,
 };
-use muster_text::case;
 
 use super::locks::check_user;
 use super::require_management;
 use crate::access::AccessRule;
-use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
@@ -51,7 +51,7 @@ impl ReplicatedCommand for UnlockUser {
         for lock in ending_locks {
             state.end_lock(lock);
         }
-        state.management.orphaned_locks.remove(&case::fold(&self.user));
+        state.management.orphaned_locks.remove(&UserName::folded(&self.user));
         Ok(DONE)
     }
 }
@@ -97,9 +97,9 @@ impl State {
     /// address, such as a login name. An earlier address of the person is ambiguous, because the
     /// administrator may mean the next owner of that address.
     fn clearly_identifies(&self, name: &str, person: &User) -> bool {
-        let email = name.trim_start_matches(USER_PREFIX);
+        let email = UserName::without_prefix(name);
         let mut addresses = self.accounts_of(person).into_iter().filter_map(current_address);
-        let is_current_address = addresses.any(|address| case::is_same(&address.email, email));
+        let is_current_address = addresses.any(|address| UserName::are_same(&address.email, email));
         is_current_address || self.holders_of(email).is_empty()
     }
 
@@ -164,13 +164,13 @@ impl State {
     /// Takes the address in `name` from a lock and from the accounts of that lock, and publishes
     /// the lock. `locked_us` is the start of the newest lock of this address.
     fn remove_address_from_lock(&mut self, mut lock: UserLock, name: &str, locked_us: u64) {
-        let email = name.trim_start_matches(USER_PREFIX);
+        let email = UserName::without_prefix(name);
         self.take_address(&lock.accounts, email);
-        lock.spellings.retain(|spelling| !case::is_same(spelling, name));
+        lock.spellings.retain(|spelling| !UserName::are_same(spelling, name));
 
         // Agents revoke the tokens of the user after whom a lock is named, which would hit the next
         // owner. So the lock ends under that name, and continues under a placeholder.
-        if case::is_same(&lock.user, name) {
+        if UserName::are_same(&lock.user, name) {
             let freed_name = std::mem::replace(&mut lock.user, self.name_for_former_owner(email));
             self.publish_lock(UserLock {
                 user: freed_name,
@@ -185,7 +185,8 @@ impl State {
     /// A placeholder as the name of a lock whose person no longer has this address, such as
     /// `user:former/ann@example.com`. The prefix is repeated until no other lock has the name.
     pub(super) fn name_for_former_owner(&self, email: &str) -> String {
-        let mut name = format!("{USER_PREFIX}former/{}", email.to_ascii_lowercase());
+        let mut name = UserName::of_address(&format!("former/{}", email.to_ascii_lowercase()))
+            .into_principal();
         while self.management.locks.get(&name).is_some() {
             name = name.replacen("former/", "former/former/", 1);
         }

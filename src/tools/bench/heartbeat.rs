@@ -8,6 +8,7 @@ use muster_cli::output;
 use muster_cli::output::Failure;
 use muster_pachyderm::license_v2::api_client::ApiClient;
 use muster_pachyderm::license_v2::{AddClusterRequest, HeartbeatRequest};
+use muster_state::rpcs;
 use prost::Message as _;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -89,7 +90,7 @@ impl BenchClusters {
             auth_enabled: false,
             client_id: String::new(),
         };
-        connection.call("/license_v2.API/Heartbeat", None, &request.encode_to_vec()).await
+        connection.call(rpcs::LICENSE_HEARTBEAT.path, None, &request.encode_to_vec()).await
     }
 }
 

@@ -15,6 +15,7 @@ use muster_pachyderm::auth_v2::{
     AuthorizeRequest, DeleteExpiredAuthTokensRequest, ModifyRoleBindingRequest, Permission,
     Resource, ResourceType, RestoreAuthTokenRequest, TokenInfo, WhoAmIRequest,
 };
+use muster_state::rpcs;
 use muster_state::secret;
 use prost::Message as _;
 use prost_types::Timestamp;
@@ -213,7 +214,7 @@ impl LoadClient for SessionClient {
         match self.method {
             Method::WhoAmI => {
                 connection
-                    .call("/auth_v2.API/WhoAmI", Some(&token), &WhoAmIRequest {}.encode_to_vec())
+                    .call(rpcs::AUTH_WHO_AM_I.path, Some(&token), &WhoAmIRequest {}.encode_to_vec())
                     .await
             }
             Method::Authorize => {
@@ -222,7 +223,7 @@ impl LoadClient for SessionClient {
                     permissions: vec![Permission::ClusterLicenseListClusters.into()],
                 };
                 connection
-                    .call("/auth_v2.API/Authorize", Some(&token), &request.encode_to_vec())
+                    .call(rpcs::AUTH_AUTHORIZE.path, Some(&token), &request.encode_to_vec())
                     .await
             }
         }

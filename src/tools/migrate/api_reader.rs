@@ -19,7 +19,7 @@ use muster_pachyderm::identity_v2::{
 use muster_pachyderm::license_v2::{
     AddClusterRequest, GetActivationCodeRequest, ListClustersRequest, ListUserClustersRequest,
 };
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
 use tonic::{Code, Status};
 
@@ -92,7 +92,7 @@ async fn read_auth(server: &Server, data: &mut ServerData) -> Result<(), Status>
         Some(server.call(api.get_role_binding(request)).await?.binding.unwrap_or_default());
     data.tokens = server.call(api.extract_auth_tokens(ExtractAuthTokensRequest {})).await?.tokens;
     let principals = server.call(api.get_users(GetUsersRequest::default())).await?.usernames;
-    for principal in principals.into_iter().filter(|name| !name.starts_with(USER_PREFIX)) {
+    for principal in principals.into_iter().filter(|name| !UserName::is_user(name)) {
         let request = GetGroupsForPrincipalRequest { principal: principal.clone() };
         let groups = server.call(api.get_groups_for_principal(request)).await?.groups;
         if !groups.is_empty() {

@@ -10,8 +10,9 @@ use muster_pachyderm::auth_v2::{RoleBinding, TokenInfo};
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::AddClusterRequest;
 use muster_state::State;
-use muster_state::auth::principal::{ALL_CLUSTER_USERS, ROOT, USER_PREFIX};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, ROOT};
 use muster_state::auth::roles;
+use muster_state::auth::user_name::UserName;
 use muster_state::fleet::OWN_ID;
 use muster_state::identity::connector_type::ConnectorType;
 use muster_state::secret::token_digest;
@@ -281,7 +282,7 @@ impl Planner {
         let (mut user_groups, other_groups): (BTreeMap<_, _>, BTreeMap<_, _>) = groups
             .into_iter()
             .filter(|(_, groups)| !groups.is_empty())
-            .partition(|(principal, _)| principal.starts_with(USER_PREFIX));
+            .partition(|(principal, _)| UserName::is_user(principal));
 
         for token in self.omit_expired(tokens) {
             let is_login = self.group.is_none() && token.expiration.is_some();

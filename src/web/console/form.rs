@@ -5,6 +5,7 @@ use actix_web::http::StatusCode;
 use askama::Template;
 use futures::future::LocalBoxFuture;
 use muster_proto::v1::plan_step::Request as Step;
+use muster_state::rpcs;
 use muster_text::no_break_space::NO_BREAK_SPACES;
 use tonic::Status;
 
@@ -141,7 +142,7 @@ impl<'a> Form<'a> {
 
     /// Makes the plan only to show it. A form whose input is missing has none.
     async fn preview(&mut self) {
-        if self.frame.context.may("/muster.v1.Management/Plan") {
+        if self.frame.context.may(rpcs::MANAGEMENT_PLAN) {
             drop(self.is_confirmed().await);
         }
     }

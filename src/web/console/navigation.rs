@@ -1,5 +1,7 @@
 //! The menu. Each of its entries has one or more pages, which link to each other.
 
+use muster_state::rpcs::{self, Rpc};
+
 use super::request_context::RequestContext;
 
 pub(super) struct Entry {
@@ -13,26 +15,26 @@ pub(super) struct MenuPage {
     pub(super) path: &'static str,
     pub(super) name: &'static str,
     /// The page has nothing for a user who may call none of these.
-    rpcs: &'static [&'static str],
+    rpcs: &'static [Rpc],
 }
 
-const fn page(path: &'static str, name: &'static str, rpcs: &'static [&'static str]) -> MenuPage {
+const fn page(path: &'static str, name: &'static str, rpcs: &'static [Rpc]) -> MenuPage {
     MenuPage { path, name, rpcs }
 }
 
-const FLEET: &[&str] = &["/muster.v1.Fleet/Summary"];
-const IDENTITY: &[&str] = &[
-    "/identity_v2.API/GetIdentityServerConfig",
-    "/identity_v2.API/ListIDPConnectors",
-    "/identity_v2.API/ListOIDCClients",
+const FLEET: &[Rpc] = &[rpcs::FLEET_SUMMARY];
+const IDENTITY: &[Rpc] = &[
+    rpcs::IDENTITY_GET_IDENTITY_SERVER_CONFIG,
+    rpcs::IDENTITY_LIST_IDP_CONNECTORS,
+    rpcs::IDENTITY_LIST_OIDC_CLIENTS,
 ];
-const USERS: &[&str] = &["/muster.v1.Management/ListUsers"];
-const REVIEW: &[&str] = &["/muster.v1.Management/ListAccess"];
-const ROLES: &[&str] = &["/auth_v2.API/GetRoleBinding"];
-const AUDIT: &[&str] = &["/muster.v1.Audit/List"];
-const REPLICAS: &[&str] = &["/muster.v1.Replica/Group"];
-const CHECKLIST: &[&str] = &["/muster.v1.Replica/Doctor"];
-const BACKUPS: &[&str] = &["/muster.v1.Backup/List"];
+const USERS: &[Rpc] = &[rpcs::MANAGEMENT_LIST_USERS];
+const REVIEW: &[Rpc] = &[rpcs::MANAGEMENT_LIST_ACCESS];
+const ROLES: &[Rpc] = &[rpcs::AUTH_GET_ROLE_BINDING];
+const AUDIT: &[Rpc] = &[rpcs::AUDIT_LIST];
+const REPLICAS: &[Rpc] = &[rpcs::REPLICA_GROUP];
+const CHECKLIST: &[Rpc] = &[rpcs::REPLICA_DOCTOR];
+const BACKUPS: &[Rpc] = &[rpcs::BACKUP_LIST];
 
 #[rustfmt::skip]
 pub(super) static MENU: [(&str, &[Entry]); 3] = [
@@ -110,7 +112,7 @@ impl RequestContext {
 
     fn permitted(&self, entry: &'static Entry) -> impl Iterator<Item = &'static MenuPage> {
         let is_open = !self.state.auth().is_on();
-        entry.pages.iter().filter(move |page| is_open || page.rpcs.iter().any(|rpc| self.may(rpc)))
+        entry.pages.iter().filter(move |page| is_open || page.rpcs.iter().any(|rpc| self.may(*rpc)))
     }
 
     pub(super) fn is_at(&self, page: &MenuPage) -> bool {

@@ -17,7 +17,9 @@ use muster_log::{Caller, RejectionKind};
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::incident_client::IncidentClient;
 use muster_proto::v1::replica_client::ReplicaClient;
-use muster_state::{State, rpcs, secret};
+use muster_state::rpcs::Rpc;
+use muster_state::{State, secret};
+use muster_text::shorten;
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderValue;
 use url::form_urlencoded;
@@ -143,14 +145,11 @@ impl RequestContext {
         url(path, &pairs)
     }
 
-    /// Whether the visitor may call an RPC, such as `/muster.v1.Incident/Acknowledge`. Pages omit
+    /// Whether the visitor may call an RPC. Pages omit
     /// what would fail, which would also be a denial in the audit log.
-    pub(super) fn may(&self, rpc: &str) -> bool {
+    pub(super) fn may(&self, rpc: Rpc) -> bool {
         let caller = self.session.as_ref().map(|session| caller(&session.token));
-        debug_assert!(rpcs::find(rpc).is_some(), "there is no RPC {rpc}");
-        rpcs::find(rpc).is_some_and(|rpc| {
-            self.state.check_access(caller.as_ref(), rpc.access, self.server.now()).is_ok()
-        })
+        self.state.check_access(caller.as_ref(), rpc.access, self.server.now()).is_ok()
     }
 
     /// The API as the visitor. Without a quorum, reads accept the local state, and others fail soon.
@@ -226,8 +225,8 @@ impl RequestContext {
     /// Continues with another page, which shows `notice`.
     pub(super) fn done(&self, location: &str, notice: &str) -> HttpResponse {
         let mut response = redirect(location);
-        let notice: String = notice.chars().take(NOTICE_CHARS_MAX).collect();
-        self.cookies().set(&mut response, Cookie::Notice, &notice);
+        let notice = shorten::first_chars(notice, NOTICE_CHARS_MAX);
+        self.cookies().set(&mut response, Cookie::Notice, notice);
         response
     }
 

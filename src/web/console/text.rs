@@ -4,7 +4,7 @@ use std::fmt;
 
 use askama::filters::HtmlSafe;
 use muster_proto::v1::{ClusterState, FleetCluster};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_text::format_duration;
 use muster_types::component::Component;
 use muster_views::fleet::rfc3339;
@@ -113,7 +113,7 @@ pub(super) fn count_of<T>(items: &[T], noun: &str) -> String {
 /// A message of the API as a sentence. A user at its start keeps the prefix `user:` as it is.
 pub(super) fn sentence(text: &str) -> String {
     let mut letters = text.chars();
-    let first = if text.starts_with(USER_PREFIX) { None } else { letters.next() };
+    let first = if UserName::is_user(text) { None } else { letters.next() };
     let start = first.into_iter().flat_map(char::to_uppercase);
     let end = if text.is_empty() || text.ends_with('.') { "" } else { "." };
     start.chain(letters).chain(end.chars()).collect()

@@ -297,6 +297,8 @@ fn connector_message(error: &ConnectorError) -> Message<'static> {
         ),
         ConnectorError::InvalidConfig(_)
         | ConnectorError::InvalidResponse(_)
+        | ConnectorError::WrongAuthnContext { .. }
+        | ConnectorError::SamlStatus { .. }
         | ConnectorError::Mismatch { .. } => Message::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "Sign-in with this identity provider failed",

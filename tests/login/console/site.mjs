@@ -138,9 +138,10 @@ export class Site {
       page.on('console', (said) => { if (/Content.Security.Policy/.test(said.text())) faults.push(`${page.url()}: ${said.text()}`); });
       if (token) {
         await page.goto(this.url);
-        if (scripts && timezoneId) await page.getByText(`Times in ${timezoneId}`).waitFor();
         await enterToken(page, token);
         await sees(page, firstPage);
+        // The first page loads again when the script has stored the zone.
+        if (scripts && timezoneId) await page.getByText(`Times in ${timezoneId}`).waitFor();
       }
       await flow(page);
       assert.deepEqual(faults, []);

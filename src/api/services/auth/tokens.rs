@@ -14,7 +14,7 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::level::Feature;
 use muster_state::limits;
 use muster_state::secret::token_digest;
@@ -119,8 +119,7 @@ impl AuthService {
         let ends_grants = self.server.reader.with_local(|state| state.has(Feature::RevokedGrants));
         let number = number_message(removed.number);
         let refresh_tokens = ends_grants.then_some(removed.refresh_tokens);
-        let is_unmatched =
-            subject.starts_with(USER_PREFIX) && number == 0 && refresh_tokens == Some(0);
+        let is_unmatched = UserName::is_user(&subject) && number == 0 && refresh_tokens == Some(0);
         let unmatched =
             is_unmatched.then(|| "no stored token has this name: check the spelling".to_owned());
         let warnings = unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens));
@@ -172,7 +171,7 @@ fn revocation_warning(subject: &str, refresh_tokens: Option<u64>) -> Option<Stri
     if !subject.contains(':') {
         return Some("this name has no prefix: use user:ADDRESS or robot:NAME".to_owned());
     }
-    subject.starts_with(USER_PREFIX).then(|| match refresh_tokens {
+    UserName::is_user(subject).then(|| match refresh_tokens {
         Some(1) => format!(
             "also revoked 1 refresh token that an application held for this user, but {CLUSTERS}"
         ),

@@ -10,6 +10,7 @@ use muster_state::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::Attributes;
 use muster_state::{LogTime, State, limits};
+use muster_text::shorten;
 use prost_types::{Duration, Timestamp};
 use tonic::{Code, Status};
 
@@ -107,7 +108,7 @@ fn describe_filter(filter: &ClusterFilter) -> String {
     ];
     let given = conditions.iter().filter(|(_, value)| !value.is_empty());
     let text = given.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ");
-    text.chars().take(limits::AUDIT_RESOURCE_BYTES_MAX).collect()
+    shorten::first_chars(&text, limits::AUDIT_RESOURCE_BYTES_MAX).to_owned()
 }
 
 fn label(key: &str, value: &str) -> Label {

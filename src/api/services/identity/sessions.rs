@@ -8,9 +8,9 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_state::LogTime;
+use muster_state::auth::user_name::UserName;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
-use muster_text::case;
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult};
@@ -32,7 +32,7 @@ impl IdentityService {
             let valid = all.filter(|it| it.id > request.after_id && now <= it.ends());
             let wanted = valid.filter(|it| {
                 request.user.is_empty()
-                    || case::is_same(&principal_of(it.person.as_ref()), &request.user)
+                    || UserName::are_same(&principal_of(it.person.as_ref()), &request.user)
             });
             wanted.take(PAGE_MAX + 1).map(session_message).collect::<Vec<_>>()
         });

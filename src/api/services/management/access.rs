@@ -8,7 +8,8 @@ use muster_proto::v1::{
 };
 use muster_replica::CallError;
 use muster_replica::status::required;
-use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
+use muster_state::auth::user_name::UserName;
 use muster_state::management::policies::{Policy, check_principal};
 use muster_state::{LogTime, State};
 use tonic::Status;
@@ -37,7 +38,7 @@ pub(super) fn of_principal(
     let groups = user.iter().flat_map(|it| &it.groups).map(|name| format!("{GROUP_PREFIX}{name}"));
     let groups: Vec<String> = groups.collect();
 
-    let is_user = principal.starts_with(USER_PREFIX);
+    let is_user = UserName::is_user(&principal);
     let applies = |name: &&String| {
         let is_same = **name == principal || (is_user && name.eq_ignore_ascii_case(&principal));
         (is_same && management.users().other_spelling(name).is_none())

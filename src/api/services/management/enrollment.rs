@@ -24,6 +24,7 @@ use muster_replica::{Call, CallError};
 use muster_state::command::access_rule;
 use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
+use muster_state::rpcs;
 use muster_state::secret::{cluster_secret_digest, token_digest};
 use muster_state::{LogTime, State, limits, secret};
 use tonic::Status;
@@ -47,7 +48,7 @@ pub(super) async fn enroll(
     let rehearse = move |run: &mut DryRun<'_>| {
         run.execute(planned.clone())?;
         // Effects name principals, which a dry run must not tell the holder of an enrollment token.
-        let shows_effects = is_dry_run && run.may_call("/muster.v1.Management/Plan");
+        let shows_effects = is_dry_run && run.may_call(rpcs::MANAGEMENT_PLAN.path);
         let effects = shows_effects.then(|| run.effects_on([planned.id.as_str()].into_iter()));
         Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
     };

@@ -11,7 +11,7 @@ use muster_proto::v1::{
 };
 use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::fleet::Cluster;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
@@ -30,7 +30,7 @@ const LISTED_MAX: usize = 1000;
 
 /// A name without a prefix means a user.
 pub(super) fn with_prefix(name: &str) -> String {
-    if name.contains(':') { name.to_owned() } else { format!("{USER_PREFIX}{name}") }
+    if name.contains(':') { name.to_owned() } else { UserName::of_address(name).into_principal() }
 }
 
 pub(super) async fn lock(

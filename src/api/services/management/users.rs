@@ -12,7 +12,7 @@ use muster_proto::v1::{
 use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
-use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::GROUP_PREFIX;
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
@@ -21,7 +21,6 @@ use muster_state::identity::user::User;
 use muster_state::level::Feature;
 use muster_state::management::locks::check_user;
 use muster_state::{LogTime, State};
-use muster_text::case;
 use prost::Message as _;
 use tonic::Status;
 
@@ -40,7 +39,7 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
     let locks = state.management().locks();
     let mut lock = locks.of_account(key).next();
     if lock.is_none() && !current.is_passed_on {
-        lock = locks.of_address(&format!("{USER_PREFIX}{}", current.email)).next();
+        lock = locks.of_address(&UserName::of_address(&current.email).into_principal()).next();
     }
 
     let status = state.directory(key.connector).map(|directory| &directory.status);
@@ -74,7 +73,7 @@ pub(super) fn list(
     view: &View<'_>,
     request: &ListUsersRequest,
 ) -> Result<ListUsersResponse, Status> {
-    let text = case::fold(request.text.trim());
+    let text = UserName::folded(request.text.trim());
     let is_wanted = |account: &&Account| {
         let connector = AccountRef::of_row(account).connector;
         account.id >= request.page_token
@@ -154,7 +153,7 @@ fn principals(state: &State, person: &User) -> Vec<String> {
     names.sort_by_key(|name| Reverse(last_login(name)));
 
     let mut folded = BTreeSet::new();
-    names.retain(|name| folded.insert(case::fold(name)));
+    names.retain(|name| folded.insert(UserName::folded(name)));
     names
 }
 

@@ -8,7 +8,7 @@ use muster_pachyderm::identity_v2::{
     UpdateIdpConnectorRequest,
 };
 use muster_proto::v1::{CheckConnectorRequest, ListSessionsRequest};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_state::limits;
 use muster_views::directory::STOPS_FOLLOWING;
 use schemars::JsonSchema;
@@ -118,7 +118,7 @@ impl Kind for Connector {
     ) -> Result<Option<Outcome>, Status> {
         let server = context.server;
         let user = context.caller().await?.name.clone();
-        if user.starts_with(USER_PREFIX) {
+        if UserName::is_user(&user) {
             let request = ListSessionsRequest { user, ..ListSessionsRequest::default() };
             // Without a known session, it can be any connector.
             let response = server.call(server.provider().list_sessions(request)).await;

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_pachyderm::auth_v2::{
     GetRoleBindingRequest, ModifyRoleBindingRequest, Permission, Resource, ResourceType,
 };
-use muster_state::auth::principal::{
-    ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, ROOT, USER_PREFIX,
-};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, HOLDER_PREFIXES, ROOT};
 use muster_state::auth::roles;
 use muster_state::limits;
 use schemars::JsonSchema;
@@ -23,7 +21,10 @@ use crate::apply::request::Request;
 use crate::client::connect::Server;
 
 /// The roles of all other principals cannot be changed.
-const PREFIXES: [&str; 4] = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX, "pipeline:"];
+const PREFIXES: [&str; 4] = {
+    let [user, group, robot] = HOLDER_PREFIXES;
+    [user, group, robot, "pipeline:"]
+};
 
 /// All roles of a principal, such as `clusterAdmin` and `licenseAdmin`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_text::shorten;
 use tokio::time::Instant;
 
 use super::super::restrictions::Restrictions;
@@ -143,7 +144,7 @@ fn describe(
 
 /// Text of the directory, shortened and with escaped control characters.
 fn quoted(text: &str) -> String {
-    format!("{:?}", text.chars().take(SHOWN_CHARS_MAX).collect::<String>())
+    format!("{:?}", shorten::first_chars(text, SHOWN_CHARS_MAX))
 }
 
 #[cfg(test)]

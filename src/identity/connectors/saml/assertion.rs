@@ -205,7 +205,10 @@ fn read_session(assertion: Node<'_>, login: &Login<'_>) -> Result<Session, Conne
     }
     let wanted = &login.settings.authn_contexts;
     if !wanted.is_empty() && !classes.iter().any(|class| wanted.contains(class)) {
-        return Err(mismatch("authentication context", &wanted.join(" or "), &classes.join(", ")));
+        return Err(ConnectorError::WrongAuthnContext {
+            expected: shown(&wanted.join(" or ")),
+            received: shown(&classes.join(", ")),
+        });
     }
     Ok(session)
 }

@@ -8,6 +8,7 @@ use super::assertion::{self, Login, expect_equal};
 use super::encryption::Ciphertext;
 use super::signature::{self, Verifier};
 use super::xml::{self, ASSERTION, Node, PROTOCOL, only, shown};
+use crate::connectors::error::RefusedSubject;
 
 /// The size of the base64 text. The form that contains it has the same limit.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
@@ -204,7 +205,9 @@ fn check_status(response: Node<'_>, verifier: Verifier<'_>) -> Result<(), Connec
     if !message.is_empty() && verifier.verify([response]) == Ok([true]) {
         received = format!("{received} ({message})");
     }
-    Err(assertion::mismatch("status", "Success", &received))
+    let refuses_user = matches!(codes.as_slice(), [_, "RequestDenied" | "AuthnFailed"]);
+    let subject = if refuses_user { RefusedSubject::User } else { RefusedSubject::Request };
+    Err(ConnectorError::SamlStatus { subject, received: shown(&received) })
 }
 
 fn status_name(code: Node<'_>) -> &str {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bergshamra::xml::uppsala::Parser;
 use bergshamra::xml::{Document, Element, NodeId, NodeKind};
+use muster_text::shorten;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -184,7 +185,7 @@ pub(super) fn shown(text: &str) -> String {
     if text.is_empty() {
         return "none".to_owned();
     }
-    let mut short: String = text.chars().take(SHOWN_CHARS_MAX).collect();
+    let mut short = shorten::first_chars(text, SHOWN_CHARS_MAX).to_owned();
     if short.len() < text.len() {
         short.push_str("...");
     }

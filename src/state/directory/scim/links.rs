@@ -2,9 +2,9 @@
 //! renames a user in the request that deactivates it.
 
 use muster_log::{Absence, Account, Grant, ScimContent, ScimKind, ScimResource};
-use muster_text::case;
 
 use super::{ScimKey, ScimTable, content_of};
+use crate::auth::user_name::UserName;
 use crate::directory::findings::{Source, is_absent};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
@@ -47,12 +47,12 @@ impl<'a> AccountNames<'a> {
         if !content.external_id.is_empty() && content.external_id == self.user_id {
             return Some(MatchedAttribute::ExternalId);
         }
-        if self.all().any(|name| case::is_same(name, &content.name)) {
+        if self.all().any(|name| UserName::are_same(name, &content.name)) {
             return Some(MatchedAttribute::UserName);
         }
         // The primary address is the first one. Others are often forwarded, or shared with colleagues.
         let count = if self.needs_primary_address { 1 } else { usize::MAX };
-        if content.emails.iter().take(count).any(|email| case::is_same(email, self.email)) {
+        if content.emails.iter().take(count).any(|email| UserName::are_same(email, self.email)) {
             return Some(MatchedAttribute::Email);
         }
         None

@@ -6,6 +6,7 @@ use muster_proto::v1::ListRequest;
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_state::monitoring::selector::{REGION, TIER};
+use muster_state::rpcs;
 use tonic::Status;
 
 use crate::console::field::Field;
@@ -40,7 +41,7 @@ impl KnownClusters {
     /// A form also works without choices, so a failure is ignored.
     pub(in crate::console) async fn fetch(context: &RequestContext) -> KnownClusters {
         let mut known = KnownClusters::default();
-        if !context.may("/muster.v1.Fleet/List") {
+        if !context.may(rpcs::FLEET_LIST) {
             return known;
         }
         let Ok(list) = context.fleet().list(ListRequest::default()).await else { return known };

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{ListUsersRequest, UserAccount};
-use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::GROUP_PREFIX;
+use muster_state::auth::user_name::UserName;
+use muster_state::rpcs;
 
 use crate::console::request_context::RequestContext;
 
 /// The first page of accounts. A form also works without suggestions, so a failure is ignored.
 async fn accounts(context: &RequestContext) -> Vec<UserAccount> {
-    if !context.may("/muster.v1.Management/ListUsers") {
+    if !context.may(rpcs::MANAGEMENT_LIST_USERS) {
         return Vec::new();
     }
     let listed =
@@ -27,7 +29,7 @@ pub(in crate::console) async fn known_addresses(context: &RequestContext) -> BTr
 pub(in crate::console) async fn known_principals(context: &RequestContext) -> BTreeSet<String> {
     let mut principals = BTreeSet::new();
     for account in accounts(context).await {
-        principals.insert(format!("{USER_PREFIX}{}", account.address));
+        principals.insert(UserName::of_address(&account.address).into_principal());
         for group in &account.groups {
             principals.insert(format!("{GROUP_PREFIX}{}", group.trim_start_matches(GROUP_PREFIX)));
         }

@@ -9,6 +9,7 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_proto::v1::ServerRoles;
 use muster_proto::v1::plan_step::Request as Step;
+use muster_state::rpcs;
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
 use tonic::{Code, Status};
@@ -27,7 +28,7 @@ const PATH: &str = "/console/access";
 pub(super) const ROLES_PATH: &str = "/console/access/roles";
 const REVOKE_PATH: &str = "/console/access/revoke";
 /// Only clusterAdmin may call this RPC. That role also changes roles and revokes tokens.
-pub(super) const EXTRACT_TOKENS: &str = "/auth_v2.API/ExtractAuthTokens";
+pub(super) const EXTRACT_TOKENS: rpcs::Rpc = rpcs::AUTH_EXTRACT_AUTH_TOKENS;
 const FILTERS: &[Filter] =
     &[Filter { name: "text", label: "User, group or robot", example: "Part of the name" }];
 const PRINCIPAL_HINT: &str = "Such as user:ada@example.com, group:operators or robot:ci.";

@@ -202,15 +202,3 @@ fn time_input(text: &str) -> Result<Option<TimeInput>, Status> {
     let invalid = |_| Status::invalid_argument(format!("a time must be like {EXAMPLE_TIME}"));
     text.parse().map(Some).map_err(invalid)
 }
-
-#[cfg(test)]
-mod tests {
-    use muster_state::rpcs::{AuditPolicy, RPCS};
-
-    #[test]
-    fn each_audited_method_has_a_sentence() {
-        for rpc in RPCS.iter().filter(|rpc| rpc.audit != AuditPolicy::Denials) {
-            assert!(muster_views::audit::action_of(rpc.path).is_some(), "{}", rpc.path);
-        }
-    }
-}

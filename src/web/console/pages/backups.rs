@@ -6,6 +6,7 @@ use muster_proto::v1::restore_client::RestoreClient;
 use muster_proto::v1::{
     CreateBackupRequest, ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest,
 };
+use muster_state::rpcs;
 
 use super::status_card::StatusCard;
 use crate::console::Outcome;
@@ -61,7 +62,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         rows: rows.collect(),
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
         facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
-        may_create: !list.destination.is_empty() && context.may("/muster.v1.Backup/Create"),
+        may_create: !list.destination.is_empty() && context.may(rpcs::BACKUP_CREATE),
         run: if list.schedule.is_empty() {
             muster("backup run").flag("--to", destination)
         } else {
@@ -131,7 +132,7 @@ fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
 }
 
 async fn quarantine(context: &RequestContext) -> Option<String> {
-    if !context.has_quorum || !context.may("/muster.v1.Restore/Status") {
+    if !context.has_quorum || !context.may(rpcs::RESTORE_STATUS) {
         return None;
     }
     let response = RestoreClient::new(context.channel()).status(RestoreStatusRequest {}).await;

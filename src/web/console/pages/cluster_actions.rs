@@ -8,6 +8,7 @@ use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{ClusterFilter, FleetCluster, SetAttributesRequest};
+use muster_state::rpcs;
 use muster_views::fleet::{REPORTED, assigned_labels, reported_labels};
 use muster_views::label;
 use tonic::Status;
@@ -168,7 +169,7 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
         time => format!("Its last heartbeat arrived {}.", context.relative(time).text()),
     };
     let linked = cluster.management.as_ref().map(|it| it.clients.as_slice()).unwrap_or_default();
-    let may_delete_clients = context.may("/identity_v2.API/DeleteOIDCClient");
+    let may_delete_clients = context.may(rpcs::IDENTITY_DELETE_OIDC_CLIENT);
     let deleted_clients = if may_delete_clients { linked } else { &[] };
     let keeps_clients = deleted_clients.len() < linked.len();
     let command =

@@ -6,6 +6,7 @@ use muster_pachyderm::identity_v2::{
 };
 use muster_proto::v1::provider_client::ProviderClient;
 use muster_proto::v1::{ListConnectorStatesRequest, ListSessionsRequest, RevokeSessionsRequest};
+use muster_state::rpcs;
 use tonic::Status;
 
 use super::section::{Cell, Filter, Row, Section, Sections, column, optional, page_size};
@@ -38,7 +39,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
 async fn issuer(context: &RequestContext) -> Result<Section, Status> {
     let title = "Provider";
-    if !context.may("/identity_v2.API/GetIdentityServerConfig") {
+    if !context.may(rpcs::IDENTITY_GET_IDENTITY_SERVER_CONFIG) {
         return Ok(Section::needs_role(title, "identityAdmin"));
     }
     let mut identity = IdentityClient::new(context.channel());
@@ -62,7 +63,7 @@ async fn issuer(context: &RequestContext) -> Result<Section, Status> {
 
 async fn connectors(context: &RequestContext) -> Result<Section, Status> {
     let title = "Connectors";
-    if !context.may("/identity_v2.API/ListIDPConnectors") {
+    if !context.may(rpcs::IDENTITY_LIST_IDP_CONNECTORS) {
         return Ok(Section::needs_role(title, "idpAdmin"));
     }
 
@@ -109,7 +110,7 @@ async fn connectors(context: &RequestContext) -> Result<Section, Status> {
 
 async fn clients(context: &RequestContext) -> Result<Section, Status> {
     let title = "Clients";
-    if !context.may("/identity_v2.API/ListOIDCClients") {
+    if !context.may(rpcs::IDENTITY_LIST_OIDC_CLIENTS) {
         return Ok(Section::needs_role(title, "oidcAppAdmin"));
     }
     let mut identity = IdentityClient::new(context.channel()).max_decoding_message_size(usize::MAX);
@@ -132,7 +133,7 @@ async fn clients(context: &RequestContext) -> Result<Section, Status> {
 /// The sessions of a principal, or all sessions if it is empty.
 pub(super) async fn sessions(context: &RequestContext, user: String) -> Result<Section, Status> {
     let title = "Browser sessions";
-    if !context.may("/muster.v1.Provider/ListSessions") {
+    if !context.may(rpcs::PROVIDER_LIST_SESSIONS) {
         return Ok(Section::needs_role(title, "clusterAdmin"));
     }
 

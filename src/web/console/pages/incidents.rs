@@ -5,6 +5,7 @@ use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
+use muster_state::rpcs;
 use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
 use tonic::Status;
 
@@ -22,7 +23,6 @@ use crate::console::text::{Badge, Time, Tone, count_of, number, or_dash};
 use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/incidents";
-const ACKNOWLEDGE: &str = "/muster.v1.Incident/Acknowledge";
 /// Incidents that the form of an acknowledgement describes.
 const DESCRIBED_MAX: usize = 5;
 
@@ -47,7 +47,7 @@ struct Row {
 
 impl IncidentList {
     pub(super) fn new(context: &RequestContext, incidents: &[FleetIncident]) -> IncidentList {
-        let may_acknowledge = context.may(ACKNOWLEDGE);
+        let may_acknowledge = context.may(rpcs::INCIDENT_ACKNOWLEDGE);
         let rows = incidents.iter().map(|incident| Row::new(context, incident, may_acknowledge));
         IncidentList { rows: rows.collect() }
     }
@@ -206,7 +206,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let time = |time| or_dash(Time::exact(time).text());
     Ok(context.show(&Incident {
         frame: context.frame(&incident.title, muster("incident describe").argument(id)),
-        row: Row::new(context, &incident, context.may(ACKNOWLEDGE)),
+        row: Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE)),
         next_step: next_step(&incident),
         runbook_url: runbook_url(&incident.runbook),
         subject: Link { text, url: incident.page.clone() },

@@ -10,6 +10,7 @@ use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest, GetActivationCodeRequest};
 use muster_proto::v1::ReportRequest;
+use muster_state::rpcs;
 use tonic::Status;
 
 use super::status_card::StatusCard;
@@ -35,7 +36,7 @@ struct License<'a> {
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
     let license = present(context.fleet().report(request).await?.into_inner().license)?;
-    let command = if context.may("/license_v2.API/GetActivationCode") {
+    let command = if context.may(rpcs::LICENSE_GET_ACTIVATION_CODE) {
         "license get-state"
     } else {
         "cluster report"

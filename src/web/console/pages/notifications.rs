@@ -8,6 +8,7 @@ use muster_proto::v1::{
     RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
 };
 use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::rpcs;
 use muster_views::urgency;
 use tonic::Status;
 
@@ -64,12 +65,17 @@ impl Row {
         let receiver = status.receiver.clone().unwrap_or_default();
         let (state, error) = state_and_error(status);
 
-        let link = |text: &'static str, method: &str| {
+        let link = |text: &'static str, rpc: rpcs::Rpc| {
             let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
-            context.may(&format!("/muster.v1.Notification/{method}")).then_some(Link { text, url })
+            context.may(rpc).then_some(Link { text, url })
         };
-        let retry = if error.is_empty() { None } else { link("Retry", "Retry") };
-        let actions = [link("Test", "Test"), retry, link("Edit", "Set"), link("Remove", "Remove")];
+        let retry = if error.is_empty() { None } else { link("Retry", rpcs::NOTIFICATION_RETRY) };
+        let actions = [
+            link("Test", rpcs::NOTIFICATION_TEST),
+            retry,
+            link("Edit", rpcs::NOTIFICATION_SET),
+            link("Remove", rpcs::NOTIFICATION_REMOVE),
+        ];
 
         let attempt_times = status.attempts.iter().filter_map(|attempt| attempt.time);
         let last = attempt_times.max_by_key(|time| time.seconds);

@@ -5,6 +5,7 @@ use muster_proto::v1::{
     EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest, ListIncidentsRequest,
     ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
+use muster_state::rpcs;
 use muster_views::fleet::subtract_own_registration;
 use muster_views::upgrade::PendingUpgrade;
 use tonic::{Response, Status};
@@ -60,7 +61,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
     let incidents = ListIncidentsRequest { limit: INCIDENTS, ..Default::default() };
     let group = async {
-        let may = context.may("/muster.v1.Replica/Group");
+        let may = context.may(rpcs::REPLICA_GROUP);
         if may { context.replica().group(GroupStatusRequest {}).await.ok() } else { None }
     };
     let (group, report, incidents, clusters, events) = futures::join!(

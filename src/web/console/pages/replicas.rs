@@ -6,6 +6,7 @@ use muster_proto::v1::{
     Expiry, FailureDomain, GroupHealth, GroupStatus, GroupStatusRequest, PromoteRequest,
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
+use muster_state::rpcs;
 use muster_views::group_health::findings::{NEWEST_DATA, is_single_point_of_failure};
 use muster_views::upgrade::PendingUpgrade;
 use muster_views::urgency;
@@ -128,19 +129,19 @@ impl Row {
         let is_follower =
             report.voter && status.is_some_and(|status| status.role() == Role::Follower);
         let is_removable = !report.voter || health.voters > 1;
-        let link = |text, action: &str, rpc: &str| {
+        let link = |text, action: &str, rpc: rpcs::Rpc| {
             let url = url(&format!("{PATH}/{action}"), &[("id", &report.id)]);
             (context.has_quorum && context.may(rpc)).then_some(Link { text, url })
         };
         let mut actions = Vec::new();
         if is_follower {
-            actions.push(link("Make leader", "transfer", "/muster.v1.Replica/TransferLeader"));
+            actions.push(link("Make leader", "transfer", rpcs::REPLICA_TRANSFER_LEADER));
         }
         if is_learner {
-            actions.push(link("Promote", "promote", "/muster.v1.Membership/Promote"));
+            actions.push(link("Promote", "promote", rpcs::MEMBERSHIP_PROMOTE));
         }
         if is_removable {
-            actions.push(link("Remove", "remove", "/muster.v1.Membership/Remove"));
+            actions.push(link("Remove", "remove", rpcs::MEMBERSHIP_REMOVE));
         }
 
         let place = [report.region.as_str(), report.zone.as_str()];

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use muster_proto::v1::{FleetCluster, ListRequest, MaintenanceWindow, SummaryRequest};
+use muster_state::rpcs;
 use muster_views::fleet::{MUTED_PAGE_SIZE, MUTED_PAGES_MAX, maintenance_text};
 use muster_views::urgency;
 use tonic::Status;
@@ -53,7 +54,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         .maintenance
         .iter()
         .map(|window| Row::new(context, window, window_actions(context, window)));
-    let may_change = context.may("/muster.v1.Fleet/SetAttributes");
+    let may_change = context.may(rpcs::FLEET_SET_ATTRIBUTES);
     let single = fleet.cluster_maintenance.iter().map(|window| {
         let actions = if may_change { cluster_actions(window) } else { Vec::new() };
         Row::new(context, window, actions)
@@ -104,7 +105,7 @@ fn window_actions(context: &RequestContext, window: &MaintenanceWindow) -> Vec<L
     };
     let edit = Link { text: "Edit", url: url(EDIT_PATH, &[("name", &window.name)]) };
     match (window.waiting, window.schedule.is_empty()) {
-        _ if !context.may("/muster.v1.Fleet/EndMaintenance") => Vec::new(),
+        _ if !context.may(rpcs::FLEET_END_MAINTENANCE) => Vec::new(),
         (false, true) => vec![
             Link { text: "Extend", url: url(EXTEND_PATH, &[("name", &window.name)]) },
             link("End", ""),

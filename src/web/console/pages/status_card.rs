@@ -6,6 +6,7 @@ use muster_proto::v1::{
     SummaryResponse,
 };
 use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_state::rpcs;
 use muster_views::fleet::STATES;
 use muster_views::group_health::findings::{
     including_outside_failures, is_cut_off, is_single_point_of_failure, quorum_text,
@@ -67,7 +68,7 @@ impl StatusCard {
         };
         StatusCard {
             subject: "Server",
-            url: if context.may("/muster.v1.Replica/Group") {
+            url: if context.may(rpcs::REPLICA_GROUP) {
                 "/console/replicas".to_owned()
             } else {
                 String::new()

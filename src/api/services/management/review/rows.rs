@@ -10,10 +10,10 @@ use muster_proto::v1::{
     AccessFacts, AccessRow, ClusterRobot, ListAccessRequest, PrincipalRoles, ResourceBinding,
 };
 use muster_state::LogTime;
-use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, HOLDER_PREFIXES};
 use muster_state::auth::roles::ROLES;
+use muster_state::auth::user_name::UserName;
 use muster_state::management::policies::Policy;
-use muster_text::case;
 use muster_types::sync_report::AGENT_ROBOT;
 use muster_views::review::{MUSTER, ReviewFinding};
 use prost::Message as _;
@@ -40,9 +40,9 @@ impl RowFilter {
         for name in &request.principals {
             let name = if name == ALL_CLUSTER_USERS { name.clone() } else { with_prefix(name) };
             if !name.starts_with(GROUP_PREFIX) {
-                principals.insert(case::fold(ALL_CLUSTER_USERS));
+                principals.insert(UserName::folded(ALL_CLUSTER_USERS));
             }
-            principals.insert(case::fold(&name));
+            principals.insert(UserName::folded(&name));
         }
 
         // A mistyped role would match nothing, which a reader would take for good news.
@@ -64,7 +64,7 @@ impl RowFilter {
     }
 
     pub(super) fn admits_principal(&self, principal: &str) -> bool {
-        self.principals.is_empty() || self.principals.contains(&case::fold(principal))
+        self.principals.is_empty() || self.principals.contains(&UserName::folded(principal))
     }
 }
 
@@ -102,9 +102,7 @@ impl<'a> Bound<'a> {
 
     fn source(&self) -> Source {
         let can_be_given = self.holder == ALL_CLUSTER_USERS
-            || [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX]
-                .iter()
-                .any(|it| self.holder.starts_with(it));
+            || HOLDER_PREFIXES.iter().any(|it| self.holder.starts_with(it));
         if self.is_by_agent {
             Source::Policy
         } else if self.holder == AGENT_ROBOT {
@@ -272,7 +270,7 @@ impl<'a> ClusterAccess<'a> {
         if let Some(bound) = entry.bound {
             self.add_role(&mut row, bound);
         }
-        if entry.principal.starts_with(USER_PREFIX) {
+        if UserName::is_user(&entry.principal) {
             self.add_user(&mut row);
         }
         if let Some(robot) = self.robots.get(entry.principal) {

@@ -2,11 +2,12 @@
 
 use askama::Template;
 use muster_proto::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
+use muster_state::rpcs;
 use muster_views::fleet::is_managed;
 use muster_views::management::{drift_name, failed_conditions, management_fields, resource_text};
 use tonic::Status;
 
-use super::{api, facts, may, total};
+use super::{api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
@@ -48,7 +49,7 @@ impl ManagementCard {
                 .map(|failed| format!("Unprotected: {}. {}", failed.detail, failed.remedy.clone()))
                 .collect(),
             enroll_command: enroll.to_string(),
-            rotate_url: (is_managed(cluster) && may(context, "RotateSecrets"))
+            rotate_url: (is_managed(cluster) && context.may(rpcs::MANAGEMENT_ROTATE_SECRETS))
                 .then(|| url("/console/cluster/rotate", &[("id", &cluster.id)])),
         })
     }

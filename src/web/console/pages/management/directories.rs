@@ -3,11 +3,13 @@
 use muster_proto::v1::{
     DecideRemovalsRequest, Directory, HeldReason, ListDirectoriesRequest, Removal, Removals,
 };
+use muster_state::rpcs;
 use muster_views::directory::{
     DirectoryState, fields, keep_only_reason, last_contact, protocol, total,
 };
 use tonic::Status;
 
+use super::Style;
 use super::users::user_url;
 use super::{Page, api, facts};
 use crate::console::Outcome;
@@ -86,8 +88,8 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         let parameters = [("connector", id), ("held", &directory.held_version)];
         page.banner(Tone::Bad, text.to_owned());
         page.offer(
-            "DecideRemovals",
-            "danger",
+            rpcs::MANAGEMENT_DECIDE_REMOVALS,
+            Style::Danger,
             "Approve",
             &url("/console/users/approve", &parameters),
         );

@@ -1,9 +1,11 @@
 //! How to enroll a cluster, and the clusters that lack an agent or the current license.
 
 use muster_proto::v1::{GetLicenseDeliveryRequest, ListOrder, ListRequest};
+use muster_state::rpcs;
 use muster_views::fleet::is_managed;
 use tonic::Status;
 
+use super::Style;
 use super::{Instructions, Page, api, cluster_row, enrollment_tokens, listed, total};
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -23,7 +25,12 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let frame =
         context.frame("Enrollment", muster("cluster enrollment-token list")).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
-    page.offer("CreateEnrollmentToken", "primary", "Create a token", "/console/enrollment/token");
+    page.offer(
+        rpcs::MANAGEMENT_CREATE_ENROLLMENT_TOKEN,
+        Style::Primary,
+        "Create a token",
+        "/console/enrollment/token",
+    );
     page.instructions = Some(Instructions {
         title: "Enroll a cluster",
         steps: vec![

@@ -4,12 +4,14 @@ use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollmentToken,
     ListEnrollmentTokensRequest, RevokeEnrollmentTokenRequest,
 };
+use muster_state::rpcs;
 use muster_views::enrollment::{AgentSetup, uses_text};
 use muster_views::management::attributes_text;
 use tonic::Status;
 
+use super::Style;
 use super::enrollment::PATH;
-use super::{Button, Instructions, Page, api, facts, may};
+use super::{Button, Instructions, Page, api, facts};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::field::Field;
@@ -64,7 +66,7 @@ pub(super) async fn section(context: &RequestContext) -> Result<Section, Status>
         first_step: "muster cluster enrollment-token create",
         ..Section::default()
     };
-    if may(context, "RevokeEnrollmentToken") {
+    if context.may(rpcs::MANAGEMENT_REVOKE_ENROLLMENT_TOKEN) {
         section.columns.push(column("Action"));
     }
 
@@ -151,7 +153,7 @@ fn created_page(context: &RequestContext, created: CreateEnrollmentTokenResponse
     let token = created.token.unwrap_or_default();
     let title = format!("Enrollment token {}", token.id);
     let mut page = Page::new(context.frame(&title, Command::default()).without_updates());
-    page.buttons.push(Button { text: "Done", url: PATH.to_owned(), class: "" });
+    page.buttons.push(Button { text: "Done", url: PATH.to_owned(), style: Style::Plain });
     page.banner(
         Tone::Warn,
         "Copy the token now. It is not shown again: reloading this page creates another one."

@@ -1,7 +1,8 @@
 //! Locking and unlocking a user.
 
 use muster_proto::v1::{GetAccessRequest, GetAccessResponse, LockUserRequest, UnlockUserRequest};
-use muster_state::auth::principal::{ALL_CLUSTER_USERS, USER_PREFIX};
+use muster_state::auth::principal::ALL_CLUSTER_USERS;
+use muster_state::auth::user_name::UserName;
 use muster_views::enrollment::ended_tokens_text;
 use tonic::Status;
 
@@ -23,8 +24,7 @@ async fn find_user(context: &RequestContext) -> Result<GetAccessResponse, Status
     if principal.is_empty() {
         return Err(Status::invalid_argument("the URL does not specify a user"));
     }
-    if principal == ALL_CLUSTER_USERS
-        || (principal.contains(':') && !principal.starts_with(USER_PREFIX))
+    if principal == ALL_CLUSTER_USERS || (principal.contains(':') && !UserName::is_user(&principal))
     {
         return Err(Status::invalid_argument("only users can be locked: enter an e-mail address"));
     }
@@ -48,7 +48,7 @@ pub(in crate::console) async fn choose(context: &RequestContext) -> Outcome {
 pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
     let found = find_user(context).await?;
     let user = found.principal.as_str();
-    let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
+    let address = UserName::address_in(user).unwrap_or(user);
 
     let command = muster("user lock").argument(address);
     let mut form = Form::new(context, &format!("Lock {address}"), command, PATH)
@@ -79,7 +79,7 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
         form = form
             .effect("Check the spelling: Muster locks the address even if it belongs to no user.");
     }
-    if context.principal.as_ref().is_some_and(|visitor| muster_text::case::is_same(visitor, user)) {
+    if context.principal.as_ref().is_some_and(|visitor| UserName::are_same(visitor, user)) {
         form = form.effect("This is your own account. Only another administrator can unlock it.");
     }
 
@@ -107,7 +107,7 @@ pub(in crate::console) async fn lock(context: &RequestContext) -> Outcome {
 
 pub(in crate::console) async fn unlock(context: &RequestContext) -> Outcome {
     let user = find_user(context).await?.principal;
-    let address = user.strip_prefix(USER_PREFIX).unwrap_or(&user);
+    let address = UserName::address_in(&user).unwrap_or(&user);
     let command = muster("user unlock").argument(address);
     Form::new(context, &format!("Unlock {address}"), command, &lock_url(&user))
         .effect(

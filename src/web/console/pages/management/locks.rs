@@ -3,10 +3,12 @@
 use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse, LockState, LockStatus,
 };
+use muster_state::rpcs;
 use muster_views::management::{is_unmatched, lock_state};
 use muster_views::urgency;
 use tonic::Status;
 
+use super::Style;
 use super::lock_actions::LOCK_PATH;
 use super::{Button, Instructions, NOT_MANAGED, Page, api, facts, listed, user_access};
 use crate::console::Outcome;
@@ -94,8 +96,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         ("user list-locks", "Show unlocked users", "1")
     };
     let mut page = Page::new(context.frame("Locks", muster(words)));
-    page.buttons.push(Button { text, url: url(PATH, &[("all", all)]), class: "" });
-    page.offer("LockUser", "primary", "Lock a user", "/console/locks/new");
+    page.buttons.push(Button { text, url: url(PATH, &[("all", all)]), style: Style::Plain });
+    page.offer(rpcs::MANAGEMENT_LOCK_USER, Style::Primary, "Lock a user", "/console/locks/new");
 
     if !found.lost.is_empty() {
         let text = format!(
@@ -184,7 +186,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let user = lock.user.as_str();
     let mut page = Page::new(context.frame(user, muster("user describe-lock").argument(user)));
     let access = url(user_access::PATH, &[("principal", user)]);
-    page.buttons.push(Button { text: "See the roles", url: access, class: "" });
+    page.buttons.push(Button { text: "See the roles", url: access, style: Style::Plain });
 
     if is_unmatched(&lock) {
         page.banner(Tone::Warn, UNMATCHED_TEXT.to_owned());
@@ -197,11 +199,21 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         ("reason", lock.reason.clone()),
     ];
     if lock.unlocked_at.is_some() {
-        page.offer("LockUser", "danger", "Lock again", &url(LOCK_PATH, &[("user", user)]));
+        page.offer(
+            rpcs::MANAGEMENT_LOCK_USER,
+            Style::Danger,
+            "Lock again",
+            &url(LOCK_PATH, &[("user", user)]),
+        );
         page.banner(Tone::Idle, "The user is no longer locked.".to_owned());
         fields.push(("unlocked", exact(lock.unlocked_at)));
     } else {
-        page.offer("UnlockUser", "", "Unlock", &url("/console/locks/unlock", &[("user", user)]));
+        page.offer(
+            rpcs::MANAGEMENT_UNLOCK_USER,
+            Style::Plain,
+            "Unlock",
+            &url("/console/locks/unlock", &[("user", user)]),
+        );
         fields.push(("ID tokens expire", exact(lock.id_tokens_expire_at)));
         fields.extend(muster_views::management::lock_fields(&lock));
         let revoke = format!("pachctl auth revoke --user{}", Command::default().argument(user));

@@ -18,6 +18,7 @@ use askama::Template;
 use muster_actors::context::local_api::LocalChannel;
 use muster_proto::v1::ClusterSample;
 use muster_proto::v1::management_client::ManagementClient;
+use muster_state::rpcs::Rpc;
 
 use super::section::{Cell, Filter, Row, Section};
 use super::status_card::StatusCard;
@@ -31,11 +32,6 @@ const NOT_MANAGED: Badge = Badge::new(Tone::Idle, "Not managed");
 
 fn api(context: &RequestContext) -> ManagementClient<LocalChannel> {
     ManagementClient::new(context.channel())
-}
-
-/// Whether the visitor may call this method of `muster.v1.Management`.
-fn may(context: &RequestContext, method: &str) -> bool {
-    context.may(&format!("/muster.v1.Management/{method}"))
 }
 
 /// A page that shows these parts in this order, and omits the empty ones.
@@ -56,8 +52,25 @@ struct Page<'a> {
 struct Button {
     text: &'static str,
     url: String,
-    /// `primary`, `danger` or empty.
-    class: &'static str,
+    style: Style,
+}
+
+#[derive(Clone, Copy)]
+enum Style {
+    Plain,
+    Primary,
+    Danger,
+}
+
+impl Style {
+    /// In the style sheet.
+    fn class(self) -> &'static str {
+        match self {
+            Style::Plain => "",
+            Style::Primary => "primary",
+            Style::Danger => "danger",
+        }
+    }
 }
 
 struct Instructions {
@@ -72,7 +85,7 @@ struct Confirmation {
     plan: Plan,
     button: &'static str,
     /// As in [`Button`].
-    class: &'static str,
+    style: Style,
     links: Vec<Link>,
 }
 
@@ -96,9 +109,9 @@ impl<'a> Page<'a> {
     }
 
     /// Adds a button if the visitor may call the method that it leads to.
-    fn offer(&mut self, method: &str, class: &'static str, text: &'static str, url: &str) {
-        if may(self.frame.context, method) {
-            self.buttons.push(Button { text, url: url.to_owned(), class });
+    fn offer(&mut self, rpc: Rpc, style: Style, text: &'static str, url: &str) {
+        if self.frame.context.may(rpc) {
+            self.buttons.push(Button { text, url: url.to_owned(), style });
         }
     }
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{AccessPolicy, ClusterSample, ListPoliciesRequest, PolicyStatus};
+use muster_state::rpcs;
 use muster_views::management::{policy_fields, resource_text};
 use muster_views::urgency;
 use tonic::Status;
 
+use super::Style;
 use super::{
     Button, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total, user_access,
 };
@@ -44,12 +46,17 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
             count(newer, "cluster")
         );
         page.banner(Tone::Warn, text);
-        page.offer("ConfirmPolicies", "", "Confirm the policies", "/console/policies/confirm");
+        page.offer(
+            rpcs::MANAGEMENT_CONFIRM_POLICIES,
+            Style::Plain,
+            "Confirm the policies",
+            "/console/policies/confirm",
+        );
     }
 
     let url = user_access::PATH.to_owned();
-    page.buttons.push(Button { text: "Look up a user", url, class: "" });
-    page.offer("SetPolicy", "primary", "Grant a role", EDIT_PATH);
+    page.buttons.push(Button { text: "Look up a user", url, style: Style::Plain });
+    page.offer(rpcs::MANAGEMENT_SET_POLICY, Style::Primary, "Grant a role", EDIT_PATH);
     page.sections.push(policies_section(context, &found.policies));
     Ok(context.show(&page))
 }
@@ -141,9 +148,14 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     let name = policy.name.as_str();
     let command = muster("policy describe").argument(name);
     let mut page = Page::new(context.frame(&format!("Policy {name}"), command));
-    page.offer("SetPolicy", "", "Edit", &url(EDIT_PATH, &[("policy", name)]));
+    page.offer(
+        rpcs::MANAGEMENT_SET_POLICY,
+        Style::Plain,
+        "Edit",
+        &url(EDIT_PATH, &[("policy", name)]),
+    );
     let remove = url("/console/policies/remove", &[("name", name)]);
-    page.offer("RemovePolicy", "danger", "Remove", &remove);
+    page.offer(rpcs::MANAGEMENT_REMOVE_POLICY, Style::Danger, "Remove", &remove);
     page.facts = facts(policy_facts(&policy).into_iter().chain([
         ("selects", sample_text(status.clusters.as_ref())),
         ("changed", Time::exact(status.updated_at).text().to_owned()),

@@ -5,11 +5,14 @@ use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
-use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_state::auth::principal::GROUP_PREFIX;
+use muster_state::auth::user_name::UserName;
+use muster_state::rpcs;
 use muster_views::management::old_agents_text;
 use prost::Message;
 use tonic::Status;
 
+use super::Style;
 use super::policies::{EDIT_PATH, PATH, find, policy_facts, policy_url};
 use super::policy_form::{
     back, command, default_name, entered, entered_fields, entered_request, form,
@@ -62,10 +65,8 @@ async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     }
 
     let known = known_principals(context).await;
-    let people = policy
-        .principals
-        .iter()
-        .filter(|it| it.starts_with(USER_PREFIX) || it.starts_with(GROUP_PREFIX));
+    let people =
+        policy.principals.iter().filter(|it| UserName::is_user(it) || it.starts_with(GROUP_PREFIX));
     let unknown: Vec<&str> = people.filter(|it| !known.contains(*it)).map(String::as_str).collect();
     if !unknown.is_empty() {
         let names = unknown.join(", ");
@@ -83,7 +84,7 @@ async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
         fields,
         plan: effects(plan),
         button: "Save the policy",
-        class: "primary",
+        style: Style::Primary,
         links,
     });
     Ok(context.show(&page))
@@ -147,7 +148,7 @@ pub(in crate::console) async fn remove(context: &RequestContext) -> Outcome {
         fields: Vec::new(),
         plan: effects(&plan),
         button: "Remove the policy",
-        class: "danger",
+        style: Style::Danger,
         links: vec![Link { text: "Cancel", url: policy_url(name) }],
     });
     Ok(context.show(&page))
@@ -193,7 +194,7 @@ pub(in crate::console) async fn confirm(context: &RequestContext) -> Outcome {
     let found = api(context).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
     let mut form = Form::new(context, "Confirm the policies", muster("policy confirm"), PATH);
-    if context.may("/muster.v1.Management/ConfirmPolicies") {
+    if context.may(rpcs::MANAGEMENT_CONFIRM_POLICIES) {
         form = form.planned(Ok(Step::ConfirmPolicies(ConfirmPoliciesRequest {})));
     }
     form.effect(format!(

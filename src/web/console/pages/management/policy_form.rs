@@ -4,6 +4,7 @@ use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AccessPolicy, SetPolicyRequest};
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
 use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_text::shorten;
 use muster_views::fleet::rfc3339;
 use muster_views::users::principal_of;
 use prost_types::Timestamp;
@@ -160,8 +161,7 @@ pub(super) fn default_name(policy: &AccessPolicy, is_taken: impl Fn(&str) -> boo
 
     let words = who.split(|letter: char| !letter.is_ascii_alphanumeric()).chain([role]);
     let joined = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
-    let shortened: String = joined.chars().take(DEFAULT_NAME_CHARS_MAX).collect();
-    let base = shortened.trim_end_matches('-');
+    let base = shorten::first_chars(&joined, DEFAULT_NAME_CHARS_MAX).trim_end_matches('-');
 
     let mut name = base.to_owned();
     let mut number = 1;

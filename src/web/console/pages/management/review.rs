@@ -5,11 +5,13 @@ use muster_proto::v1::{
     AccessGap, AccessRow, ClusterFilter, ListAccessRequest, ListAccessResponse,
     RefreshAccessRequest,
 };
+use muster_state::rpcs;
 use muster_views::review::{
     csv_line, csv_start, finding_text, gap_name, incomplete_text, source_text, token_expiry,
 };
 use tonic::{Code, Status};
 
+use super::Style;
 use super::{Button, Page, api, cluster_row, listed, review_by_person};
 use crate::console::command::{Command, muster};
 use crate::console::form::Form;
@@ -92,10 +94,15 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         |path, name, value| context.url_with(path, &[("from", ""), ("skip", ""), (name, value)]);
     let (text, findings) =
         if request.findings_only { ("All roles", "") } else { ("Only findings", "1") };
-    page.buttons.push(Button { text, url: link(PATH, "findings", findings), class: "" });
-    page.offer("RefreshAccess", "", "Read again", "/console/review/refresh");
+    page.buttons.push(Button { text, url: link(PATH, "findings", findings), style: Style::Plain });
+    page.offer(
+        rpcs::MANAGEMENT_REFRESH_ACCESS,
+        Style::Plain,
+        "Read again",
+        "/console/review/refresh",
+    );
     let download = context.url_with("/console/review.csv", &[("from", "")]);
-    page.buttons.push(Button { text: "Download CSV", url: download, class: "primary" });
+    page.buttons.push(Button { text: "Download CSV", url: download, style: Style::Primary });
     if let Some(text) = incomplete_text(&first) {
         page.banner(
             Tone::Idle,
@@ -109,7 +116,11 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let section = if is_by_person {
         page.buttons.insert(
             0,
-            Button { text: "List each role", url: link(PATH, "view", "roles"), class: "" },
+            Button {
+                text: "List each role",
+                url: link(PATH, "view", "roles"),
+                style: Style::Plain,
+            },
         );
         review_by_person::section(&mut page, request).await?
     } else {
@@ -215,7 +226,7 @@ pub(super) async fn section(
     context: &RequestContext,
     principals: Vec<String>,
 ) -> Result<Section, Status> {
-    if !super::may(context, "ListAccess") {
+    if !context.may(rpcs::MANAGEMENT_LIST_ACCESS) {
         return Ok(Section::needs_role("Roles at Muster and the clusters", "accessViewer"));
     }
     let first_principal = principals.first().cloned().unwrap_or_default();

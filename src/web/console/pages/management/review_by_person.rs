@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_proto::v1::{AccessRow, ListAccessRequest};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
 use muster_views::review::MUSTER;
 use tonic::Status;
 
@@ -58,8 +58,7 @@ pub(super) async fn section(
     }
 
     let mut holders = Vec::from_iter(holders);
-    holders
-        .sort_by_key(|(name, holder)| (holder.findings.is_empty(), !name.starts_with(USER_PREFIX)));
+    holders.sort_by_key(|(name, holder)| (holder.findings.is_empty(), !UserName::is_user(name)));
     let start: usize = context.get("skip").parse().unwrap_or(0);
     let end = start.saturating_add(page_size());
     let page_url = |skip: &str| context.url_with(PATH, &[("skip", skip)]);
@@ -107,7 +106,7 @@ impl Holder {
 
     fn row(&self, name: &str) -> Row {
         let roles: Vec<String> = self.grants.iter().map(|(grant, ids)| grant.text(ids)).collect();
-        let details = if name.starts_with(USER_PREFIX) { user_access::PATH } else { PATH };
+        let details = if UserName::is_user(name) { user_access::PATH } else { PATH };
         Row {
             name: name.to_owned(),
             cells: vec![

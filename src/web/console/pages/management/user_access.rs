@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use muster_proto::v1::{
     AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
 };
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
+use muster_state::rpcs;
 use muster_views::management::resource_text;
 use muster_views::users::principal_of;
 use tonic::Code;
 
+use super::Style;
 use super::lock_actions::LOCK_PATH;
 use super::locks::lock_url;
 use super::policies::{EDIT_PATH, policy_url};
-use super::{Button, NOT_MANAGED, Page, api, facts, may, review, sample_text, users};
+use super::{Button, NOT_MANAGED, Page, api, facts, review, sample_text, users};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
@@ -29,8 +31,8 @@ const FILTERS: &[Filter] = &[
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let principal = context.get("principal").trim();
     let cluster = context.get("cluster").trim();
-    let is_user = principal_of(principal).starts_with(USER_PREFIX);
-    if is_user && cluster.is_empty() && may(context, "DescribeUser") {
+    let is_user = UserName::is_user(&principal_of(principal));
+    if is_user && cluster.is_empty() && context.may(rpcs::MANAGEMENT_DESCRIBE_USER) {
         // For an unknown address, the rest of this page still shows the roles of all users.
         if let Ok(person) = users::person_page(context, principal).await {
             return Ok(context.show(&Page { filters: FILTERS, ..person }));
@@ -69,13 +71,13 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
     let context = page.frame.context;
     let principal = &access.principal;
     page.offer(
-        "SetPolicy",
-        "primary",
+        rpcs::MANAGEMENT_SET_POLICY,
+        Style::Primary,
         "Grant a role",
         &url(EDIT_PATH, &[("principal", principal)]),
     );
     let mut fields = vec![("principal", principal.clone())];
-    if principal.starts_with(USER_PREFIX) {
+    if UserName::is_user(principal) {
         let groups = match access.groups_seen_at {
             None => "Not known, so policies for the user's groups are not listed.".to_owned(),
             seen => {
@@ -88,10 +90,14 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
         if access.lock.is_some() {
             let text = "The user is locked. The roles apply again after an unlock.";
             page.banner(Tone::Warn, text.to_owned());
-            page.buttons.push(Button { text: "See the lock", url: lock_url(principal), class: "" });
+            page.buttons.push(Button {
+                text: "See the lock",
+                url: lock_url(principal),
+                style: Style::Plain,
+            });
         } else {
             let lock = url(LOCK_PATH, &[("user", principal)]);
-            page.offer("LockUser", "danger", "Lock the user", &lock);
+            page.offer(rpcs::MANAGEMENT_LOCK_USER, Style::Danger, "Lock the user", &lock);
         }
     }
 

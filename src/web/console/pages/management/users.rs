@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{DescribeUserRequest, DescribeUserResponse, ListUsersRequest, UserAccount};
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::user_name::UserName;
+use muster_state::rpcs;
 use muster_views::management::is_unmatched;
 use muster_views::users::{AccountState, account_name, fields};
 use tonic::Status;
 
+use super::Style;
 use super::lock_actions::LOCK_PATH;
 use super::locks::{UNMATCHED_TEXT, lock_url};
 use super::policies::EDIT_PATH;
@@ -49,7 +51,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
 
     let row = |account: &UserAccount| {
         // The address may belong to somebody else by now, so the link names the account.
-        let user = format!("{USER_PREFIX}{}", account_name(account));
+        let user = UserName::of_address(&account_name(account)).into_principal();
         Row {
             name: or_dash(&account.address),
             cells: vec![
@@ -65,8 +67,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let mut page =
         Page { filters: FILTERS, ..Page::new(context.frame("People", muster("user list"))) };
     let look_up = url(user_access::PATH, &[("principal", text)]);
-    page.buttons.push(Button { text: "Look up any address", url: look_up, class: "" });
-    page.offer("LockUser", "", "Lock a user", "/console/locks/new");
+    page.buttons.push(Button { text: "Look up any address", url: look_up, style: Style::Plain });
+    page.offer(rpcs::MANAGEMENT_LOCK_USER, Style::Plain, "Lock a user", "/console/locks/new");
     page.sections.extend(directories::overview(context).await);
     page.sections.push(Section {
         title: "Accounts",
@@ -102,7 +104,7 @@ pub(super) async fn person_page<'a>(
         .into_inner();
     let principal = user.access.first().map_or(name, |access| &access.principal);
     let command = muster("user describe").argument(principal);
-    let mut page = Page::new(context.frame(principal.trim_start_matches(USER_PREFIX), command));
+    let mut page = Page::new(context.frame(UserName::without_prefix(principal), command));
 
     offer_actions(&mut page, &user, principal);
     let groups: BTreeSet<&str> =
@@ -135,10 +137,14 @@ fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &s
             "The user is locked. The roles apply again after an unlock."
         };
         page.banner(Tone::Warn, text.to_owned());
-        page.buttons.push(Button { text: "See the lock", url: lock_url(&lock.user), class: "" });
+        page.buttons.push(Button {
+            text: "See the lock",
+            url: lock_url(&lock.user),
+            style: Style::Plain,
+        });
         page.offer(
-            "UnlockUser",
-            "",
+            rpcs::MANAGEMENT_UNLOCK_USER,
+            Style::Plain,
             "Unlock",
             &url("/console/locks/unlock", &[("user", &lock.user)]),
         );
@@ -150,18 +156,23 @@ fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &s
     }
 
     page.offer(
-        "SetPolicy",
-        "primary",
+        rpcs::MANAGEMENT_SET_POLICY,
+        Style::Primary,
         "Grant a role",
         &url(EDIT_PATH, &[("principal", principal)]),
     );
     if page.frame.context.may(access::EXTRACT_TOKENS) {
         let roles = url(access::ROLES_PATH, &[("principal", principal)]);
-        page.buttons.push(Button { text: "Set roles at Muster", url: roles, class: "" });
+        page.buttons.push(Button { text: "Set roles at Muster", url: roles, style: Style::Plain });
         let sign_out = url("/console/identity/end-sessions", &[("user", principal)]);
-        page.buttons.push(Button { text: "End sessions", url: sign_out, class: "" });
+        page.buttons.push(Button { text: "End sessions", url: sign_out, style: Style::Plain });
     }
-    page.offer("LockUser", "danger", "Lock the user", &url(LOCK_PATH, &[("user", principal)]));
+    page.offer(
+        rpcs::MANAGEMENT_LOCK_USER,
+        Style::Danger,
+        "Lock the user",
+        &url(LOCK_PATH, &[("user", principal)]),
+    );
 }
 
 fn accounts(context: &RequestContext, accounts: &[UserAccount]) -> Section {
