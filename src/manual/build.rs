@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+#[expect(clippy::disallowed_methods, reason = "Cargo gives a build script its paths in variables")]
 fn main() -> Result<(), Box<dyn Error>> {
     let docs = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../docs");
     println!("cargo::rerun-if-changed=../../docs");

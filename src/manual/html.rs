@@ -51,6 +51,10 @@ impl Section {
     }
 
     /// The section's own heading is the title of its page.
+    #[expect(
+        clippy::as_conversions,
+        reason = "the library has no other conversion of a level to a number"
+    )]
     fn level_in_page(&self, level: HeadingLevel) -> HeadingLevel {
         let depth = (level as usize).saturating_sub(self.level as usize);
         HeadingLevel::try_from(depth + 1).unwrap_or(level)

@@ -69,8 +69,7 @@ pub(crate) async fn start<M: StateMachine>(
         on_excluded,
     } = options;
     let identity = data.identity().cloned().ok_or(StartError::NoIdentity)?;
-    let group = identity.group;
-    let me = identity.replica;
+    let (group, me) = (identity.group, identity.replica);
     data.raise_incarnation_to(clock())?;
     let upgraded_at = data.record_release(clock())?;
     let incarnation = data.incarnation();

@@ -137,7 +137,7 @@ mod tests {
         ] {
             let candidates = text.parse::<MusterAddress>().unwrap().candidates();
             assert_eq!(
-                Vec::from_iter(candidates.iter().map(Address::to_string)).join(" "),
+                candidates.iter().map(Address::to_string).collect::<Vec<_>>().join(" "),
                 expected
             );
         }

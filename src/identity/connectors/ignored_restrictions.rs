@@ -287,7 +287,7 @@ mod tests {
     fn a_restriction_without_a_value_is_named() {
         let keys = |kind, config| {
             let findings = without_value(kind, &config);
-            Vec::from_iter(findings.iter().map(|it| it.split('"').nth(1).unwrap().to_owned()))
+            findings.iter().map(|it| it.split('"').nth(1).unwrap().to_owned()).collect::<Vec<_>>()
         };
         let oidc = json!({"AllowedGroups": null, "allowedEmailDomains": [], "claimMapping": {"groups": null}});
         assert_eq!(keys(Oidc, oidc), ["AllowedGroups", "allowedEmailDomains"]);

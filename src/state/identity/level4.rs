@@ -89,7 +89,7 @@ impl State {
         user.names.extend(
             uses.iter()
                 .chain(&other_uses)
-                .map(|used| UserName::of_address(&used.email).into_principal()),
+                .map(|used| UserName::of_address(used.email).into_principal()),
         );
         user.is_known = !user.names.is_empty();
         user.names.insert(name.to_owned());

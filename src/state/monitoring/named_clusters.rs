@@ -95,7 +95,7 @@ mod tests {
             let is_selected = |other: &&str| {
                 selector.matches(|key| Some(if key == CLUSTER_ID { other } else { "x" }))
             };
-            assert_eq!(Vec::from_iter(ids.into_iter().filter(is_selected)), [id]);
+            assert_eq!(ids.into_iter().filter(is_selected).collect::<Vec<_>>(), [id]);
         }
     }
 

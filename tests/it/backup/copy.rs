@@ -8,7 +8,7 @@ use crate::support::backups::activate_and_wait_for_backups;
 use crate::support::cli::Cli;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
-use crate::support::webhook_server::WebhookServer;
+use crate::support::webhook_server::{ReceivedRequest, WebhookServer};
 
 /// Groups of one replica that share their backups and receivers.
 struct Site {
@@ -37,7 +37,7 @@ impl Site {
 
     fn received(&self, path: &str) -> Vec<Value> {
         let requests = self.receiver.requests(Some(200));
-        requests.iter().filter(|it| it.path.contains(path)).map(|it| it.json()).collect()
+        requests.iter().filter(|it| it.path.contains(path)).map(ReceivedRequest::json).collect()
     }
 
     fn wait_received(&self, path: &str, text: &str) -> Value {

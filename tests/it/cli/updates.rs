@@ -119,6 +119,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "a table of commands")]
 async fn each_update_changes_only_its_setting() {
     let fixture = Fixture::start().await;
     let mut changes = String::new();

@@ -424,6 +424,10 @@ pub(crate) fn muster() -> Command {
 }
 
 /// The suite `deferred` sets the variable to the level of the previous release.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the variable belongs to the tests, and is no setting of Muster"
+)]
 pub(crate) fn level_of_new_groups() -> u32 {
     std::env::var(LEVEL_VARIABLE).map_or(level::NEWEST, |level| level.parse().unwrap())
 }

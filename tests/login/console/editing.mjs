@@ -60,22 +60,21 @@ export function editingScenarios(site, pictures) {
       await edit(page, 'pager');
       await fill(page, { 'routing-key': 'second' });
       await save(page, 'Save the receiver');
-      const after = await stored();
-      assert.deepEqual(after.receiver, before.receiver);
-      assert.notEqual(after.version, before.version);
+      assert.equal(await page.getByRole('status').innerText(), 'pager is saved.');
+      assert.deepEqual((await stored()).receiver, before.receiver);
       await site.call('muster.v1.Notification/Remove', { name: 'pager' });
     }),
 
     'console: a role in one cluster needs four answers, despite the back button and a double click': () => visit(async (page) => {
       await site.addCluster('payroll-us');
       await open(page, 'Policies', 'Grant a role');
-      await page.getByLabel('Who').fill('grace@example.com');
+      await page.getByRole('combobox', { name: /^Who/ }).fill('grace@example.com');
       await checkbox(page, 'clusterAdmin').check();
-      await page.getByLabel('Where').fill('payroll-us');
+      await page.getByRole('combobox', { name: /^Where/ }).fill('payroll-us');
       await page.getByLabel('For how long').selectOption('4 hours');
       await follow(page, button(page, 'Show the plan'));
       await page.goBack();
-      assert.equal(await page.getByLabel('Where').inputValue(), 'payroll-us');
+      assert.equal(await page.getByRole('combobox', { name: /^Where/ }).inputValue(), 'payroll-us');
       await follow(page, button(page, 'Show the plan'));
       assert.match(await text(page), /removed on .*America\/Chicago.* in 1 cluster: payroll-us/s);
 

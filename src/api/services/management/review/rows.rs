@@ -270,7 +270,7 @@ impl<'a> ClusterAccess<'a> {
         if let Some(bound) = entry.bound {
             self.add_role(&mut row, bound);
         }
-        if UserName::is_user(&entry.principal) {
+        if UserName::is_user(entry.principal) {
             self.add_user(&mut row);
         }
         if let Some(robot) = self.robots.get(entry.principal) {
