@@ -61,11 +61,12 @@ mod tests {
         let within = |ms| Some(ReadConsistency::MaxStaleness(Duration::from_millis(ms)));
         assert_eq!(of("500ms"), within(500));
         assert_eq!(of("10s"), within(10_000));
+        assert_eq!(of("10 s"), within(10_000));
         assert_eq!(of("5m"), within(300_000));
         assert_eq!(of("1h"), within(3_600_000));
         assert_eq!(of("1.5s"), within(1_500));
         assert_eq!(of("1d"), within(86_400_000));
-        for wrong in ["", "10", "s", "-1s", "10 s", "any", "99999999999999999999s"] {
+        for wrong in ["", "10", "s", "-1s", "any", "99999999999999999999s"] {
             assert_eq!(of(wrong), None, "{wrong}");
         }
         assert_eq!(of("18446744073709551615h"), None);

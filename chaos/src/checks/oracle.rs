@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use muster_cluster::client_sessions::{Envelope, next_log_time};
 use muster_cluster::log::LogEntry;
+use muster_cluster::members::{MembershipCommand, MembershipRequest};
 use muster_cluster::state_machine::{CommittedCommand, StateMachine};
 use muster_cluster::types::{ReplicaId, RequestId, Timestamp};
 use muster_log::{Command, Reply};
@@ -53,6 +54,14 @@ struct AppliedRequest {
     reply: Bytes,
 }
 
+/// The format of the state from this entry on, if the entry raises it. Responses depend on it.
+fn raised_format(entry: &LogEntry) -> Option<u32> {
+    let envelope = Envelope::read(entry.data.clone()).ok()?;
+    let request = MembershipRequest::decode(&envelope.membership_request)?;
+    let MembershipCommand::RaiseFormats { formats } = request.command else { return None };
+    Some(formats.state)
+}
+
 impl Oracle {
     pub(crate) fn new() -> Self {
         let state = Machine::empty();
@@ -90,7 +99,10 @@ impl Oracle {
         if !entry.data.is_empty() || !entry.context.is_empty() {
             self.time = next_log_time(self.time, &entry.context);
         }
-        // Membership entries do not change the state.
+        // Of the membership entries, only this one changes the state.
+        if let Some(format) = raised_format(entry) {
+            self.state.set_format(format);
+        }
         if entry.kind == 0 && !entry.data.is_empty() {
             let envelope = Envelope::read(entry.data.clone());
             let envelope = envelope.map_err(|error| Violation {
