@@ -293,7 +293,9 @@ impl Login {
         server.set_token(&token)?;
         let who = who_am_i(server).await;
         Ok(who
-            .map_err(|status| request_failure(server, "the token was rejected by", &status))?
+            .map_err(|status| {
+                request_failure(server, "cannot sign in with this token at", &status)
+            })?
             .username)
     }
 }

@@ -162,7 +162,7 @@ impl Choice<'_> {
 
     /// Without `--ca-cert`, the CA of the context is trusted besides the system's CAs.
     async fn dial_given(&self, contexts: &[NamedContext]) -> Result<Server, Failure> {
-        let mut given = self.connection.addresses_to_dial().await?;
+        let mut given = self.connection.addresses_to_dial(self.invocation).await?;
         let mut known = KnownReplicas::default();
         for own in contexts.iter().filter_map(|it| it.context.pachd_address.parse::<Address>().ok())
         {

@@ -150,7 +150,7 @@ impl Connection {
     pub async fn connect_to_each(&self, invocation: &Invocation) -> Result<Vec<Server>, Failure> {
         let roots = self.roots()?.unwrap_or_default();
         let token = self.token()?;
-        let attempts = self.addresses_to_dial().await?.into_iter().map(async |address| {
+        let attempts = self.addresses_to_dial(invocation).await?.into_iter().map(async |address| {
             let target = Target { address, roots: roots.clone() };
             let mut server = Server::open_replica(invocation, target).await.ok()?;
             server.set_token(&token).ok()?;
@@ -164,9 +164,18 @@ impl Connection {
         Ok(self.typed_addresses()?.iter().flat_map(MusterAddress::candidates).collect())
     }
 
-    pub(super) async fn addresses_to_dial(&self) -> Result<Vec<Address>, Failure> {
+    pub(super) async fn addresses_to_dial(
+        &self,
+        invocation: &Invocation,
+    ) -> Result<Vec<Address>, Failure> {
         let typed = self.typed_addresses()?;
-        Ok(futures::future::join_all(typed.iter().map(MusterAddress::narrowed)).await.concat())
+        let narrowed = typed.iter().map(|typed| async {
+            match super::dial::meant_address(typed, &invocation.environment).await {
+                Some(address) => vec![address],
+                None => typed.candidates(),
+            }
+        });
+        Ok(futures::future::join_all(narrowed).await.concat())
     }
 
     fn typed_addresses(&self) -> Result<Vec<MusterAddress>, Failure> {

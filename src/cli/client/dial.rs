@@ -72,12 +72,29 @@ pub(super) async fn exactly(invocation: &Invocation, target: Target) -> Result<S
     Ok(Server::new(invocation, target, ServerChannel::fixed(channel)))
 }
 
+/// The address at which the server answers, or has answered an earlier command. During an outage, that
+/// keeps the port of a URL, and the replicas that were learnt there.
+pub(super) async fn meant_address(
+    typed: &MusterAddress,
+    environment: &Environment,
+) -> Option<Address> {
+    if let Some(address) = typed.answering().await {
+        return Some(address.clone());
+    }
+    remembered_address(typed, environment)
+}
+
+fn remembered_address(typed: &MusterAddress, environment: &Environment) -> Option<Address> {
+    // The last candidate has pachd's port, which wins if both have answered.
+    typed.candidates().into_iter().rfind(|address| known_replicas(environment, address).is_some())
+}
+
 /// For an address that is stored: gives an `https` URL the port at which its server answers. Other
 /// texts stay as they are.
-pub(crate) async fn port_of_url(text: String) -> String {
+pub(crate) async fn port_of_url(text: String, environment: &Environment) -> String {
     let url = text.parse().ok().filter(MusterAddress::is_ambiguous);
     let Some(url) = url else { return text };
-    if let Some(address) = url.answering().await {
+    if let Some(address) = meant_address(&url, environment).await {
         return address.to_string();
     }
     let address = url.resolve_offline();
@@ -192,5 +209,30 @@ fn ca_hint(context: Option<&str>) -> String {
             quote(name)
         ),
         None => once.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sha2::{Digest as _, Sha256};
+
+    use super::*;
+
+    #[test]
+    fn a_url_keeps_its_port_during_an_outage() {
+        let home = tempfile::tempdir().unwrap();
+        let environment =
+            Environment { cache_home: Some(home.path().to_owned()), ..Environment::default() };
+        let url = "https://muster.invalid".parse().unwrap();
+        assert_eq!(remembered_address(&url, &environment), None);
+
+        let folder = home.path().join("muster/replicas");
+        let file = folder.join(hex::encode(Sha256::digest("grpcs://muster.invalid:443")));
+        std::fs::create_dir_all(folder).unwrap();
+        std::fs::write(file, r#"{"server_id": "1", "addresses": {}}"#).unwrap();
+        assert_eq!(
+            remembered_address(&url, &environment),
+            "grpcs://muster.invalid:443".parse().ok()
+        );
     }
 }

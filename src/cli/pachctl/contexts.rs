@@ -182,7 +182,7 @@ pub(crate) async fn run(command: Config, invocation: &Invocation) -> Result<(), 
         Config::Set(set) => run_set(set, environment),
         Config::Update(Update::Context(mut changes)) => {
             if let Some(address) = changes.pachd_address.take() {
-                changes.pachd_address = Some(port_of_url(address).await);
+                changes.pachd_address = Some(port_of_url(address, environment).await);
             }
             edit(environment, |file| update(changes, file, environment))
         }

@@ -75,7 +75,7 @@ pub(crate) struct Connect {
 
 /// Activates the context for an address, and creates it if it does not exist.
 pub(crate) async fn connect(arguments: &Connect, environment: &Environment) -> Result<(), Failure> {
-    let address: Address = port_of_url(arguments.address.clone())
+    let address: Address = port_of_url(arguments.address.clone(), environment)
         .await
         .parse()
         .map_err(|error| Failure::pachctl(format!("{error}")))?;

@@ -93,7 +93,7 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
             let cluster =
                 Server::open(&invocation.with_contexts_only(), ContextKind::Active).await?;
             let server = open(ContextKind::Enterprise).await?;
-            register.run(&cluster, &server).await
+            register.run(&cluster, &server, invocation).await
         }
         Enterprise::GetState { on, shown } => {
             let server = open(on.context_kind()).await?;
@@ -169,7 +169,12 @@ async fn print_pause_status(server: &Server, shown: Shown) -> Result<(), Failure
 impl Register {
     /// Registers the cluster with the server, then activates the cluster. Deletes the registration
     /// if the activation fails before the cluster has used it.
-    async fn run(self, cluster: &Server, server: &Server) -> Result<(), Failure> {
+    async fn run(
+        self,
+        cluster: &Server,
+        server: &Server,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
         let given_or = |given: String, address: &muster_base::net::address::Address| {
             if given.is_empty() { address.to_string() } else { given }
         };
@@ -193,8 +198,10 @@ impl Register {
             raw(&status).context("could not register pachd with the license service")
         })?;
 
-        let license_server =
-            given_or(port_of_url(self.enterprise_server_address).await, &server.address);
+        let license_server = given_or(
+            port_of_url(self.enterprise_server_address, &invocation.environment).await,
+            &server.address,
+        );
         for warning in
             single_replica::warnings(server, license_server.parse().ok().as_ref(), None).await
         {

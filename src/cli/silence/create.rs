@@ -164,6 +164,26 @@ impl Settings {
         Ok(ids)
     }
 
+    /// A cluster has only one silence that was started by its ID, and that may be a colleague's.
+    fn warn_of_shortening(
+        &self,
+        new: &MaintenanceWindow,
+        active: &[MaintenanceWindow],
+    ) -> Result<(), Failure> {
+        let end = |silence: &MaintenanceWindow| silence.end.unwrap_or_default().seconds;
+        let shortened = active.iter().find(|other| {
+            let overlaps = other.clusters.iter().any(|id| new.clusters.contains(id));
+            overlaps && other.name != new.name && end(other) > end(new)
+        });
+        let Some(other) = shortened else { return Ok(()) };
+        self.options.ask_or_warn(&format!(
+            "for {}, this replaces the silence {:?}, which would last until {}. To keep both, add --at now",
+            other.clusters.join(", "),
+            other.name,
+            self.times.local_zone().describe(end(other))
+        ))
+    }
+
     /// A silence with a name that is taken is rarely meant to remove or to bypass a planned one.
     async fn warn_of_replacement(
         &self,
@@ -175,8 +195,11 @@ impl Settings {
             start: request.start_at,
             ..request.window.clone().unwrap_or_default()
         };
-        let windows = fetch_summary(server).await?.maintenance;
-        let Some(stored) = windows.iter().find(|window| window.name == new.name) else {
+        let summary = fetch_summary(server).await?;
+        if !is_window {
+            self.warn_of_shortening(&new, &summary.cluster_maintenance)?;
+        }
+        let Some(stored) = summary.maintenance.iter().find(|window| window.name == new.name) else {
             return Ok(());
         };
 

@@ -1,7 +1,7 @@
 //! The flags that choose the clusters of a silence by their labels.
 
 use clap::Args;
-use muster_state::monitoring::selector::{REGION, is_label_value, without_key};
+use muster_state::monitoring::selector::{REGION, is_label_value, only_key, without_key};
 
 // Not a doc comment: clap would print it as the description of the commands.
 #[derive(Debug, Args)]
@@ -15,14 +15,24 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// `None` without either flag. `--region` alone replaces only the regions of the `stored` selector.
+    /// `None` without either flag. Each flag by itself keeps the other part of the `stored` selector,
+    /// except for labels that name a region, or are empty and so select all clusters.
     pub(super) fn selector(&self, stored: &str) -> Option<String> {
         match &self.selector {
+            Some(labels) if self.region.is_empty() => Some(with_stored_regions(labels, stored)),
             Some(labels) => Some(selector(Some(labels), &self.region)),
             None if self.region.is_empty() => None,
             None => Some(selector(Some(&without_key(stored, REGION)), &self.region)),
         }
     }
+}
+
+fn with_stored_regions(labels: &str, stored: &str) -> String {
+    let regions = only_key(stored, REGION);
+    if regions.is_empty() || labels.trim().is_empty() || !only_key(labels, REGION).is_empty() {
+        return labels.to_owned();
+    }
+    format!("{regions},{labels}")
 }
 
 /// A region becomes a part of a selector, so it must not contain the syntax of one.
@@ -48,6 +58,19 @@ fn selector(selector: Option<&str>, regions: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_labels_keep_the_stored_regions() {
+        for (labels, stored, expected) in [
+            ("team=pay", "region in (eu,us),team=web", "region in (eu,us),team=pay"),
+            ("team=pay", "team=web", "team=pay"),
+            ("region=us", "region=eu,team=web", "region=us"),
+            ("", "region=eu", ""),
+        ] {
+            let selection = Selection { selector: Some(labels.to_owned()), region: Vec::new() };
+            assert_eq!(selection.selector(stored).unwrap(), expected);
+        }
+    }
 
     #[test]
     fn regions_are_part_of_the_selector() {

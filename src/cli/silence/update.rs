@@ -37,16 +37,31 @@ impl Update {
         let summary = fetch_summary(&server).await?;
         let now = summary.time.unwrap_or_default();
 
-        let window = summary.maintenance.iter().find(|window| window.name == name);
+        let is_named = |it: &&MaintenanceWindow| it.name == name && !name.is_empty();
+        let single: Vec<_> = summary.cluster_maintenance.iter().filter(is_named).collect();
+        let mut window = summary.maintenance.iter().find(is_named);
+        // Both kinds can have the same name, and storing the window ends the other one.
+        if let Some(stored) = window
+            && !single.is_empty()
+        {
+            if stored.waiting && self.changes_only_end_and_reason() && !self.no_schedule {
+                output::write_stderr_line(
+                    "note: this changes the active silence, not the planned one of the same name",
+                );
+                window = None;
+            } else {
+                self.settings.options.ask_or_warn(
+                    "this also ends the active silence of single clusters that has the same name",
+                )?;
+            }
+        }
+
         self.settings
             .times
             .use_zones(&invocation.environment, window.map_or("", |it| &it.time_zone));
         if let Some(window) = window {
             return self.change_window(&server, window, now).await;
         }
-
-        let is_named = |it: &&MaintenanceWindow| it.name == name && !name.is_empty();
-        let single: Vec<_> = summary.cluster_maintenance.iter().filter(is_named).collect();
         if !single.is_empty() {
             return self.change_single_clusters(&server, &single, now).await;
         }
@@ -110,8 +125,15 @@ impl Update {
         let Some(first) = stored.first() else { return Ok(()) };
         let all_ids: Vec<String> = stored.iter().flat_map(|it| it.clusters.clone()).collect();
         if !self.changes_only_end_and_reason() {
-            // A window of the same name takes the place of all entries.
-            let merged = MaintenanceWindow { clusters: all_ids, ..(*first).clone() };
+            // A window of the same name takes the place of all entries, and must shorten none.
+            let last =
+                stored.iter().max_by_key(|it| it.end.map(|end| end.seconds)).unwrap_or(first);
+            if !times.has_end() && stored.iter().any(|it| it.end != last.end) {
+                options.ask_or_warn(
+                    "the clusters have different ends, and all get the longest silence",
+                )?;
+            }
+            let merged = MaintenanceWindow { clusters: all_ids, ..(*last).clone() };
             return self.change_window(server, &merged, now).await;
         }
 

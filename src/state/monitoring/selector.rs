@@ -140,9 +140,21 @@ pub(crate) fn check_level(text: &str, state: &State) -> Result<(), Rejection> {
 
 /// The selector without its terms about a key.
 pub fn without_key(text: &str, key: &str) -> String {
-    let is_other = |term: &&str| Requirement::parse(term).is_none_or(|it| it.key != key);
+    keep_terms(text, |term| !is_about(term, key))
+}
+
+/// The selector with only its terms about a key.
+pub fn only_key(text: &str, key: &str) -> String {
+    keep_terms(text, |term| is_about(term, key))
+}
+
+fn is_about(term: &str, key: &str) -> bool {
+    Requirement::parse(term).is_some_and(|it| it.key == key)
+}
+
+fn keep_terms(text: &str, is_kept: impl Fn(&str) -> bool) -> String {
     let terms = split_requirements(text).into_iter().map(str::trim).filter(|term| !term.is_empty());
-    terms.filter(is_other).collect::<Vec<_>>().join(",")
+    terms.filter(|term| is_kept(term)).collect::<Vec<_>>().join(",")
 }
 
 /// Splits at commas outside of parentheses.

@@ -7,8 +7,8 @@ use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::{
-    ListPoliciesRequest, ListReceiversRequest, SetPolicyRequest, SetReceiverRequest,
-    StartMaintenanceRequest, SummaryRequest,
+    ListPoliciesRequest, ListReceiversRequest, MaintenanceWindow, SetPolicyRequest,
+    SetReceiverRequest, StartMaintenanceRequest, SummaryRequest,
 };
 use tempfile::TempDir;
 use tonic::Code;
@@ -246,6 +246,29 @@ async fn each_update_changes_only_its_setting() {
           - policies: readers: description: first
     "#]]
     .assert_eq(&changes);
+}
+
+#[tokio::test]
+async fn a_silence_does_not_displace_another_one_unnoticed() {
+    let fixture = Fixture::start().await;
+    let mut fleet = FleetClient::new(fixture.client.channel.clone());
+    let mut summary = async || fleet.summary(SummaryRequest {}).await.unwrap().into_inner();
+
+    fixture.change("silence create b --at 2099-01-31T22:00 --for 4h");
+    fixture.change("silence create b --for 30m");
+    let before = summary().await;
+    fixture.change("silence update b --until 2098-01-01");
+    let extended = summary().await;
+    let ends = |all: &[MaintenanceWindow]| all.iter().map(|it| it.end).collect::<Vec<_>>();
+    assert_eq!(ends(&extended.maintenance), ends(&before.maintenance));
+    assert_eq!(ends(&extended.cluster_maintenance), ["2098-01-01T00:00:00Z".parse().ok()]);
+
+    let shorter = fixture.cli.run(&["silence", "create", "reboot", "b", "--for=10m", "--dry-run"]);
+    assert!(format!("{shorter:?}").contains("To keep both, add --at now"), "{shorter:?}");
+    fixture.change("silence create reboot b --for 10m --at now");
+    let both = summary().await;
+    assert!(both.maintenance.iter().any(|it| it.name == "reboot"));
+    assert_eq!(ends(&both.cluster_maintenance), ends(&extended.cluster_maintenance));
 }
 
 #[tokio::test]
