@@ -41,7 +41,7 @@ async fn every_rpc_is_documented_and_has_the_denials_and_audit_records_of_grpc()
     }
     let field =
         &document["components"]["schemas"]["muster.v1.ListRequest"]["properties"]["idPrefix"];
-    assert_eq!(field["description"], "Only clusters whose ID starts with this text.");
+    assert_eq!(field["description"], "Lists only clusters whose ID starts with this text.");
 
     let robot = create_robot_token(&client, "r", 0).await;
     wait_expired(&client, &expiring).await;

@@ -63,16 +63,13 @@ async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_re
     let alarm = wait::until("the alarm", || events_with(&receiver, "QuorumLost").pop());
     assert!(alarm.to_string().contains("critical"), "{alarm}");
 
-    wait::until("the replica to note what it has sent", || {
-        let notes = (0..2).map(|at| replicas.log_text(at));
-        notes
-            .collect::<String>()
-            .contains("sent a notification about the lost quorum")
-            .then_some(())
+    let sender = wait::until("the replica to note what it has sent", || {
+        (0..2)
+            .find(|at| replicas.log_text(*at).contains("sent a notification about the lost quorum"))
     });
-    for at in 0..2 {
-        replicas.terminate(at);
-    }
+    // If the sender stopped before its peer has learned of the alarm, that would rightly send it too.
+    replicas.terminate(1 - sender);
+    replicas.terminate(sender);
     launch_all(&mut replicas);
 
     wait::until("the resolution", || events_with(&receiver, "QuorumRestored").pop());
