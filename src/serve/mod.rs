@@ -41,7 +41,7 @@ use muster_actors::context::console_sessions::LocalSessions;
 use muster_actors::context::mailbox::Mailbox;
 use muster_actors::directory::DirectoryActor;
 use muster_actors::directory::reported::ReportedCache;
-use muster_actors::heartbeat::{HeartbeatActor, Heartbeats};
+use muster_actors::heartbeat::HeartbeatActor;
 use muster_actors::identity::IdentityActor;
 use muster_actors::license::LicenseActor;
 use muster_actors::management::ManagementActor;
@@ -234,7 +234,7 @@ async fn start(
     let server: &'static ServerContext = Box::leak(Box::new(ServerContext {
         license: Mailbox::default(),
         session: Mailbox::default(),
-        heartbeats: Heartbeats::default(),
+        heartbeat: Mailbox::default(),
         identity: Mailbox::default(),
         auditor: Auditor::new(reader.clone()),
         monitor: Mailbox::default(),
@@ -329,8 +329,8 @@ fn start_tasks(
     tasks
 }
 
-/// The heartbeat and audit actors share a queue with their callers, which a panic could leave
-/// inconsistent. The other actors can rebuild their state.
+/// The audit actor shares a queue with its callers, which a panic could leave inconsistent.
+/// The other actors can rebuild their state.
 async fn start_actors(
     server: &'static ServerContext,
     trust_roots: TrustRoots,
@@ -343,7 +343,7 @@ async fn start_actors(
         .start(supervisor, Restartable, move || LicenseActor::new(server, Arc::clone(&roots)))
         .await?;
     server.session.start(supervisor, Restartable, || SessionActor::new(server)).await?;
-    server.heartbeats.mailbox.start(supervisor, Essential, || HeartbeatActor::new(server)).await?;
+    server.heartbeat.start(supervisor, Restartable, || HeartbeatActor::new(server)).await?;
     server.identity.start(supervisor, Restartable, || IdentityActor::new(server)).await?;
     server.directory.start(supervisor, Restartable, || DirectoryActor::new(server)).await?;
     server.auditor.mailbox.start(supervisor, Essential, || AuditActor::new(server)).await?;

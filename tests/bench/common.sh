@@ -47,9 +47,20 @@ start_alone() {
   pids[m$n]=$!
 }
 
+# Makes the replicas that start afterwards use TLS, for clients and peers. Clients must trust the file $ca.
+use_tls() {
+  "$muster" tls init --out "$work/tls" --replica m0=127.0.0.1 --replica m1=127.0.0.1 --replica m2=127.0.0.1 >/dev/null 2>&1
+  ca=$work/tls/api-ca.crt
+}
+
 # start_replica N [FLAG…]: starts the process mN as one of three replicas.
 start_replica() {
-  MUSTER_BOOTSTRAP_TOKEN=bench start_alone "$1" --initial-cluster "$peers" "${@:2}"
+  local tls=$work/tls/m$1 flags=("${@:2}")
+  if [[ ${ca:-} ]]; then
+    flags+=(--tls-cert "$tls/api.crt" --tls-key "$tls/api.key")
+    flags+=(--peer-ca "$tls/peer-ca.crt" --peer-cert "$tls/peer.crt" --peer-key "$tls/peer.key")
+  fi
+  MUSTER_BOOTSTRAP_TOKEN=bench start_alone "$1" --initial-cluster "$peers" "${flags[@]}"
 }
 
 # start_with_auth [FLAG…]: starts three replicas that activate the license and auth. The root token is in $work/token.
@@ -95,6 +106,11 @@ activate_license() {
   "$muster" config set active-context bench >/dev/null 2>&1
   "$muster" config set active-enterprise-context bench >/dev/null 2>&1
   "$muster" license activate --no-register <<<"$license" >"$work/try.log" 2>&1 || { cat "$work/try.log" >&2; exit 1; }
+}
+
+# metric N SERIES: the value of a series at the replica mN, or 0.
+metric() {
+  curl -sf "http://127.0.0.1:$((port + 10 + $1))/metrics" | awk -v series="$2" '$1 == series {value = $2} END {print value + 0}'
 }
 
 # memory_kib NAME FIELD: a field of /proc/PID/status, such as VmRSS.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares the CPU time of three replicas per heartbeat with a previous release, in alternating rounds.
+# Compares the rate of heartbeats, and the CPU time of three replicas for each, with a previous release, in alternating rounds.
 # Each round starts a new group of each release, and both get their load from the same client.
 #
 # Usage: tests/bench/cpu.sh PREVIOUS-BINARY [ROUNDS [SECONDS]]
@@ -13,7 +13,7 @@ rounds=${2:-5}
 seconds=${3:-6}
 client_counts=(1 64 256)
 
-# measure_release LABEL BINARY: adds the microseconds per heartbeat to the files $work/LABEL.CLIENTS.
+# measure_release LABEL BINARY: adds a round to the files $work/LABEL.FIGURE.CLIENTS.
 measure_release() {
   local label=$1 binary=$2 n clients
   for n in 0 1 2; do muster=$binary start_replica "$n"; done
@@ -22,7 +22,8 @@ measure_release() {
 
   for clients in "${client_counts[@]}"; do
     measure muster heartbeat "$clients" "$seconds"
-    cut -d ' ' -f 4 "$work/muster.round" >>"$work/$label.$clients"
+    cut -d ' ' -f 4 "$work/muster.round" >>"$work/$label.cpu.$clients"
+    cut -d ' ' -f 1 "$work/muster.round" >>"$work/$label.rate.$clients"
   done
 
   stop m0 m1 m2
@@ -34,10 +35,18 @@ for _ in $(seq "$rounds"); do
   measure_release current "$muster"
 done
 
-echo 'The medians are microseconds of CPU time per heartbeat, and the ratios divide this release by the previous one.'
-printf '%7s %8s %8s %6s  %s\n' clients previous current ratio 'ratio of each round'
-for clients in "${client_counts[@]}"; do
-  ratios=$(paste "$work/previous.$clients" "$work/current.$clients" | awk '{printf "%.2f\n", $2 / $1}')
-  printf '%7d %8.1f %8.1f %6.2f  %s\n' "$clients" "$(median <"$work/previous.$clients")" \
-    "$(median <"$work/current.$clients")" "$(median <<<"$ratios")" "$(xargs <<<"$ratios")"
-done
+# print_table FIGURE TITLE
+print_table() {
+  local clients before after ratios
+  printf '\n%s\n%7s %8s %8s %6s  %s\n' "$2" clients previous current ratio 'ratio of each round'
+  for clients in "${client_counts[@]}"; do
+    before=$work/previous.$1.$clients after=$work/current.$1.$clients
+    ratios=$(paste "$before" "$after" | awk '{printf "%.2f\n", $2 / $1}')
+    printf '%7d %8.1f %8.1f %6.2f  %s\n' "$clients" "$(median <"$before")" "$(median <"$after")" \
+      "$(median <<<"$ratios")" "$(xargs <<<"$ratios")"
+  done
+}
+
+echo 'The figures are medians, and the ratios divide this release by the previous one.'
+print_table rate 'heartbeats per second'
+print_table cpu 'microseconds of CPU time per heartbeat'

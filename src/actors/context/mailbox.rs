@@ -4,6 +4,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use actix::dev::SendError;
 use actix::fut::wrap_future;
 use actix::{Actor, Addr, AsyncContext as _, Context, Handler, Message, ResponseFuture};
 use futures::FutureExt as _;
@@ -39,6 +40,10 @@ pub type Reply<R = ()> = ResponseFuture<Result<R, CallError>>;
 pub trait ReplicaActor: Actor<Context = Context<Self>> {
     /// The name of the actor in metrics and log messages, and the name of its thread.
     const NAME: &'static str;
+
+    /// How many messages may wait for the actor. Timers and notifications need capacity in addition
+    /// to the requests.
+    const MAILBOX_CAPACITY: usize = 2 * REQUESTS_MAX;
 
     /// After a restart this is delayed, so that a timer that panics leaves time for requests.
     fn start_timers(&self, _context: &mut Context<Self>) {}
@@ -86,8 +91,7 @@ impl<A: ReplicaActor> Mailbox<A> {
     ) -> std::io::Result<()> {
         let run = move |timer_delay| {
             let mut context = Context::<A>::new();
-            // Timers and notifications need capacity in addition to the requests.
-            context.set_mailbox_capacity(2 * REQUESTS_MAX);
+            context.set_mailbox_capacity(A::MAILBOX_CAPACITY);
             context.run_later(timer_delay, |actor, context| actor.start_timers(context));
             self.address.send_replace(Some(context.address()));
             context.into_future(create())
@@ -138,12 +142,26 @@ impl<A: ReplicaActor> Mailbox<A> {
         }
     }
 
-    /// Sends a message without waiting. Returns false if the actor does not run or is overloaded.
-    pub fn notify<M: Message<Result = ()> + Send + 'static>(&self, message: M) -> bool
+    /// Puts a message into the mailbox, without waiting for the actor.
+    pub fn try_send<M>(&self, message: M) -> Result<(), NotDone>
+    where
+        A: Handler<M>,
+        M: Message<Result = ()> + Send + 'static,
+    {
+        let address = self.address.borrow();
+        let actor = address.as_ref().ok_or(NotDone::Stopping)?;
+        actor.try_send(message).map_err(|error| match error {
+            SendError::Full(_) => NotDone::Overloaded,
+            SendError::Closed(_) => NotDone::Stopping,
+        })
+    }
+
+    /// Like [`Mailbox::try_send`], for a message that may be lost.
+    pub fn notify<M: Message<Result = ()> + Send + 'static>(&self, message: M)
     where
         A: Handler<M>,
     {
-        self.address.borrow().as_ref().is_some_and(|actor| actor.try_send(message).is_ok())
+        let _sent = self.try_send(message);
     }
 
     /// Adds work to the actor's metrics that does not pass [`Mailbox::send`].
@@ -257,6 +275,30 @@ mod tests {
             assert_eq!(mailbox.send(call(60), Order::Hang).now_or_never(), None);
         }
         assert_eq!(mailbox.send(call(60), Order::Count).await, Err(NotDone::Overloaded.into()));
+    }
+
+    /// Keeps the actor from reading its mailbox.
+    #[derive(Message)]
+    #[rtype(result = "()")]
+    struct Block;
+
+    impl Handler<Block> for Counter {
+        type Result = ();
+
+        fn handle(&mut self, _: Block, context: &mut Context<Self>) {
+            context.wait(wrap_future(std::future::pending()));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_message_for_a_full_mailbox_or_a_stopped_actor_is_not_done() {
+        assert_eq!(Mailbox::<Counter>::default().try_send(Block), Err(NotDone::Stopping));
+
+        let (mailbox, _supervisor) = start(Policy::Essential).await;
+        let capacity = Counter::MAILBOX_CAPACITY;
+        let results: Vec<_> = (0..capacity + 10).map(|_| mailbox.try_send(Block)).collect();
+        assert!(results[..capacity].iter().all(Result::is_ok));
+        assert!(results[capacity..].contains(&Err(NotDone::Overloaded)));
     }
 
     #[tokio::test]

@@ -31,7 +31,7 @@ use crate::audit::Auditor;
 use crate::backup::BackupActor;
 use crate::directory::DirectoryActor;
 use crate::directory::reported::ReportedCache;
-use crate::heartbeat::Heartbeats;
+use crate::heartbeat::HeartbeatActor;
 use crate::identity::IdentityActor;
 use crate::license::LicenseActor;
 use crate::management::ManagementActor;
@@ -44,7 +44,7 @@ use crate::session::SessionActor;
 pub struct ServerContext {
     pub license: Mailbox<LicenseActor>,
     pub session: Mailbox<SessionActor>,
-    pub heartbeats: Heartbeats,
+    pub heartbeat: Mailbox<HeartbeatActor>,
     pub identity: Mailbox<IdentityActor>,
     pub directory: Mailbox<DirectoryActor>,
     pub auditor: Auditor,

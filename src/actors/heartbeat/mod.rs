@@ -1,39 +1,39 @@
-//! The heartbeat actor owns the batches in which the heartbeats that this replica receives are
-//! written to the log.
+//! The heartbeat actor writes the heartbeats that this replica receives to the log. An entry costs
+//! the group far more than a heartbeat in it, so the actor collects them in a batch.
 //!
-//! Messages: heartbeats from [`record`]. They wait in a shared queue instead of the
-//! mailbox, so that the actor is woken once per log entry. It has no timers.
+//! Messages: a `Heartbeat` from [`record`] for each request, and `EntryFinished` from the actor itself.
+//! Timer: the end of the time in which a batch may fill.
 //!
-//! While one entry is being committed, the next batch fills. An entry costs the group far more than
-//! a heartbeat in it. So after a batch of several heartbeats, the next one waits up to a
-//! millisecond to reach the same size. A single heartbeat is proposed immediately by its caller;
-//! the actor proposes those that arrive meanwhile.
+//! ```text
+//!        a heartbeat            expected size, or timer
+//! Idle ──────────────► Filling ─────────────────────────► Proposing
+//!  ▲                                                          │
+//!  └────────────────────── EntryFinished ─────────────────────┘
+//! ```
 //!
-//! Between regions, waiting for the previous entry would double the latency. There, the next batch
-//! is proposed after a small part of the round-trip time.
-//!
-//! An entry is *finished* when the next batch may follow: after its commit, or after that pause.
+//! The batch is private state, and actix runs one handler at a time, so nothing here needs a lock.
+//! A handler never blocks: it gives the context a future, whose result returns as a message.
 
 mod queue;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
-use actix::{Actor, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _};
 use muster_log::{Beat, Internal, RecordHeartbeats, Rejection, RejectionKind, command};
 use muster_replica::heartbeats::{HeartbeatResult, check_heartbeat_locally, heartbeat_results};
 use muster_replica::{Call, CallError, CommittedReply, NotDone};
 use muster_state::limits;
-use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use self::queue::HeartbeatQueue;
 use crate::context::ServerContext;
-use crate::context::mailbox::{Mailbox, ReplicaActor};
+use crate::context::mailbox::ReplicaActor;
 
-/// Heartbeats that wait for the next entry. If a hundred thousand clusters reconnect within a
-/// second, the rest is rejected and must retry, as it would time out in the queue.
+/// Heartbeats that may wait in the mailbox, and in the queue. If a hundred thousand clusters reconnect
+/// within a second, the rest is rejected and must retry, as it would time out while it waits.
 const PENDING_MAX: usize = 65_536;
 
 /// The longest time that a batch waits to reach the size of the previous one.
@@ -54,79 +54,50 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct HeartbeatActor {
     server: &'static ServerContext,
+    phase: Phase,
+    /// The heartbeats for the next entries.
+    queue: HeartbeatQueue<IndexedHeartbeatResult>,
+    /// When the first heartbeat of the next batch was sent to the actor.
+    first_arrival: Option<Instant>,
+    /// The heartbeats of the last entry and those that arrived meanwhile.
+    recent_demand: usize,
+    /// When the last entry finished.
+    last_finished: Instant,
+    /// Permits for entries that continue while the next batch is proposed.
+    concurrent_entries: Arc<Semaphore>,
 }
 
-/// The heartbeats that wait for the next entry, and the actor that proposes them.
-pub struct Heartbeats {
-    pub mailbox: Mailbox<HeartbeatActor>,
-    next: Mutex<NextBatch>,
-    /// Notified when the batch has the expected size.
-    batch_filled: Notify,
-    /// Permits for entries that continue while the next batch is proposed.
-    concurrent_entries: Semaphore,
+#[derive(Clone, Copy)]
+enum Phase {
+    Idle,
+    /// The batch waits for more heartbeats, at most until this timer fires.
+    Filling(SpawnHandle),
+    /// The next batch must wait for [`EntryFinished`].
+    Proposing,
 }
 
 /// The log index of a heartbeat, which is 0 if it is unknown, and its result.
 type IndexedHeartbeatResult = (u64, HeartbeatResult);
 
-/// The heartbeats of one entry, and their callers.
-type Batch = (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>);
+type ResultSender = oneshot::Sender<IndexedHeartbeatResult>;
 
-#[derive(Debug)]
-struct NextBatch {
-    queue: HeartbeatQueue<IndexedHeartbeatResult>,
-    /// When the first waiting heartbeat arrived.
-    first_arrival: Option<Instant>,
-    /// An entry is being proposed, or the actor was notified. In both cases a new heartbeat only
-    /// joins the queue, from which the actor takes it later.
-    is_in_progress: bool,
-    /// The expected size of the next batch: the heartbeats in the last entry and those that arrived
-    /// meanwhile.
-    expected_size: usize,
-    /// When the last entry finished.
-    last_finished: Option<Instant>,
-}
-
-/// Heartbeats are waiting and no entry is in progress.
+/// Unlike the requests of other actors, it has its own channel for the result. That saves two tasks
+/// for each heartbeat, and shows whether the caller still waits.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Propose;
-
-impl HeartbeatActor {
-    pub fn new(server: &'static ServerContext) -> HeartbeatActor {
-        HeartbeatActor { server }
-    }
+struct Heartbeat {
+    beat: Beat,
+    sent_at: Instant,
+    result: ResultSender,
 }
 
-impl Actor for HeartbeatActor {
-    type Context = Context<HeartbeatActor>;
-}
-
-impl ReplicaActor for HeartbeatActor {
-    const NAME: &'static str = "heartbeat";
-}
-
-impl Handler<Propose> for HeartbeatActor {
-    type Result = ();
-
-    /// Proposes the waiting heartbeats until there are none.
-    fn handle(&mut self, _: Propose, context: &mut Self::Context) {
-        let server = self.server;
-        let heartbeats = &self.server.heartbeats;
-        let entry = async move {
-            let batch = heartbeats.next_batch().await;
-            let count = batch.0.len();
-            if count == 0 {
-                return heartbeats.finish_entry(0);
-            }
-            commit(server, batch, || heartbeats.finish_entry(count)).await
-        };
-        context.spawn(entry.into_actor(self).map(|needs_another_entry, this, context| {
-            if needs_another_entry {
-                this.handle(Propose, context);
-            }
-        }));
-    }
+/// The next batch may follow.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct EntryFinished {
+    size: usize,
+    /// `None` between regions, where the entry is still in progress and responds by itself.
+    responses: Option<(Result<CommittedReply, CallError>, Vec<ResultSender>)>,
 }
 
 /// Records a cluster's heartbeat and returns when it is committed.
@@ -136,72 +107,146 @@ impl Handler<Propose> for HeartbeatActor {
 pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> HeartbeatResult {
     server.reader.with_local(|state| check_heartbeat_locally(&beat, state))?;
     let id = beat.id.clone();
-    let _measurement = server.heartbeats.mailbox.measure();
+
+    let _measurement = server.heartbeat.measure();
     let (sender, receiver) = oneshot::channel();
-    enqueue(server, beat, sender)?;
+    // A heartbeat that the mailbox refuses is certainly not done.
+    server.heartbeat.try_send(Heartbeat { beat, sent_at: Instant::now(), result: sender })?;
 
     match tokio::time::timeout_at(call.deadline, receiver).await {
         Ok(Ok((index, result))) => {
             call.response_index.set(index);
             result.map_err(|error| with_cluster_id(error, id))
         }
-        // Timed out, or the actor stopped, possibly after it had proposed the heartbeat.
+        // Timed out, or the actor panicked, possibly after it had proposed the heartbeat.
         Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
     }
 }
 
-fn enqueue(
-    server: &'static ServerContext,
-    beat: Beat,
-    sender: oneshot::Sender<IndexedHeartbeatResult>,
-) -> Result<(), CallError> {
-    let heartbeats = &server.heartbeats;
-    let mut waiting = heartbeats.next.lock();
-    let rejected_sender = waiting.queue.add(beat, sender);
-    if rejected_sender.is_some() {
-        return Err(NotDone::Overloaded.into());
-    }
-
-    // 1. An entry is in progress: the heartbeat waits for the next one.
-    if waiting.is_in_progress {
-        waiting.first_arrival.get_or_insert_with(Instant::now);
-        if waiting.queue.len() == waiting.expected_size {
-            heartbeats.batch_filled.notify_one();
-        }
-        return Ok(());
-    }
-
-    waiting.is_in_progress = true;
-    if waiting.last_finished.is_none_or(|ended| ended.elapsed() > BATCH_SIZE_TTL) {
-        waiting.expected_size = 0;
-    }
-
-    // 2. More heartbeats are expected: the actor collects them into one entry.
-    if waiting.expected_size > 1 {
-        waiting.first_arrival = Some(Instant::now());
-        drop(waiting);
-        heartbeats.notify_actor();
-        return Ok(());
-    }
-
-    // 3. The heartbeat is proposed at once. It is alone in the queue, as the lock is still held.
-    let batch = waiting.queue.take_batch();
-    drop(waiting);
-    let entry = DirectEntry(heartbeats);
-    // The commit has its own task, because the request may be cancelled.
-    tokio::spawn(commit(server, batch, move || drop(entry)));
-    Ok(())
+impl Actor for HeartbeatActor {
+    type Context = Context<HeartbeatActor>;
 }
 
-/// An entry that was proposed without the actor. It counts as finished when this is dropped.
-struct DirectEntry(&'static Heartbeats);
+impl ReplicaActor for HeartbeatActor {
+    const NAME: &'static str = "heartbeat";
+    const MAILBOX_CAPACITY: usize = PENDING_MAX;
+}
 
-impl Drop for DirectEntry {
-    fn drop(&mut self) {
-        if self.0.finish_entry(1) {
-            self.0.notify_actor();
+impl Handler<Heartbeat> for HeartbeatActor {
+    type Result = ();
+
+    fn handle(&mut self, heartbeat: Heartbeat, context: &mut Context<Self>) {
+        if let Some(rejected) = self.queue.add(heartbeat.beat, heartbeat.result) {
+            drop(rejected.send((0, Err(NotDone::Overloaded.into()))));
+            return;
+        }
+        self.first_arrival.get_or_insert(heartbeat.sent_at);
+        self.propose_when_full(context);
+    }
+}
+
+impl Handler<EntryFinished> for HeartbeatActor {
+    type Result = ();
+
+    fn handle(&mut self, entry: EntryFinished, context: &mut Context<Self>) {
+        self.phase = Phase::Idle;
+        self.recent_demand = entry.size + self.queue.len();
+        self.last_finished = Instant::now();
+
+        // The responses come after the count, so that a quick client is not counted twice.
+        if let Some((outcome, senders)) = entry.responses {
+            send_results(outcome, senders);
+        }
+        if !self.queue.is_empty() {
+            self.propose_when_full(context);
         }
     }
+}
+
+impl HeartbeatActor {
+    pub fn new(server: &'static ServerContext) -> HeartbeatActor {
+        HeartbeatActor {
+            server,
+            phase: Phase::Idle,
+            queue: HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX),
+            first_arrival: None,
+            recent_demand: 0,
+            last_finished: Instant::now(),
+            concurrent_entries: Arc::new(Semaphore::new(CONCURRENT_ENTRIES_MAX)),
+        }
+    }
+
+    /// After a quiet time no further heartbeat is expected, so a single one is proposed at once.
+    fn is_batch_full(&self) -> bool {
+        self.queue.len() >= self.recent_demand.min(limits::HEARTBEATS_PER_COMMAND_MAX)
+            || self.last_finished.elapsed() > BATCH_SIZE_TTL
+    }
+
+    fn propose_when_full(&mut self, context: &mut Context<Self>) {
+        match self.phase {
+            Phase::Idle if self.is_batch_full() => self.propose_batch(context),
+            Phase::Idle => {
+                self.phase = Phase::Filling(context.run_later(BATCH_DELAY_MAX, Self::end_filling));
+            }
+            Phase::Filling(timer) if self.is_batch_full() => {
+                context.cancel_future(timer);
+                self.propose_batch(context);
+            }
+            Phase::Filling(_) | Phase::Proposing => (),
+        }
+    }
+
+    fn end_filling(&mut self, context: &mut Context<Self>) {
+        // actix still runs a timer that was cancelled when it was already due.
+        if matches!(self.phase, Phase::Filling(_)) {
+            self.propose_batch(context);
+        }
+    }
+
+    fn propose_batch(&mut self, context: &mut Context<Self>) {
+        if let Some(since) = self.first_arrival.take() {
+            metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
+        }
+        let (beats, senders) = self.queue.take_batch();
+        if beats.is_empty() {
+            // All callers have stopped waiting.
+            self.phase = Phase::Idle;
+            return;
+        }
+
+        self.phase = Phase::Proposing;
+        let entry = write_entry(self.server, beats, senders, Arc::clone(&self.concurrent_entries));
+        // Unlike `spawn`, `wait` leaves new messages in the mailbox without waking this thread for
+        // each. The actor then takes them all at once, before it handles `EntryFinished`.
+        context.wait(entry.into_actor(self).map(|finished, _, context| context.notify(finished)));
+    }
+}
+
+/// Proposes a batch, and returns when the next one may follow.
+async fn write_entry(
+    server: &'static ServerContext,
+    beats: Vec<Beat>,
+    senders: Vec<ResultSender>,
+    concurrent_entries: Arc<Semaphore>,
+) -> EntryFinished {
+    let size = beats.len();
+
+    // Between regions, waiting for the commit would double the latency of the next batch, so that
+    // follows after a pause. Within a local network, the round trip counts as zero.
+    let pause = server.replica.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
+    if !pause.is_zero()
+        && let Ok(permit) = concurrent_entries.acquire_owned().await
+    {
+        tokio::spawn(async move {
+            send_results(propose(server, beats).await, senders);
+            drop(permit);
+        });
+        tokio::time::sleep(pause).await;
+        return EntryFinished { size, responses: None };
+    }
+
+    let outcome = propose(server, beats).await;
+    EntryFinished { size, responses: Some((outcome, senders)) }
 }
 
 /// Adds the cluster id to the rejection of one heartbeat.
@@ -214,94 +259,6 @@ fn with_cluster_id(error: CallError, id: String) -> CallError {
     } else {
         rejection
     })
-}
-
-impl Default for Heartbeats {
-    fn default() -> Heartbeats {
-        let next = NextBatch {
-            queue: HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX),
-            first_arrival: None,
-            is_in_progress: false,
-            expected_size: 0,
-            last_finished: None,
-        };
-        Heartbeats {
-            mailbox: Mailbox::default(),
-            next: Mutex::new(next),
-            batch_filled: Notify::new(),
-            concurrent_entries: Semaphore::new(CONCURRENT_ENTRIES_MAX),
-        }
-    }
-}
-
-impl Heartbeats {
-    /// Lets the actor propose the waiting heartbeats.
-    fn notify_actor(&self) {
-        if !self.mailbox.notify(Propose) {
-            // The actor stopped, and so will the replica.
-            let mut waiting = self.next.lock();
-            waiting.queue.clear();
-            waiting.is_in_progress = false;
-        }
-    }
-
-    /// Takes the next batch when it has the expected size, or after [`BATCH_DELAY_MAX`].
-    async fn next_batch(&self) -> Batch {
-        let is_complete = || {
-            let waiting = self.next.lock();
-            waiting.queue.len() >= waiting.expected_size
-        };
-        let filling = async {
-            while !is_complete() {
-                self.batch_filled.notified().await;
-            }
-        };
-        // After a timeout the batch is taken as it is, and later heartbeats go into the next entry.
-        let _timed_out = tokio::time::timeout(BATCH_DELAY_MAX, filling).await;
-
-        let mut waiting = self.next.lock();
-        if let Some(since) = waiting.first_arrival.take() {
-            metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
-        }
-        waiting.queue.take_batch()
-    }
-
-    /// Finishes an entry with this many heartbeats. Returns whether another entry is needed.
-    fn finish_entry(&self, beats: usize) -> bool {
-        let mut waiting = self.next.lock();
-        waiting.expected_size =
-            (beats + waiting.queue.len()).min(limits::HEARTBEATS_PER_COMMAND_MAX);
-        waiting.last_finished = Some(Instant::now());
-        waiting.is_in_progress = !waiting.queue.is_empty();
-        waiting.is_in_progress
-    }
-}
-
-/// Proposes a batch and responds to its callers. Calls `finish` when the next batch may follow, and
-/// returns what `finish` returns.
-async fn commit<T>(server: &'static ServerContext, batch: Batch, finish: impl FnOnce() -> T) -> T {
-    let (beats, senders) = batch;
-    // Within a local network, the round trip counts as zero.
-    let pause = server.replica.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
-
-    // Between regions, the next batch follows after a pause, while this entry is still in progress.
-    if !pause.is_zero()
-        && let Ok(permit) = server.heartbeats.concurrent_entries.acquire().await
-    {
-        tokio::spawn(async move {
-            send_results(propose(server, beats).await, senders);
-            drop(permit);
-        });
-        tokio::time::sleep(pause).await;
-        return finish();
-    }
-
-    let outcome = propose(server, beats).await;
-    // The entry finishes before the responses are sent, so that the next heartbeats of these
-    // clusters count for the next batch.
-    let finished = finish();
-    send_results(outcome, senders);
-    finished
 }
 
 /// Proposes heartbeats as one entry.
@@ -319,10 +276,7 @@ fn metrics_count(count: usize) -> f64 {
 }
 
 /// Sends each caller the result of its heartbeat.
-fn send_results(
-    outcome: Result<CommittedReply, CallError>,
-    senders: Vec<oneshot::Sender<IndexedHeartbeatResult>>,
-) {
+fn send_results(outcome: Result<CommittedReply, CallError>, senders: Vec<ResultSender>) {
     let index = outcome.as_ref().map_or(0, |committed| committed.index);
     let results = heartbeat_results(outcome.map(|committed| committed.reply), senders.len());
     for (result, sender) in results.into_iter().zip(senders) {

@@ -39,10 +39,6 @@ impl<T> HeartbeatQueue<T> {
         None
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.waiting.clear();
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }

@@ -1,6 +1,5 @@
-//! Accepts client connections and performs the TLS handshake.
+//! Accepts client connections.
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,23 +7,13 @@ use muster_actors::context::local_api::Handler;
 use muster_base::net::connection_limits::{Connection, Connections, LogThrottle};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
 
+use super::handshakes::{Accepted, Handshakes};
 use super::http::{HttpServer, Versions};
 use super::tls::ApiTls;
-
-/// Concurrent TLS handshakes. Further connections wait in the listen backlog.
-const HANDSHAKES_MAX: usize = 16_384;
-
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The first byte of a TLS connection (RFC 8446, 5.1).
-const HANDSHAKE_RECORD: u8 = 22;
 
 /// Delay after a failed accept, usually caused by a lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -50,16 +39,9 @@ pub struct Listener {
 
 /// What the connections of a listener with TLS share.
 struct TlsServer {
-    name: &'static str,
-    acceptor: TlsAcceptor,
+    handshakes: Handshakes,
     encrypted: Arc<HttpServer>,
     plaintext: Option<HttpServer>,
-}
-
-enum Accepted {
-    /// The stream is boxed, because the task of a connection reserves space for several copies.
-    Encrypted(Box<TlsStream<TcpStream>>),
-    Plaintext(TcpStream),
 }
 
 impl Listener {
@@ -70,22 +52,24 @@ impl Listener {
         let http = |handler| HttpServer { handler, versions, age, stop: stop.clone() };
         let server = Arc::new(http(handler));
         let tls = self.tls.as_ref().map(|tls| {
+            let allows_plaintext = self.without_tls.is_some();
             Arc::new(TlsServer {
-                name: self.name,
-                acceptor: tls.acceptor(versions),
+                handshakes: Handshakes::new(
+                    self.name,
+                    tls.server_config(versions),
+                    allows_plaintext,
+                ),
                 encrypted: Arc::clone(&server),
                 plaintext: self.without_tls.clone().map(http),
             })
         });
 
         let open = TaskTracker::new();
-        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let mut warnings = LogThrottle::default();
         while let Some((stream, connection)) = self.next_connection(&mut warnings, &stop).await {
             if let Some(tls) = &tls {
-                let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { break };
                 // The handshake runs in the task, so that a slow one does not delay other connections.
-                open.spawn(Arc::clone(tls).serve(stream, connection, permit));
+                open.spawn(Arc::clone(tls).serve(stream, connection));
             } else {
                 let server = Arc::clone(&server);
                 let info = stream.connect_info();
@@ -124,15 +108,10 @@ impl Listener {
 }
 
 impl TlsServer {
-    async fn serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        connection: Connection,
-        permit: OwnedSemaphorePermit,
-    ) {
+    async fn serve(self: Arc<Self>, stream: TcpStream, connection: Connection) {
         let info = stream.connect_info();
-        let accepted = Box::pin(self.accept_in_time(stream)).await;
-        drop(permit);
+        let handshake = Box::pin(self.handshakes.accept(stream));
+        let accepted = self.encrypted.stop.run_until_cancelled(handshake).await.flatten();
         match (accepted, &self.plaintext) {
             (Some(Accepted::Encrypted(io)), _) => self.encrypted.serve(io, info, connection).await,
             (Some(Accepted::Plaintext(io)), Some(server)) => {
@@ -140,30 +119,6 @@ impl TlsServer {
             }
             (None, _) | (_, None) => (),
         }
-    }
-
-    async fn accept_in_time(&self, stream: TcpStream) -> Option<Accepted> {
-        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.accept(stream));
-        let (result, accepted) = match self.encrypted.stop.run_until_cancelled(accepted).await? {
-            Ok(Ok(plaintext @ Accepted::Plaintext(_))) => return Some(plaintext),
-            Ok(Ok(encrypted)) => ("ok", Some(encrypted)),
-            Ok(Err(_)) => ("failed", None),
-            Err(_) => ("late", None),
-        };
-        let labels = [("listener", self.name), ("result", result)];
-        metrics::counter!("muster_tls_handshakes_total", &labels).increment(1);
-        accepted
-    }
-
-    async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
-        if self.plaintext.is_some() {
-            let mut first = [0];
-            stream.peek(&mut first).await?;
-            if first != [HANDSHAKE_RECORD] {
-                return Ok(Accepted::Plaintext(stream));
-            }
-        }
-        Ok(Accepted::Encrypted(Box::new(self.acceptor.accept(stream).await?)))
     }
 }
 

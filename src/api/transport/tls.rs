@@ -9,7 +9,6 @@ use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use tokio_rustls::TlsAcceptor;
 
 use super::http::Versions;
 
@@ -63,7 +62,7 @@ impl ApiTls {
         Ok(())
     }
 
-    pub(crate) fn acceptor(&self, versions: Versions) -> TlsAcceptor {
+    pub(crate) fn server_config(&self, versions: Versions) -> Arc<ServerConfig> {
         let mut config = ServerConfig::clone(&self.config);
         let protocols: &[&str] = match versions {
             Versions::Http1 => &["http/1.1"],
@@ -76,7 +75,7 @@ impl ApiTls {
             // fleet's tickets.
             config.send_tls13_tickets = 0;
         }
-        TlsAcceptor::from(Arc::new(config))
+        Arc::new(config)
     }
 }
 

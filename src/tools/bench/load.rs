@@ -230,10 +230,10 @@ pub(super) trait LoadClient {
     fn send(&mut self, number: u64) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
-/// Latencies in microseconds up to [`REQUEST_TIMEOUT`], with an error of at most 1 %.
+/// Latencies in microseconds up to a minute, with an error of at most 1 %.
 #[expect(clippy::expect_used, reason = "the arguments are constants")]
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_max(30_000_000, 2).expect("valid range and precision")
+    Histogram::new_with_max(60_000_000, 2).expect("valid range and precision")
 }
 
 async fn run_client(

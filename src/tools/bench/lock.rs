@@ -6,23 +6,19 @@ use std::time::Duration;
 use clap::Args;
 use muster_base::secrets::entropy;
 use muster_cli::output::Failure;
-use muster_proto::v1::agent_client::AgentClient;
 use muster_proto::v1::management_client::ManagementClient;
-use muster_proto::v1::{
-    EnrollRequest, LockUserRequest, SyncReport, SyncRequest, SyncRevisions, UnlockUserRequest,
-};
+use muster_proto::v1::{LockUserRequest, UnlockUserRequest};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
-use super::load::{Load, Measurement, in_parallel};
+use super::load::{Load, Measurement};
 use super::session::{read_token, request_failure, signed};
+use super::simulated_agent::{ERROR_PAUSE, SimulatedAgent};
 
-const ENROLLMENTS_IN_FLIGHT: usize = 64;
-const WAIT: Duration = Duration::from_secs(12);
-const ERROR_PAUSE: Duration = Duration::from_millis(200);
+/// Confirmations that wait to be counted. Further agents wait for room.
+const CONFIRMATIONS_MAX: usize = 64;
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Measure the time from a lock until all agents have confirmed it. Each client is the agent of a
@@ -42,34 +38,13 @@ impl Lock {
         let token = read_token(&self.token_file)?;
         let channels = self.load.connect().await?;
         let run = entropy::uuid();
-        let secret = entropy::url_secret();
         let count = self.load.clients;
-        let id = |number: u64| format!("bench-{run}-{number}");
-        let enrolled =
-            in_parallel(&channels, count.into(), ENROLLMENTS_IN_FLIGHT, |channel, number| {
-                let request = EnrollRequest {
-                    id: id(number),
-                    address: "grpc://localhost:30650".to_owned(),
-                    agent_secret: secret.clone(),
-                    ..EnrollRequest::default()
-                };
-                let request = signed(request, &token);
-                async move { ManagementClient::new(channel).enroll(request).await.map(drop) }
-            });
-        enrolled.await.map_err(|status| request_failure("enroll a cluster", &status))?;
 
         let (user, _) = watch::channel(String::new());
-        let (confirmations, mut confirmed) = mpsc::channel(ENROLLMENTS_IN_FLIGHT);
+        let (confirmations, mut confirmed) = mpsc::channel(CONFIRMATIONS_MAX);
         let mut agents = JoinSet::new();
-        for (number, channel) in (0..count.into()).zip(channels.iter().cycle()) {
-            let request =
-                SyncRequest { id: id(number), secret: secret.clone(), ..Default::default() };
-            agents.spawn(run_agent(
-                channel.clone(),
-                request,
-                user.subscribe(),
-                confirmations.clone(),
-            ));
+        for agent in SimulatedAgent::enroll(count, &channels, &token).await? {
+            agents.spawn(run_agent(agent, user.subscribe(), confirmations.clone()));
         }
 
         let channel = channels.first().ok_or_else(|| Failure::new("there is no connection"))?;
@@ -77,7 +52,7 @@ impl Lock {
         let mut measured = Measurement::empty();
         // The first round also waits for the start of the agents, and does not count.
         for round in 0_u64.. {
-            let name = format!("user:{}@bench.example", id(round));
+            let name = format!("user:bench-{run}-{round}@bench.example");
             user.send_replace(name.clone());
             let started = Instant::now();
             let lock = LockUserRequest { user: name.clone(), reason: "benchmark".to_owned() };
@@ -123,32 +98,24 @@ async fn wait_for_agents(
     Ok(())
 }
 
-/// Sends the requests of a real agent, and a confirmation once the server has stored that the lock of
-/// `user` is applied.
+/// Sends a confirmation once the server has stored that the lock of `user` is applied.
 async fn run_agent(
-    channel: Channel,
-    mut request: SyncRequest,
+    mut agent: SimulatedAgent,
     user: watch::Receiver<String>,
     confirmations: mpsc::Sender<Result<(), Code>>,
 ) {
-    let mut client = AgentClient::new(channel);
     let mut has_lock = false;
     loop {
-        let response = client.sync(request.clone()).await;
+        let response = agent.sync().await;
         let outcome = response.as_ref().map(|_| ()).map_err(Status::code);
         if (has_lock || outcome.is_err()) && confirmations.send(outcome).await.is_err() {
             return;
         }
-        let Ok(response) = response.map(Response::into_inner) else {
+        let Ok(response) = response else {
             sleep(ERROR_PAUSE).await;
             continue;
         };
 
         has_lock = response.locks.iter().any(|it| !it.unlocked && it.user == *user.borrow());
-        let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
-        let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });
-        request.wait = if report == request.report { WAIT.try_into().ok() } else { None };
-        request.received = response.revisions;
-        request.report = report;
     }
 }

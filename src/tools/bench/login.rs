@@ -23,8 +23,8 @@ use super::session::{Part, read_token, request_failure, signed};
 
 const REQUESTS_IN_FLIGHT: usize = 64;
 
-/// Measure logins and refreshes at the built-in identity provider, compared with the RS256
-/// signatures that all cores of this machine make. Each of them needs two signatures. Creates
+/// Measure logins and refreshes at the built-in identity provider. A login or refresh needs two RS256
+/// signatures, so their rates are compared with the rate at which this machine can sign. Creates
 /// OIDC clients named `bench-…`, and deletes them unless it is interrupted.
 #[derive(Debug, Args)]
 pub(crate) struct Login {

@@ -9,6 +9,7 @@ use muster_cli::output::{Exit, Failure};
 use serde_json::json;
 use tracing::subscriber::NoSubscriber;
 
+mod agents;
 mod etcd;
 mod heartbeat;
 mod load;
@@ -16,6 +17,7 @@ mod lock;
 mod login;
 mod reconnect;
 mod session;
+mod simulated_agent;
 mod targets;
 
 use load::{Load, Measurement};
@@ -28,6 +30,7 @@ pub(crate) enum Bench {
     Session(session::Session),
     Login(login::Login),
     Lock(lock::Lock),
+    Agents(agents::Agents),
     Reconnect(reconnect::Reconnect),
 }
 
@@ -39,6 +42,7 @@ impl Bench {
             Bench::Session(bench) => bench.load.threads,
             Bench::Login(bench) => bench.load.threads,
             Bench::Lock(bench) => bench.load.threads,
+            Bench::Agents(bench) => bench.load.threads,
             Bench::Reconnect(bench) => bench.threads,
         }
     }
@@ -67,6 +71,10 @@ pub(crate) fn run(command: &Bench) -> Result<(), Failure> {
         Bench::Lock(bench) => {
             let measured = runtime.block_on(bench.measure())?;
             report("lock", &bench.load, "clusters", bench.load.clients.into(), &measured)
+        }
+        Bench::Agents(bench) => {
+            let measured = runtime.block_on(bench.measure())?;
+            report("agents", &bench.load, "clusters", bench.load.clients.into(), &measured)
         }
         Bench::Session(bench) => {
             let parts = runtime.block_on(bench.measure())?;

@@ -18,10 +18,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::heartbeat::BenchClusters;
-use super::load::{Measurement, REQUEST_TIMEOUT};
+use super::load::Measurement;
 use super::session::read_token;
 use super::targets::Targets;
 use super::{format_latency, millis};
+
+/// pachd waits this long for the connection, and [`HEARTBEAT_TIMEOUT`] in total.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// For the standard streams, the runtime and name lookups.
 const OTHER_FILES: u32 = 64;
@@ -170,12 +174,11 @@ async fn reconnect(
     number: u32,
     planned: Instant,
 ) -> Result<(Duration, Connection), String> {
-    let deadline = planned + REQUEST_TIMEOUT;
-    let connection = timeout_at(deadline, dialer.open())
+    let connection = timeout_at(planned + CONNECTION_TIMEOUT, dialer.open())
         .await
         .map_err(|_| "connection timed out".to_owned())?
         .map_err(|error| format!("connection failed: {error}"))?;
-    timeout_at(deadline, fleet.heartbeat(&connection, number.into()))
+    timeout_at(planned + HEARTBEAT_TIMEOUT, fleet.heartbeat(&connection, number.into()))
         .await
         .map_err(|_| "heartbeat timed out".to_owned())?
         .map_err(|status| format!("heartbeat failed: {:?}", status.code()))?;

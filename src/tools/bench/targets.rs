@@ -57,7 +57,7 @@ impl Targets {
         self.resolve().await.iter().map(dialer).collect()
     }
 
-    fn roots(&self) -> Result<TrustedCertificates, Failure> {
+    pub(super) fn roots(&self) -> Result<TrustedCertificates, Failure> {
         let Some(path) = &self.ca else { return Ok(TrustedCertificates::System) };
         TrustedCertificates::read(path).map_err(|error| unreadable(path, &error))
     }

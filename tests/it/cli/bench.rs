@@ -1,10 +1,11 @@
-//! `muster bench reconnect`.
+//! `muster bench reconnect`, `agents` and `lock`.
 
 use std::fs;
 
 use base64::Engine as _;
 use serde_json::{Value, json};
 
+use crate::support::auth::{ROOT_TOKEN, start_with_auth};
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::process::Process;
@@ -13,6 +14,7 @@ use crate::support::wait;
 
 const CONNECTIONS: &str = "muster_connections{listener=\"api\"}";
 const HANDSHAKES: &str = "muster_tls_handshakes_total{listener=\"api\",result=\"ok\"}";
+const WAITS: &str = "muster_tls_handshake_wait_seconds_count{listener=\"api\"}";
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -43,8 +45,25 @@ fn clusters_behind_one_address_reconnect_without_a_failed_heartbeat() {
     assert!(report["rate"].as_f64().unwrap() < 302.0, "not spread over the second: {report}");
     for at in 0..3 {
         assert!(replicas.metric(at, HANDSHAKES).unwrap() > 100, "{}", replicas.metrics(at));
+        assert!(replicas.metric(at, WAITS).unwrap() > 100, "{}", replicas.metrics(at));
     }
     assert_eq!(cli.ok(&words("fleet list --state=pending -o name")), "");
+}
+
+#[tokio::test]
+async fn simulated_agents_send_heartbeats_and_confirm_locks() {
+    let replicas = start_with_auth(1).await;
+    let token = replicas.folder().join("bench.token");
+    fs::write(&token, ROOT_TOKEN).unwrap();
+    let (token, target) = (token.display(), replicas.pachd_address(0));
+
+    for bench in ["agents --seconds=4", "lock --seconds=1"] {
+        let line = format!(
+            "bench {bench} --json --clients=3 --warm-up=0 --token-file={token} --target={target}"
+        );
+        let report: Value = serde_json::from_str(&Cli::new().ok(&words(&line))).unwrap();
+        assert!(report["done"].as_u64() > Some(0) && report["errors"] == 0, "{report}");
+    }
 }
 
 #[tokio::test]

@@ -28,7 +28,8 @@ const MAPS: [&str; 7] = [
 ];
 
 /// Commands that need other servers or a stuck group, each with a command whose format it shares.
-const NOT_RUN: [(&str, &str); 4] = [
+const NOT_RUN: [(&str, &str); 5] = [
+    ("bench agents", "bench heartbeat"),
     ("bench etcd", "bench heartbeat"),
     ("bench lock", "bench heartbeat"),
     ("migrate database", "migrate api"),

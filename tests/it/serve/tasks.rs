@@ -42,7 +42,7 @@ fn the_manual_lists_each_task_with_its_policy() {
     for (policy, calls, actors) in [
         (
             "essential",
-            &[".essential(", ".guard(", "start_server(supervisor,"][..],
+            &[".essential(", ".guard(", "start_server(supervisor,", "Server::start(server,"][..],
             actors("Essential"),
         ),
         ("restartable", &[".restartable(", ".supervise("], actors("Restartable")),
@@ -145,7 +145,7 @@ fn a_panic_of_a_delivery_does_not_restart_the_notifier() {
 #[cfg_attr(not(debug_assertions), ignore = "release builds cannot inject a panic")]
 fn a_replica_exits_after_a_panic_of_an_essential_task() {
     let mut replicas = Replicas::prepare(1, Setup::default());
-    for task in ["api", "ops", "identity-provider", "heartbeat", "audit", "config-reload"] {
+    for task in ["api", "ops", "identity-provider", "audit", "config-reload"] {
         let mut command = replicas.command(0);
         replicas.launch_command(0, command.env(PANIC, task));
         replicas.wait_ready();

@@ -122,6 +122,7 @@ pub static METRICS: &[(&str, &[Metric])] = &[
         metric("muster_rate_limited_total", Counter, &["lane"], "Requests rejected by a concurrency or rate limit; the lane is the name of the limit"),
         metric("muster_connections", Gauge, &["listener"], "Open connections: `api`, `login`, `identity`, `ops`, `peer`"),
         metric("muster_connections_refused_total", Counter, &["listener", "limit"], "Connections rejected at the connection limit of a `listener` or an `address`"),
+        metric("muster_tls_handshake_wait_seconds", Histogram, &["listener"], "Time that a client's TLS handshake waited for its turn; seconds mean that more clients connect than the replica can serve"),
         metric("muster_tls_handshakes_total", Counter, &["listener", "result"], "TLS handshakes of `api`, `shared`, `login`, `identity` and `peer`: `ok`, `failed`, `late` (timeout)"),
         metric("muster_tls_reloads_total", Counter, &["listener", "result"], "Certificate reloads of `api`, `shared` and `peer`: `ok`, `failed`"),
         metric("muster_tls_certificate_expiry_timestamp_seconds", Gauge, &["listener"], "Expiry time of the certificate in use"),

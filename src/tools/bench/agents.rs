@@ -1,0 +1,135 @@
+//! The everyday load of a managed fleet, for measuring what its replicas need.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use muster_base::net::dial::DIAL_TIMEOUT;
+use muster_base::net::failover::{ServerChannel, Servers};
+use muster_cli::output;
+use muster_cli::output::Failure;
+use muster_pachyderm::license_v2::HeartbeatRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_types::heartbeat_metadata;
+use muster_types::v1::{AgentReport, ProbeOutcome, ProbeResult};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Code, Request, Status};
+
+use super::load::{Load, Measurement};
+use super::session::read_token;
+use super::simulated_agent::{ERROR_PAUSE, SimulatedAgent};
+
+/// The time between heartbeats until the server has recommended one.
+const FIRST_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Results that wait to be counted. Further agents wait for room.
+const RESULTS_MAX: usize = 1024;
+
+/// Takes the latency of each heartbeat, and the code of each failed request.
+type Results = mpsc::Sender<Result<Duration, Code>>;
+
+/// Generate the everyday load of a managed fleet, and measure its heartbeats. Each client is the agent
+/// of a new cluster, which is not deleted. It polls for changes, and sends a heartbeat over a new
+/// connection at the interval that the server recommends. The servers need auth.
+#[derive(Debug, Args)]
+pub(crate) struct Agents {
+    #[command(flatten)]
+    pub(super) load: Load,
+    /// File with a token that has clusterAdmin.
+    #[arg(long, env = "MUSTER_BENCH_TOKEN_FILE", value_name = "FILE")]
+    token_file: PathBuf,
+}
+
+impl Agents {
+    pub(super) async fn measure(&self) -> Result<Measurement, Failure> {
+        let token = read_token(&self.token_file)?;
+        let count = self.load.clients;
+        let agents = SimulatedAgent::enroll(count, &self.load.connect().await?, &token).await?;
+        output::write_stderr_line(&format!("enrolled {count} clusters"));
+
+        let addresses = self.load.targets.resolve().await;
+        let roots = self.load.targets.roots()?;
+        let (sender, mut results) = mpsc::channel(RESULTS_MAX);
+        let mut running = JoinSet::new();
+        for ((number, agent), address) in (0..count).zip(agents).zip(addresses.iter().cycle()) {
+            let servers = Servers {
+                given: vec![address.clone()],
+                roots: roots.clone(),
+                ..Servers::default()
+            };
+            // Agents in step would share log entries, which real ones rarely do.
+            let delay = (FIRST_INTERVAL * number / count).mul_f64(rand::random_range(0.99..1.0));
+            running.spawn(run_agent(agent, servers, delay, sender.clone()));
+        }
+
+        let mut measured = Measurement::empty();
+        measured.window = Duration::from_secs(self.load.seconds.into());
+        let start = Instant::now() + Duration::from_secs(self.load.warm_up.into());
+        while let Ok(Some(result)) = timeout_at(start + measured.window, results.recv()).await {
+            match result {
+                _ if Instant::now() < start => (),
+                Ok(latency) => {
+                    let micros = latency.as_micros().try_into().unwrap_or(u64::MAX);
+                    measured.latencies.saturating_record(micros);
+                }
+                Err(code) => *measured.errors.entry(format!("{code:?}")).or_default() += 1,
+            }
+        }
+        Ok(measured)
+    }
+}
+
+async fn run_agent(agent: SimulatedAgent, servers: Servers, delay: Duration, results: Results) {
+    let heartbeat = HeartbeatRequest {
+        id: agent.cluster_id().to_owned(),
+        secret: agent.secret().to_owned(),
+        version: "2.11.6".to_owned(),
+        auth_enabled: true,
+        client_id: String::new(),
+    };
+    sleep(delay).await;
+    tokio::join!(poll_changes(agent, &results), send_heartbeats(heartbeat, servers, &results));
+}
+
+async fn poll_changes(mut agent: SimulatedAgent, results: &Results) {
+    loop {
+        let Err(status) = agent.sync().await else { continue };
+        if results.send(Err(status.code())).await.is_err() {
+            return;
+        }
+        sleep(ERROR_PAUSE).await;
+    }
+}
+
+async fn send_heartbeats(heartbeat: HeartbeatRequest, servers: Servers, results: &Results) {
+    loop {
+        let started = Instant::now();
+        let sent = Box::pin(send_heartbeat(heartbeat.clone(), servers.clone())).await;
+        let result = sent.as_ref().map(|_| started.elapsed()).map_err(Status::code);
+        if results.send(result).await.is_err() {
+            return;
+        }
+        sleep(sent.unwrap_or(FIRST_INTERVAL)).await;
+    }
+}
+
+/// Returns the recommended interval.
+async fn send_heartbeat(heartbeat: HeartbeatRequest, servers: Servers) -> Result<Duration, Status> {
+    let passed = |name: &str| ProbeResult {
+        name: name.to_owned(),
+        outcome: ProbeOutcome::Passed.into(),
+        detail: String::new(),
+    };
+    let probes = ["login", "storage", "url"].map(passed).to_vec();
+    let report = AgentReport { probes, ..AgentReport::default() };
+    let mut request = Request::new(heartbeat);
+    heartbeat_metadata::insert_report(request.metadata_mut(), &report);
+
+    let (channel, _) = ServerChannel::connect(servers, |_| false, DIAL_TIMEOUT, |_| ())
+        .await
+        .map_err(|error| Status::unavailable(error.to_string()))?;
+    let response = ApiClient::new(channel).heartbeat(request).await?;
+    Ok(heartbeat_metadata::interval(response.metadata()).unwrap_or(FIRST_INTERVAL))
+}
