@@ -51,13 +51,13 @@ class Route:
 def enroll_cluster():
     pachd = Pachd("127.0.0.1", Route())
     create_token = guide.commands("## Enroll a cluster", MANAGEMENT)[0]
-    start_agent = guide.commands("### Without Kubernetes", MANAGEMENT)[0]
-    start_agent = start_agent.replace("localhost:30650", f"{pachd.address}:{pachd.port}")
+    start_agent = guide.enrollment_step("muster agent")
+    start_agent = start_agent.replace("PACHD_ADDRESS", f"grpc://{pachd.address}:{pachd.port}")
 
     Path("ca.crt").symlink_to(CA)
     Path("root-token").write_text(secrets.token_hex(32))
     shell(create_token)
-    shell(f"{start_agent} > agent.log 2>&1 &")
+    shell(f"{start_agent} --record record.json > agent.log 2>&1 &")
     until("the enrollment", lambda: "payroll" in attempt("muster fleet list --managed=true").stdout)
     return pachd
 

@@ -28,6 +28,13 @@ def commands(heading, page=GUIDE):
     return re.findall(r"(?m)^\$ (.*)", text)
 
 
+def enrollment_step(start):
+    """The printed step of an enrollment that starts with this text, with the cluster's URL filled in."""
+    steps = blocks("## Enroll a cluster", "text", ROOT / "docs/guides/management.md")
+    (step,) = (it.strip() for it in steps if it.startswith(start))
+    return step.replace("CLUSTER_URL", "https://payroll.example")
+
+
 def run(release, command):
     print(f"\n$ {command}", end="", flush=True)
     return release.run("bash", "-o", "pipefail", "-c", command)

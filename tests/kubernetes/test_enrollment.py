@@ -44,7 +44,8 @@ def muster(installation, *arguments):
 
 
 def enroll(installation, release):
-    create_token, generate_secret, create_secret, install_agent, _ = guide.commands("## Enroll a cluster", PAGE)
+    create_token = guide.commands("## Enroll a cluster", PAGE)[0]
+    install_agent = guide.enrollment_step("helm install").replace("IMAGE", "images.example/muster")
 
     guide.run(installation, f"kubectl exec muster-0 -- {create_token}")
     release.write("enrollment-token", installation.read("enrollment-token"))
@@ -53,8 +54,8 @@ def enroll(installation, release):
     (release.folder / "deploy").symlink_to(ROOT / "deploy")
 
     guide.run(release, f"kubectl config set-context --current --namespace {release.namespace}")
-    guide.run(release, generate_secret)
-    guide.run(release, create_secret)
+    guide.run(release, guide.enrollment_step("secret="))
+    guide.run(release, guide.enrollment_step("kubectl create secret generic muster-agent"))
     # Pods cannot resolve the guide's host name, so the agent gets the address of Muster's Service.
     guide.run(release, install_agent.replace(f"{guide.HOST}:443", f"pach-enterprise.{guide.NAMESPACE}:31650"))
 

@@ -73,7 +73,9 @@ async fn one_remaining_replica_reports_a_lost_quorum_and_its_end_also_after_a_re
     launch_all(&mut replicas);
 
     wait::until("the resolution", || events_with(&receiver, "QuorumRestored").pop());
-    assert_eq!(events_with(&receiver, "QuorumLost").len(), 1);
+    // Only the type counts, because the resolution names the same runbook.
+    let alarms = events_with(&receiver, "muster.QuorumLost");
+    assert_eq!(alarms.len(), 1, "{alarms:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
