@@ -337,13 +337,17 @@ async fn start_actors(
 ) -> std::io::Result<()> {
     let supervisor = &server.supervisor;
     let roots = Arc::new(trust_roots);
+    let runtime = tokio::runtime::Handle::current();
 
     server
         .license
         .start(supervisor, Restartable, move || LicenseActor::new(server, Arc::clone(&roots)))
         .await?;
     server.session.start(supervisor, Restartable, || SessionActor::new(server)).await?;
-    server.heartbeat.start(supervisor, Restartable, || HeartbeatActor::new(server)).await?;
+    server
+        .heartbeat
+        .start(supervisor, Restartable, move || HeartbeatActor::new(server, runtime.clone()))
+        .await?;
     server.identity.start(supervisor, Restartable, || IdentityActor::new(server)).await?;
     server.directory.start(supervisor, Restartable, || DirectoryActor::new(server)).await?;
     server.auditor.mailbox.start(supervisor, Essential, || AuditActor::new(server)).await?;

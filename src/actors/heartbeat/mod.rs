@@ -1,7 +1,7 @@
 //! The heartbeat actor writes the heartbeats that this replica receives to the log. An entry costs
 //! the group far more than a heartbeat in it, so the actor collects them in a batch.
 //!
-//! Messages: a `Heartbeat` from [`record`] for each request, and `EntryFinished` from the actor itself.
+//! Messages: a `Heartbeat` from [`record`] for each request, and `EntryFinished` from the task of an entry.
 //! Timer: the end of the time in which a batch may fill.
 //!
 //! ```text
@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The batch is private state, and actix runs one handler at a time, so nothing here needs a lock.
-//! A handler never blocks: it gives the context a future, whose result returns as a message.
+//! A handler never blocks: it starts a task, whose result returns as a message.
 
 mod queue;
 
@@ -20,11 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
-use actix::{Actor, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _};
+use actix::{
+    Actor, Addr, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _,
+};
 use muster_log::{Beat, Internal, RecordHeartbeats, Rejection, RejectionKind, command};
 use muster_replica::heartbeats::{HeartbeatResult, check_heartbeat_locally, heartbeat_results};
 use muster_replica::{Call, CallError, CommittedReply, NotDone};
 use muster_state::limits;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -54,6 +57,9 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct HeartbeatActor {
     server: &'static ServerContext,
+    /// Runs the connections of clients and peers. Entries are written there, because each message to
+    /// a peer and each response would otherwise have to wake another thread.
+    network_runtime: Handle,
     phase: Phase,
     /// The heartbeats for the next entries.
     queue: HeartbeatQueue<IndexedHeartbeatResult>,
@@ -96,8 +102,6 @@ struct Heartbeat {
 #[rtype(result = "()")]
 struct EntryFinished {
     size: usize,
-    /// `None` between regions, where the entry is still in progress and responds by itself.
-    responses: Option<(Result<CommittedReply, CallError>, Vec<ResultSender>)>,
 }
 
 /// Records a cluster's heartbeat and returns when it is committed.
@@ -153,10 +157,6 @@ impl Handler<EntryFinished> for HeartbeatActor {
         self.recent_demand = entry.size + self.queue.len();
         self.last_finished = Instant::now();
 
-        // The responses come after the count, so that a quick client is not counted twice.
-        if let Some((outcome, senders)) = entry.responses {
-            send_results(outcome, senders);
-        }
         if !self.queue.is_empty() {
             self.propose_when_full(context);
         }
@@ -164,9 +164,10 @@ impl Handler<EntryFinished> for HeartbeatActor {
 }
 
 impl HeartbeatActor {
-    pub fn new(server: &'static ServerContext) -> HeartbeatActor {
+    pub fn new(server: &'static ServerContext, network_runtime: Handle) -> HeartbeatActor {
         HeartbeatActor {
             server,
+            network_runtime,
             phase: Phase::Idle,
             queue: HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX),
             first_arrival: None,
@@ -215,21 +216,32 @@ impl HeartbeatActor {
         }
 
         self.phase = Phase::Proposing;
-        let entry = write_entry(self.server, beats, senders, Arc::clone(&self.concurrent_entries));
-        // Unlike `spawn`, `wait` leaves new messages in the mailbox without waking this thread for
-        // each. The actor then takes them all at once, before it handles `EntryFinished`.
-        context.wait(entry.into_actor(self).map(|finished, _, context| context.notify(finished)));
+        let permits = Arc::clone(&self.concurrent_entries);
+        let entry = write_entry(self.server, beats, senders, permits, context.address());
+        let task = self.network_runtime.spawn(entry);
+
+        // `wait` leaves new messages in the mailbox without waking this thread for each. The actor
+        // then takes them all at once.
+        context.wait(task.into_actor(self).map(|ended, _, _| {
+            // No `EntryFinished` would ever arrive, so the actor must be restarted.
+            if let Err(error) = ended
+                && let Ok(panic) = error.try_into_panic()
+            {
+                std::panic::resume_unwind(panic);
+            }
+        }));
     }
 }
 
-/// Proposes a batch, and returns when the next one may follow.
+/// Proposes a batch, responds to its callers, and tells the actor when the next batch may follow.
 async fn write_entry(
     server: &'static ServerContext,
     beats: Vec<Beat>,
     senders: Vec<ResultSender>,
     concurrent_entries: Arc<Semaphore>,
-) -> EntryFinished {
-    let size = beats.len();
+    actor: Addr<HeartbeatActor>,
+) {
+    let finished = EntryFinished { size: beats.len() };
 
     // Between regions, waiting for the commit would double the latency of the next batch, so that
     // follows after a pause. Within a local network, the round trip counts as zero.
@@ -242,11 +254,15 @@ async fn write_entry(
             drop(permit);
         });
         tokio::time::sleep(pause).await;
-        return EntryFinished { size, responses: None };
+        actor.do_send(finished);
+        return;
     }
 
     let outcome = propose(server, beats).await;
-    EntryFinished { size, responses: Some((outcome, senders)) }
+    // The message precedes the responses, so that the next heartbeats of these clusters count for
+    // the next batch. `do_send` also delivers it to a full mailbox.
+    actor.do_send(finished);
+    send_results(outcome, senders);
 }
 
 /// Adds the cluster id to the rejection of one heartbeat.
