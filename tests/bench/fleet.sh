@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Measures what each of three replicas needs for a managed fleet: memory, the share of a processor, and disk writes,
 # which it extrapolates to a day. The agents are simulated, and all connections use TLS.
+# Nothing else should write to the disk of target/ (or of BENCH_DIR=path).
 #
 # Usage: tests/bench/fleet.sh [CLUSTERS [SECONDS]]
 # Needs curl; builds the profile `dist` (or uses MUSTER=path).
@@ -12,9 +13,14 @@ clusters=${1:-300} seconds=${2:-600}
 # The agents start one after the other within a minute.
 warm_up=70
 
-# usage N: the CPU time of the replica in ticks, and the bytes that it has written to the disk.
-usage() {
-  awk 'NR == 1 {ticks = $14 + $15} $1 == "write_bytes:" {print ticks, $2}' "/proc/${pids[m$1]}"/{stat,io}
+# cpu_ticks N
+cpu_ticks() {
+  awk '{print $14 + $15}' "/proc/${pids[m$1]}/stat"
+}
+
+# What reaches the device, with the journal. The counter of a process can be many times too high.
+written_bytes() {
+  awk '{printf "%.0f\n", $7 * 512}' "/sys/dev/block/$(findmnt -rno MAJ:MIN -T "$work")/stat"
 }
 
 use_tls
@@ -30,16 +36,16 @@ pids[load]=$!
 wait_for load grep -qs '^enrolled' "$work/load.log"
 
 sleep "$warm_up"
-for n in 0 1 2; do before[n]=$(usage "$n"); done
+for n in 0 1 2; do before[n]=$(cpu_ticks "$n"); done
+written_before=$(written_bytes)
 sleep "$seconds"
 
-printf '%-7s %12s %8s %14s %17s\n' replica 'resident MiB' 'peak MiB' '% of processor' 'written GB a day'
+printf '%-7s %12s %8s %14s\n' replica 'resident MiB' 'peak MiB' '% of processor'
 for n in 0 1 2; do
-  echo "m$n $(memory_kib "m$n" VmRSS) $(memory_kib "m$n" VmHWM) ${before[n]} $(usage "$n")" |
-    awk -v seconds="$seconds" -v hz="$(getconf CLK_TCK)" '{
-      printf "%-7s %12d %8d %14.1f %17.1f\n", $1, $2 / 1024, $3 / 1024, 100 * ($6 - $4) / hz / seconds, ($7 - $5) * 86400 / seconds / 1e9
-    }'
+  echo "m$n $(memory_kib "m$n" VmRSS) $(memory_kib "m$n" VmHWM) $(($(cpu_ticks "$n") - before[n]))" |
+    awk -v ticks="$((seconds * $(getconf CLK_TCK)))" '{printf "%-7s %12d %8d %14.1f\n", $1, $2 / 1024, $3 / 1024, 100 * $4 / ticks}'
 done
+echo "each replica writes $((($(written_bytes) - written_before) * 86400 / seconds / 3 / 1000000)) MB a day"
 
 wait "${pids[load]}"
 unset 'pids[load]'
