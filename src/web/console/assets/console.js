@@ -61,7 +61,7 @@ const zoneCookie = `muster-console-zone=${localZone}`;
 const hasZoneCookie = () => document.cookie.split('; ').includes(zoneCookie);
 if (!hasZoneCookie()) {
   // biome-ignore lint/suspicious/noDocumentCookie: the Cookie Store API needs HTTPS.
-  document.cookie = `${zoneCookie}; path=/console; max-age=31536000; samesite=lax`;
+  document.cookie = `${zoneCookie}; path=/console; max-age=31536000; samesite=lax${location.protocol === 'https:' ? '; Secure' : ''}`;
   const shownZone = document.documentElement.dataset.zone;
   if (hasZoneCookie() && shownZone && shownZone !== localZone) location.reload();
 }
