@@ -229,12 +229,14 @@ impl ProblemDescription {
         }
     }
 
-    /// Describes an update of the incident as of its own time. The acknowledgement and the end of an
-    /// incident about Muster name its title, because the kind of its event says little.
+    /// Describes an update of the incident as of its own time. An acknowledgement or an end names the
+    /// incident's title, unless the kind of its event says as much, as for a silent cluster.
     pub fn update_sentence(incident: &Incident, event: &FleetEvent) -> String {
         let is_general =
             [Kind::IncidentAcknowledged, Kind::IncidentResolved].contains(&event.kind());
-        if !is_general || incident.is_about_cluster() {
+        let is_kind_enough =
+            incident.is_about_cluster() && failed_component(incident.current_problem()).is_none();
+        if !is_general || is_kind_enough {
             return event_sentence(event);
         }
         let previous = Summary::of(incident).title;

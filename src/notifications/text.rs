@@ -472,6 +472,22 @@ mod tests {
     }
 
     #[test]
+    fn the_acknowledgement_of_an_outage_names_its_component() {
+        let mut outage = incident(1, "a");
+        let problem = outage.updates.last_mut().unwrap().event.as_mut().unwrap();
+        problem.reason = "connection refused".to_owned();
+        let event = FleetEvent {
+            kind: FleetEventKind::IncidentAcknowledged.into(),
+            incident: 1,
+            previous: "ClusterLost".to_owned(),
+            ..FleetEvent::default()
+        };
+        let notice = Notice::Update(updated(outage, IncidentChange::Acknowledged, event), 1);
+        let text = lines(&notice, None).join("\n");
+        assert!(text.contains("1 (a: down: pachd) was acknowledged"), "{text}");
+    }
+
+    #[test]
     fn the_first_notices_are_complete_and_all_others_are_named() {
         let long = "x".repeat(200);
         let notices = vec![lost(1, "payroll"), lost(2, "a\nb"), lost(3, &long)];

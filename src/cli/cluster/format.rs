@@ -1,10 +1,10 @@
 //! The output formats of `muster fleet`, and clusters in each of them.
 
 use clap::ValueEnum;
-use muster_proto::v1::{FleetCluster, ListResponse};
+use muster_proto::v1::{FleetCluster, ListResponse, Liveness};
 use muster_views::fleet::{csv_rows, csv_table};
 use muster_views::fleet::{
-    interval_text, is_managed, marked_labels, marked_region, remarks, state_name,
+    interval_text, is_managed, liveness_text, marked_labels, marked_region, remarks, state_name,
 };
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -187,8 +187,17 @@ pub(super) fn row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 9
         or_dash(&cluster.region),
         or_dash(&cluster.version),
         or_dash(&cluster.tier),
-        or_dash(&remarks(cluster)),
+        or_dash(&reason(cluster)),
     ]
+}
+
+/// The state only counts failed heartbeats, so the reason starts with what is down.
+fn reason(cluster: &FleetCluster) -> String {
+    if cluster.liveness() == Liveness::Down {
+        format!("{}; {}", liveness_text(cluster), remarks(cluster))
+    } else {
+        remarks(cluster)
+    }
 }
 
 pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 15] {
