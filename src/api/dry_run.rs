@@ -57,21 +57,17 @@ impl DryRun<'_> {
     }
 
     pub(crate) fn effects(&self) -> Effects {
-        self.effects_on(
-            self.before
-                .fleet()
-                .iter()
-                .filter(|(id, it)| !it.is_own_registration(id))
-                .map(|(id, _)| id),
-        )
+        self.effects_on(self.before.fleet().iter().map(|(id, _)| id))
     }
 
+    /// Muster's own registration is no cluster of the fleet, and counts in no plan.
     pub(crate) fn effects_on<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Effects {
         let mut comparison = Comparison::new(self.before, &self.after);
         if self.may_call(rpcs::NOTIFICATION_LIST.path) {
             comparison.include_receivers();
         }
-        for id in self.search.scan(ids) {
+        let is_own = |id| self.before.fleet().get(id).is_some_and(|it| it.is_own_registration(id));
+        for id in self.search.scan(ids).filter(|id| !is_own(id)) {
             comparison.add_cluster(id);
         }
 

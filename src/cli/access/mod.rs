@@ -10,6 +10,7 @@ use muster_proto::v1::{
     GetAccessResponse, LeftoverRole, ListAccessRequest, ListRequest,
 };
 use muster_state::auth::user_name::UserName;
+use muster_state::fleet::OWN_ID;
 use muster_text::go_duration;
 use muster_views::management::{end_text, resource_text};
 use serde_json::{Value, json};
@@ -90,10 +91,7 @@ impl Query {
         self.principal = self.principal.or(self.flagged_principal.take());
         let server = self.connection.connect(invocation).await?;
         let filter = Some(self.cluster_filter(&server).await?);
-        // `--managed` only leaves out clusters that have no rows, so the review stays complete.
-        let with_muster = self.cluster.is_empty()
-            && self.filter.to_message() == ClusterFilter::default()
-            && self.selection.admits_all_managed();
+        let with_muster = self.includes_muster();
         if !with_muster && self.cluster.is_empty() && self.principal.is_none() {
             output::write_stderr_line("note: the filter leaves out the roles at Muster itself");
         }
@@ -125,6 +123,13 @@ impl Query {
         output::data(&format!("{:#}\n", description.reported.added_to(access_json(&access))))
     }
 
+    /// `--managed` only leaves out clusters that have no rows, so the review stays complete.
+    fn includes_muster(&self) -> bool {
+        self.cluster.is_empty()
+            && self.filter.to_message() == ClusterFilter::default()
+            && self.selection.admits_all_managed()
+    }
+
     /// The server does not know the filters of a [`Selection`], so these become a list of IDs.
     async fn cluster_filter(&self, server: &Server) -> Result<ClusterFilter, Failure> {
         let filter = ClusterFilter { ids: self.cluster.clone(), ..self.filter.to_message() };
@@ -153,7 +158,12 @@ impl Query {
             );
         }
         if ids.is_empty() {
-            return Err(Failure::new("no cluster matches").hint("muster cluster list"));
+            if !self.includes_muster() {
+                return Err(Failure::new("no cluster matches").hint("muster cluster list"));
+            }
+            output::write_stderr_line("note: no cluster is managed");
+            // An empty list would select all clusters.
+            ids.push(OWN_ID.to_owned());
         }
         Ok(ClusterFilter { ids, ..ClusterFilter::default() })
     }

@@ -78,7 +78,7 @@ pub(super) async fn print(
     let mut page = fetch(&request).await?;
     // An empty export for a mistyped filter would look like good news.
     let is_filtered = request.filter.as_ref().is_some_and(|it| *it != ClusterFilter::default());
-    if page.clusters == 0 && is_filtered {
+    if page.clusters == 0 && is_filtered && !request.with_muster {
         return Err(Failure::new("no cluster matches the filter").hint("muster cluster list"));
     }
 

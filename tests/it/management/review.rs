@@ -57,6 +57,17 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn muster_itself_is_in_a_review_without_managed_clusters_but_in_no_plan() {
+    let admin = Administrator::start().await;
+    admin.ok("license add-cluster --id plain --address grpc://plain.example:30650");
+    admin.ok("auth set enterprise clusterAdmin user:ann@x.example");
+    assert!(admin.ok("access list --managed").contains("user:ann@x.example"));
+
+    let plan = admin.ok("receiver create webhook all https://hooks.example --dry-run");
+    assert!(plan.contains("plain") && !plan.contains("localhost"), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_auditor_reads_the_report_and_learns_what_it_lacks() {
     let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
     let (pachd, mut agent) = admin.manage("a", 12, "").await;
