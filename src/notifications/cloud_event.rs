@@ -159,7 +159,7 @@ fn data(notice: &Notice, origin: &Origin) -> Value {
         "component": failed_component(event).map_or("", Component::name),
         "count": event.count,
         "duration_seconds": event.duration_us / 1_000_000,
-        "incident": notice.incident().map(|it| incident(it, notice.change())),
+        "incident": notice.incident().map(|it| incident(it, notice.change(), origin)),
     });
     let data = links::add(
         data,
@@ -169,11 +169,11 @@ fn data(notice: &Notice, origin: &Origin) -> Value {
     links::add(data, LINK_KEY, notice.incident().and_then(|it| origin.links.incident(it)))
 }
 
-fn incident(incident: &Incident, change: IncidentChange) -> Value {
+fn incident(incident: &Incident, change: IncidentChange, origin: &Origin) -> Value {
     let labels: BTreeMap<_, _> = incident.labels.iter().map(|it| (&it.key, &it.value)).collect();
     json!({
         "id": incident.id,
-        "title": Summary::of(incident).title,
+        "title": origin.headline(&Summary::of(incident).title),
         "change": change_name(change),
         "severity": severity_name(incident.severity()),
         "opened": clock::rfc3339(incident.opened().0),

@@ -95,6 +95,7 @@ async fn a_copy_leaves_watchdog_and_alerts_alone_until_a_cluster_reaches_it() {
     for path in ["/pager", "/chat", "/hook"] {
         site.wait_received(path, "[unconfirmed restore]");
     }
+    site.wait_received("/hook", r#""title":"[unconfirmed restore] "#);
     let alerts = site.wait_received("/alerts", "MusterRestoreQuarantine");
     assert_eq!(alerts[0]["labels"]["restore"], "unconfirmed");
     let resolutions = || {
