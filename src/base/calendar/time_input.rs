@@ -200,6 +200,18 @@ impl TimeInput {
         }
     }
 
+    /// As the new start of something that was `planned`. A time of day keeps that day, unless it is over then.
+    pub fn start_instead_of(self, planned: Timestamp, context: TimeContext) -> Timestamp {
+        if let Form::TimeOfDay(seconds) = self.0 {
+            let that_day = TimeInput(Form::NamedDay(Day::AfterToday(0), Some(seconds)));
+            let start = that_day.start(TimeContext { now: planned, ..context });
+            if start.seconds > context.now.seconds {
+                return start;
+            }
+        }
+        self.start(context)
+    }
+
     /// A named day is included. A date is not, because scripts that end access rely on that.
     pub fn end(self, context: TimeContext) -> Timestamp {
         if let Form::NamedDay(day, None) = self.0 {
@@ -234,6 +246,8 @@ pub struct Period {
     pub end: Option<Timestamp>,
     /// The zone in which people read it.
     pub zone: Zone,
+    /// Whether one of its ends is a date in UTC that would be another time in `zone`.
+    pub has_shifted_date: bool,
 }
 
 impl Period {
@@ -250,7 +264,12 @@ impl Period {
             Some(since) => until.end_after(since, context),
             None => until.end(context),
         });
-        Period { start: since.map(|since| since.start(context)), end, zone: local_zone }
+        let start = since.map(|since| since.start(context));
+
+        let with_local_dates = TimeContext { date_zone: local_zone, ..context };
+        let is_shifted = |input: TimeInput| input.start(context) != input.start(with_local_dates);
+        let has_shifted_date = since.into_iter().chain(until).any(is_shifted);
+        Period { start, end, zone: local_zone, has_shifted_date }
     }
 
     /// Such as `from Fri 2030-02-01 12:00 (UTC) to Fri 2030-02-01 17:00 (UTC)`; `None` if it has no bounds.
@@ -355,6 +374,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_new_time_of_day_keeps_the_planned_day() {
+        for (planned, text, start) in [
+            ("04-12T23:30", "3:00", "04-13T01:00"),
+            ("03-30T22:00", "3:00", "03-31T01:00"),
+            ("04-12T23:30", "monday 3:00", "04-01T01:00"),
+        ] {
+            let [planned, start] =
+                [planned, start].map(|it| format!("2030-{it}:00Z").parse().unwrap());
+            let input: TimeInput = text.parse().unwrap();
+            assert_eq!(input.start_instead_of(planned, context(Future)), start, "{text}");
+        }
+    }
+
     fn period(since: &str, until: &str) -> Period {
         let TimeContext { now, local_zone, .. } = context(Past);
         Period::past(since.parse().ok(), until.parse().ok(), now, local_zone)
@@ -386,6 +419,8 @@ mod tests {
     #[test]
     fn a_period_is_described_with_its_zone() {
         assert_eq!(period("", "").describe(), None);
+        assert!(period("2030-01-31T13:00", "").has_shifted_date);
+        assert!(!period("2030-01-31T13:00Z", "14:00").has_shifted_date);
         assert_eq!(
             period("1h", "2h").describe().unwrap(),
             "from Sat 2030-03-30 21:00 (Europe/Berlin) to Sat 2030-03-30 20:00 (Europe/Berlin), \

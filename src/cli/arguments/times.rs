@@ -33,6 +33,11 @@ pub(crate) fn note_empty_period(what: &str, period: Period) {
     if let Some(period) = period.describe() {
         output::write_stderr_line(&format!("note: no {what} matches {period}"));
     }
+    if period.has_shifted_date {
+        output::write_stderr_line(
+            "note: a date is read as UTC, unless it has an offset, as in 2030-01-31T18:00+01:00",
+        );
+    }
 }
 
 /// Such as `ends on Fri 2030-02-01 18:00 (Europe/Berlin)`. `typed` is none if a duration was given.

@@ -21,6 +21,7 @@ use self::settings::Settings;
 use crate::arguments::confirm::ConfirmOptions;
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::arguments::name::Name;
+use crate::arguments::times::end_text;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
@@ -180,6 +181,10 @@ impl Update {
         }
         if self.permanent {
             policy.end = None;
+        }
+        if let Some(end) = policy.end.filter(|_| policy.end == stored.end) {
+            let zone = invocation.environment.time_zone().unwrap_or_default();
+            output::write_stderr_line(&format!("the policy still {}", end_text(end, None, zone)));
         }
         if self.no_project {
             policy.project.clear();

@@ -34,13 +34,17 @@ pub(super) fn settings(receiver: &NotificationReceiver) -> Settings {
     let ClusterChoice { ids, labels } = ClusterChoice::of(&receiver.selector);
     let severity = Some(receiver.min_severity.clone()).filter(|severity| severity != "info");
     let repeat = repeat(receiver).and_then(|it| u64::try_from(it.as_millis()).ok());
+    let is_watchdog = receiver.kind() == NotificationReceiverKind::Watchdog;
     vec![
         ("URLs", receiver.urls.join(", ")),
         ("minimum severity", severity.unwrap_or_default()),
         ("regions", receiver.regions.join(",")),
         ("clusters", ids.join(",")),
         ("selector", labels),
-        ("repeat", repeat.map(format_duration).unwrap_or_default()),
+        (
+            if is_watchdog { "ping every" } else { "remind every" },
+            repeat.map(format_duration).unwrap_or_default(),
+        ),
         ("sender", receiver.email_from.clone()),
         ("recipients", receiver.email_to.join(",")),
     ]

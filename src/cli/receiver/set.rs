@@ -6,6 +6,7 @@ use muster_proto::v1::{
     ListRequest, NotificationReceiver, SetReceiverRequest, SetReceiverResponse,
 };
 use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_views::shell::quote;
 use serde_json::json;
 
 use super::destination::{Destination, DestinationArgs};
@@ -69,7 +70,12 @@ impl Update {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let destination = self.destination.resolve()?;
         if destination.kind.is_some() {
-            let request = complete_request(destination, self.settings)?;
+            let without_kind = format!(
+                "to change only some settings, omit the kind: muster receiver update {} …",
+                quote(&destination.name)
+            );
+            let request = complete_request(destination, self.settings)
+                .map_err(|failure| failure.hint(without_kind))?;
             let server = self.options.remote.connect_for_plan(invocation).await?;
             return replace(&server, request, &self.options).await;
         }

@@ -113,7 +113,8 @@ impl Settings {
         let make_request = |now| self.times.new_window(window.clone(), now);
         self.warn_of_replacement(server, &make_request(now)?, is_window).await?;
         if is_window {
-            return window::store(server, &self.options, make_request).await;
+            return window::store(server, &self.options, self.times.local_zone(), make_request)
+                .await;
         }
 
         let request = SetAttributesRequest {

@@ -27,7 +27,7 @@ pub(super) struct Times {
     )]
     duration: Option<Duration>,
     /// Start of the silence: a time in RFC 3339, or a date or a time such as `2030-01-31T02:00`
-    /// or `saturday 02:00` in the time zone. Default: now.
+    /// or `saturday 02:00` in the time zone. Default: now. For a planned silence, a time of day alone keeps the day.
     #[arg(long, value_name = "TIME")]
     at: Option<TimeInput>,
     /// End of the silence, in the same formats, or a time of day such as `08:00`, which means its
@@ -188,8 +188,9 @@ impl Times {
 
         let mut start_at = None;
         if window.schedule.is_empty() {
-            start_at = self.start(now).or(Some(old_start).filter(|_| window.waiting));
-            let moved_end = self.start(now).map(|start| after(start, old_duration));
+            let new_start = self.at.map(|at| at.start_instead_of(old_start, self.context(now)));
+            start_at = new_start.or(Some(old_start).filter(|_| window.waiting));
+            let moved_end = new_start.map(|start| after(start, old_duration));
             window.end = self.given_end(start_at.unwrap_or(now), now)?.or(moved_end).or(window.end);
         } else if self.at.is_some() || self.until.is_some() {
             return Err(Failure::new(

@@ -105,7 +105,7 @@ impl Update {
             ..request.window.unwrap_or_default()
         };
         self.show(stored, &new);
-        window::store(server, options, make_request).await
+        window::store(server, options, times.local_zone(), make_request).await
     }
 
     fn show(&self, old: &MaintenanceWindow, new: &MaintenanceWindow) {

@@ -1,5 +1,6 @@
 //! Stores a silence as a window: shows its plan, asks if necessary, and prints the result.
 
+use muster_base::calendar::Zone;
 use muster_proto::v1::{ClusterFilter, StartMaintenanceRequest, StartMaintenanceResponse};
 use prost_types::Timestamp;
 
@@ -10,7 +11,7 @@ use crate::cluster::side_effects::ExplicitChanges;
 use crate::cluster::update::older_release;
 use crate::cluster::{effects, fleet_failure};
 use crate::format::relative_time::whole_seconds;
-use crate::output::Failure;
+use crate::output::{self, Failure};
 
 /// Makes the request from the server's time. It is called again after a question, so that durations
 /// count from the answer.
@@ -30,9 +31,17 @@ struct Window {
 pub(super) async fn store(
     server: &Server,
     options: &ChangeOptions,
+    local_zone: Zone,
     make_request: impl MakeRequest,
 ) -> Result<(), Failure> {
     let (plan, window) = plan_window(server, &make_request).await?;
+    if let Some(planned) = window.preview.window.as_ref().filter(|it| !it.schedule.is_empty())
+        && let Some(start) = planned.next_start
+    {
+        let start = local_zone.describe(start.seconds);
+        output::write_stderr_line(&format!("the silence next starts on {start}"));
+    }
+
     let action = match window.preview.window.as_ref().filter(|it| it.waiting) {
         Some(it) => format!("start a silence at {} of", it.next_start_local),
         None => "start a silence of".to_owned(),

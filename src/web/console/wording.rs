@@ -39,6 +39,11 @@ pub(super) fn plain(text: &str, subject: &str) -> String {
 }
 
 fn replacement(word: &str) -> Option<String> {
+    match word {
+        "muted" => return Some("silenced".to_owned()),
+        "unmuted" => return Some("no longer silenced".to_owned()),
+        _ => {}
+    }
     if word.starts_with(char::is_uppercase) {
         let is_state =
             word == UNOBSERVED || STATES.into_iter().any(|state| state_name(state) == word);
@@ -66,6 +71,8 @@ mod tests {
             ("cluster LATE is LOST: env=LOST", "cluster LATE is lost: env=LOST"),
             ("incident 1 (ClusterLost LATE)", "incident 1 (cluster lost LATE)"),
             ("for 24h00m, interval 3000ms; 500ms 5m00s", "for 1 day, interval 3s; 0.5s 5m"),
+            ("updated: muted for 1h00m", "updated: silenced for 1h"),
+            ("updated: unmuted, region eu", "updated: no longer silenced, region eu"),
             ("2h05m of  problems", "2h05m of  problems"),
         ] {
             assert_eq!(plain(text, "LATE"), expected);

@@ -31,7 +31,7 @@ const OBJECTS: [&str; 6] = [
      --take-over --until 2099-01-31 --description first",
 ];
 
-const UPDATES: [&str; 38] = [
+const UPDATES: [&str; 39] = [
     "cluster update a --region us",
     "cluster update a --tier production",
     "cluster label a site=1",
@@ -40,6 +40,7 @@ const UPDATES: [&str; 38] = [
     "silence update once --for 3h",
     "silence update once --at 2099-02-01T22:00",
     "silence update once --until 2099-02-02T06:00",
+    "silence update once --at 23:00",
     "silence update once --reason other",
     "silence update once --reason=",
     "silence update once -l team=web",
@@ -160,6 +161,11 @@ async fn each_update_changes_only_its_setting() {
         silence update once --until 2099-02-02T06:00
           - maintenance: once: end: "2099-02-02T00:00:00Z"
           + maintenance: once: end: "2099-02-02T05:00:00Z"
+        silence update once --at 23:00
+          - maintenance: once: start: "2099-02-01T21:00:00Z"
+          - maintenance: once: end: "2099-02-02T05:00:00Z"
+          + maintenance: once: start: "2099-02-01T22:00:00Z"
+          + maintenance: once: end: "2099-02-02T06:00:00Z"
         silence update once --reason other
           - maintenance: once: reason: move
           + maintenance: once: reason: other
@@ -269,6 +275,22 @@ async fn a_silence_does_not_displace_another_one_unnoticed() {
     let both = summary().await;
     assert!(both.maintenance.iter().any(|it| it.name == "reboot"));
     assert_eq!(ends(&both.cluster_maintenance), ends(&extended.cluster_maintenance));
+}
+
+#[tokio::test]
+async fn a_silence_with_different_ends_is_moved_with_the_longest() {
+    let fixture = Fixture::start().await;
+    fixture.change("silence create repair a b --for 1h");
+    fixture.change("silence update repair b --for 5h");
+    fixture.change("silence update repair --at 2099-01-31T10:00");
+
+    let mut fleet = FleetClient::new(fixture.client.channel.clone());
+    let summary = fleet.summary(SummaryRequest {}).await.unwrap().into_inner();
+    let moved = summary.maintenance.iter().find(|it| it.name == "repair").unwrap();
+    assert_eq!(moved.clusters, ["a", "b"]);
+    let seconds = moved.end.unwrap().seconds - moved.start.unwrap().seconds;
+    assert!(seconds.abs_diff(5 * 3600) < 600, "{moved:?}");
+    assert_eq!(summary.cluster_maintenance, []);
 }
 
 #[tokio::test]

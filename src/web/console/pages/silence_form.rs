@@ -206,7 +206,16 @@ fn notice(context: &RequestContext, window: &MaintenanceWindow, clusters: u64) -
         (true, true) => format!("from {start} until {end}"),
         (true, false) => format!("on its schedule, next from {start} until {end}"),
     };
-    format!("The silence {} covers {} {period}.", window.name, count(clusters, "cluster"))
+    let text =
+        format!("The silence {} covers {} {period}.", window.name, count(clusters, "cluster"));
+
+    let own_zone = visitor_zone::current();
+    match window.start {
+        Some(start) if window.waiting && own_zone != zone => {
+            format!("{text} In your time zone, it starts on {}.", own_zone.describe(start.seconds))
+        }
+        Some(_) | None => text,
+    }
 }
 
 pub(super) fn later(time: Timestamp, seconds: u32) -> Timestamp {
