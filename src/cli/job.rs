@@ -31,8 +31,8 @@ pub(crate) struct JobOptions {
     job_audience: Option<String>,
 }
 
-/// Print a job's token for one cluster. `pachctl` and the Python client take it as an ID token, which
-/// lasts an hour.
+/// Print a token with which a CI job signs in to one cluster. `pachctl` and the Python client accept it
+/// as an OIDC ID token. It is valid for an hour.
 #[derive(Debug, Args)]
 #[command(mut_arg("job", |job| job.required(true)))]
 pub(crate) struct Token {

@@ -41,8 +41,8 @@ const SHOWN_MAX: u8 = 3;
 
 /// Print the state of the group, its license and the fleet. Open incidents follow, the most severe
 /// first, and each problem comes with a command to try next. The exit code is 0 if the group is
-/// healthy, 7 if it is degraded and 8 if it is down. If your roles allow only a part, that part is
-/// printed, and the exit code is not 0.
+/// healthy, 7 if it is degraded and 8 if it is down. If your roles allow you to see only some of this
+/// information, that part is printed, and the exit code is not 0.
 #[derive(Debug, Args)]
 pub(crate) struct ShowStatus {
     /// First wait until the replicas are healthy, for at most this time. A failing connector, directory

@@ -136,8 +136,8 @@ settings! {
         "region",
         "NAME",
         "",
-        "Region of the replica, such as eu: a Kubernetes label value, and the same name as for \
-         the clusters of the region.",
+        "Region of the replica, such as eu. It must be a valid Kubernetes label value. Use the same \
+         name as for the clusters in that region.",
     ),
     ZONE = single(
         "zone",
@@ -492,8 +492,8 @@ settings! {
     BACKUP_KEY_FILE = list(
         "backup-key-file",
         "FILE",
-        "File with a key for the encryption of whole backups, a line of at least 32 bytes. The \
-         first key encrypts, and all keys decrypt.",
+        "File with a key for the encryption of whole backups, a line of at least 32 bytes. If you \
+         give several keys, the first encrypts, and all of them decrypt.",
     ),
     RESTORE = single(
         "restore",
@@ -543,7 +543,7 @@ settings! {
         "NETWORK",
         "Network of clients that are exempt from rate limits and connection limits.",
     ),
-    LIMIT_LOOPBACK = switch("limit-loopback", "Whether the limits also apply to clients on the same host."),
+    LIMIT_LOOPBACK = switch("limit-loopback", "Whether the rate limits also apply to clients on the same host."),
     OWN_HEARTBEAT_INTERVAL = single(
         "own-heartbeat-interval",
         "DURATION",

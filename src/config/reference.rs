@@ -25,10 +25,10 @@ Durations have the same syntax in settings, in the flags of all commands and in 
 such as `500ms`, `1.5h`, `1h30m` or `30d`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d` (24 hours), and `0` needs none.
 A duration above 584 years counts as 584 years.
 
-In YAML, a text field keeps its value as it is written, even without quotes: `secret: 00123456` is the text `00123456`. Only
-`null` in any case, `~` and an empty value mean that the field is not set. PEM files may contain any bytes outside their blocks.
+In YAML input, such as connectors and the files of `muster apply`, a text field keeps its value as it is written, even without quotes: `secret: 00123456` is the text `00123456`. Only
+`null` in any case, `~` and an empty value mean that the field is not set. In PEM files, everything outside the `BEGIN` and `END` lines is ignored.
 
-`muster serve --check-config` reports all mistakes at once, also in the files that are named, and
+`muster serve --check-config` reports all mistakes at once, including those in the keys, certificates and other files that the settings refer to.
 `muster serve --print-config` prints each value and where it comes from.
 ";
 

@@ -26,7 +26,8 @@ pub(crate) enum Ca {
     Announce(Announce),
     /// Print the announced CA, and which clusters are ready for it.
     ///
-    /// The exit code is 7 if a managed cluster is not ready. The other commands print the same.
+    /// The exit code is 7 if a managed cluster is not ready. The other `cluster ca` commands also print
+    /// this status.
     Status(Remote),
     /// Make the agents trust only the announced CA, once Muster uses it.
     Finish(Progress),

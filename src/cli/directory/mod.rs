@@ -21,12 +21,13 @@ use crate::output::{self, Failure};
 pub(crate) enum Directory {
     /// List the connectors that follow a directory.
     List(ListOptions),
-    /// Print the last check, the removals, and the access that a removal from the directory would
-    /// not revoke.
+    /// Print when the directory was last checked, whose access was revoked, and any access that users
+    /// would keep after their removal from the directory.
     Describe(Describe),
-    /// Apply the removals that are waiting for approval. Later mass removals still need approval.
+    /// Approve a mass removal in the directory, so that the removed users lose their access. Later mass
+    /// removals still need approval.
     Approve(Decide),
-    /// Discard the removals that are waiting for approval, if SCIM sent them by mistake.
+    /// Discard the removals of users that are waiting for approval, if SCIM sent them by mistake.
     Discard(Decide),
 }
 

@@ -41,7 +41,8 @@ const PUBLIC_FILES: [&str; 2] = ["public.crt", "public.key"];
 
 /// Pack the bundles of an installation again. Run it after you have changed its files.
 ///
-/// A new entry in `initial-cluster` gets its certificates, settings and bundle.
+/// A bundle is the archive with one replica's settings, keys and certificates. If you have added a
+/// replica to the setting `initial-cluster`, the command creates its bundle too.
 #[derive(Debug, Args)]
 pub(crate) struct Pack {
     /// Directory that `muster init` created.

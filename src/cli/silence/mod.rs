@@ -38,15 +38,17 @@ pub(crate) enum Silence {
     Describe(Describe),
     /// Silence single clusters, or those that a selector matches, for a maintenance: now, later, or on
     /// a schedule. Their downtime counts as planned, and problems are only notified if they remain after
-    /// the end. A silence with the same name is replaced, but a schedule only by another schedule.
+    /// the end. An existing silence with the same name is replaced. If that one has a schedule, the new
+    /// one needs a schedule too.
     #[command(alias = "start")]
     Create(Box<Create>),
     /// Change the given settings of a silence, and keep the others.
     ///
     /// `--for` counts from the start of a planned silence, and from now for a running one. `--at` alone
-    /// moves a silence, and keeps its duration. Times are in the zone of the silence, if it has one.
-    /// `--cluster` adds to the clusters of a silence that has started at once, and otherwise replaces
-    /// them. With an unknown name, clusters and an end, a silence is created.
+    /// moves a silence, and keeps its duration. Times are read in the silence's time zone, if it has
+    /// one. If the silence was created for single clusters without `--at` or `--schedule`, then
+    /// `--cluster` adds clusters to it. For any other silence, `--cluster` replaces its clusters. If no
+    /// silence has this name, and you give both clusters and an end, the command creates one.
     Update(Box<Update>),
     /// End or cancel a silence. For a recurring silence, only the current occurrence ends.
     End(End),

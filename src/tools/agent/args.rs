@@ -31,9 +31,10 @@ use tonic::metadata::{Ascii, MetadataValue};
 /// With `--enrollment-token-file` or `--credentials`, it manages the cluster: it applies access
 /// policies, locks of users, new licenses and rotations of secrets.
 ///
-/// Otherwise it is only the enterprise service of a cluster whose pachd has none. It waits for
-/// `muster enterprise register`, or registers itself with `--enterprise-server`. While the enterprise
-/// server is unreachable, the last known license remains valid until it expires.
+/// Without those flags, it only sends heartbeats and serves Pachyderm's enterprise API, for a cluster
+/// whose pachd lacks that API. In that mode, it waits for `muster enterprise register`, or registers
+/// itself with `--enterprise-server`. While the enterprise server is unreachable, the last known
+/// license remains valid until it expires.
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
     /// Address to listen on.

@@ -33,8 +33,8 @@ const TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 /// The maximum time to restore one token, from which the lifetime of the short-lived ones follows.
 const RESTORE_TIME_MAX: Duration = Duration::from_millis(1);
 
-/// Measure `WhoAmI` and `Authorize` requests, compared with heartbeats, after restoring tokens and
-/// binding roles. The servers need auth.
+/// Measure `WhoAmI` and `Authorize` requests, and compare their rates with that of heartbeats. It first
+/// creates tokens and role bindings for the test. The servers need auth.
 #[derive(Debug, Args)]
 pub(crate) struct Session {
     #[command(flatten)]

@@ -33,7 +33,7 @@ use crate::user::{locks, sessions};
 pub(crate) enum Auth {
     /// Activate auth. Prints the root token once and stores it in the context.
     ///
-    /// If auth is active already, only the login settings that a flag names are changed.
+    /// If auth is active already, the command changes only the login settings that you pass as flags.
     Activate(activate::Activate),
     /// Deactivate auth and delete all tokens, roles and groups, and the server's identity provider.
     Deactivate {

@@ -73,7 +73,7 @@ pub(crate) enum Idp {
     /// List the IDs of all OIDC clients.
     #[command(visible_alias = "list-clients")]
     ListClient(ListStyle),
-    /// Replace the secret of an OIDC client. The previous one stays valid for a while.
+    /// Replace the secret of an OIDC client. The previous one stays valid for the time in `--keep`.
     RotateClientSecret(clients::RotateSecret),
     /// Forget the wrong passwords of a login name, so that its user can sign in again at once.
     Unlock {

@@ -35,7 +35,8 @@ and `--no-headers`, which print only rows.
 | a time of day, or a named day | `18:00`, `6pm`, `friday`, `last monday`, `yesterday`, `friday 18:00` | that of this machine |
 | a duration before or after now | `4h`, `30min`, `2 hours`, `1w`, `2 days ago` | |
 
-Confirmations show times in the zone of this machine, with its name. Files accept only the first two forms. As an end, a named day includes that day, but a date means the start of its day.
+Confirmations show times in the zone of this machine, with its name. Files for `muster apply` accept only times that have a date.
+At the end of a period, a named day such as `friday` includes that whole day, but a date such as `2030-01-31` means the start of that day.
 A period from one date to the same date covers that day.
 ";
 
