@@ -135,7 +135,7 @@ pub fn interval_text(cluster: &FleetCluster) -> String {
 }
 
 /// Such as `env=prod,team=data`.
-fn labels_text(cluster: &FleetCluster) -> String {
+pub fn labels_text(cluster: &FleetCluster) -> String {
     let labels = cluster.labels.iter().map(|(key, value)| format!("{key}={value}"));
     labels.collect::<Vec<_>>().join(",")
 }

@@ -200,6 +200,12 @@ impl TimeInput {
         }
     }
 
+    /// What a date would mean in the local zone, if it is read as another time.
+    pub fn as_local_date(self, context: TimeContext) -> Option<Timestamp> {
+        let local = self.start(TimeContext { date_zone: context.local_zone, ..context });
+        (local != self.start(context)).then_some(local)
+    }
+
     /// As the new start of something that was `planned`. A time of day keeps that day, unless it is over then.
     pub fn start_instead_of(self, planned: Timestamp, context: TimeContext) -> Timestamp {
         if let Form::TimeOfDay(seconds) = self.0 {
@@ -266,8 +272,7 @@ impl Period {
         });
         let start = since.map(|since| since.start(context));
 
-        let with_local_dates = TimeContext { date_zone: local_zone, ..context };
-        let is_shifted = |input: TimeInput| input.start(context) != input.start(with_local_dates);
+        let is_shifted = |input: TimeInput| input.as_local_date(context).is_some();
         let has_shifted_date = since.into_iter().chain(until).any(is_shifted);
         Period { start, end, zone: local_zone, has_shifted_date }
     }

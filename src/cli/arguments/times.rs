@@ -40,6 +40,18 @@ pub(crate) fn note_empty_period(what: &str, period: Period) {
     }
 }
 
+/// Scripts rely on dates in UTC, but people mean their own clock. The warning has the spelling for that.
+pub(crate) fn utc_date_warning(
+    flag: &str,
+    typed: Option<TimeInput>,
+    context: TimeContext,
+) -> Option<String> {
+    let local = typed?.as_local_date(context)?;
+    let zone = context.local_zone;
+    let spelling = zone.format(u64::try_from(local.seconds).ok()?.checked_mul(1_000_000)?)?;
+    Some(format!("the date in {flag} is read as UTC. For {}, use {flag} {spelling}", zone.name()))
+}
+
 /// Such as `ends on Fri 2030-02-01 18:00 (Europe/Berlin)`. `typed` is none if a duration was given.
 pub(crate) fn end_text(end: Timestamp, typed: Option<TimeInput>, zone: Zone) -> String {
     let text = format!("ends on {}", zone.describe(end.seconds));
@@ -47,5 +59,21 @@ pub(crate) fn end_text(end: Timestamp, typed: Option<TimeInput>, zone: Zone) -> 
         format!("{text}; {DATE_EXCLUDES_ITS_DAY}")
     } else {
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_without_an_offset_gets_its_local_spelling() {
+        let in_utc = future(Timestamp::default(), &Environment::default());
+        let in_chicago = TimeContext { local_zone: "America/Chicago".parse().unwrap(), ..in_utc };
+        let warning = |text: &str| utc_date_warning("--until", text.parse().ok(), in_chicago);
+        assert!(
+            warning("2030-01-31 09:00").unwrap().ends_with("--until 2030-01-31T09:00:00-06:00")
+        );
+        assert_eq!([warning("2030-01-31T09:00:00-06:00"), warning("09:00")], [None, None]);
     }
 }

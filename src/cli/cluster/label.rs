@@ -6,6 +6,7 @@ use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SetAttributesRe
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
 use super::list::fetch_page;
+use super::update::show_changes;
 use crate::client::connect::{Invocation, Server};
 use crate::output::{self, Exit, Failure};
 
@@ -31,6 +32,8 @@ impl Label {
             warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;
         }
         let request = SetAttributesRequest { filter, ..changes };
+        show_changes(&server, &request, invocation.environment.time_zone().unwrap_or_default())
+            .await;
         self.options.change(&server, async || Ok(request.clone())).await
     }
 }

@@ -6,6 +6,7 @@ use clap::Args;
 use muster_base::calendar::Zone;
 use muster_proto::v1::{FleetCluster, ListRequest, SetAttributesRequest};
 use muster_text::{format_duration, go_duration};
+use muster_views::fleet::labels_text;
 use prost_types::Timestamp;
 
 use super::change::{ChangeOptions, targets};
@@ -120,6 +121,10 @@ fn changed(cluster: &FleetCluster, request: &SetAttributesRequest) -> FleetClust
     cluster.region = request.region.clone().unwrap_or(cluster.region);
     cluster.tier = request.tier.clone().unwrap_or(cluster.tier);
     cluster.interval = request.interval.or(cluster.interval);
+    cluster.labels.extend(request.set_labels.clone());
+    cluster.labels.retain(|key, _| {
+        !request.remove_labels.contains(key) || cluster.reported_labels.contains(key)
+    });
     if let Some(muted) = request.muted {
         cluster.muted = muted;
         cluster.muted_until = request.muted_until;
@@ -143,6 +148,7 @@ fn settings(cluster: &FleetCluster, request: &SetAttributesRequest, zone: Zone) 
     vec![
         ("region", cluster.region.clone()),
         ("tier", cluster.tier.clone()),
+        ("labels", labels_text(cluster)),
         ("interval", interval),
         ("silence", silence),
         ("reason", cluster.mute_reason.clone()),

@@ -4,11 +4,13 @@ pub(crate) mod format;
 mod settings;
 
 use clap::{Args, Subcommand};
+use muster_base::calendar::Zone;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
     PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
 };
+use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_views::users::principal_of;
 use serde_json::json;
 use tonic::Code;
@@ -19,9 +21,9 @@ use self::format::{
 };
 use self::settings::Settings;
 use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::list_edit::{CLUSTERS, ClusterEdit};
 use crate::arguments::listing::{ListOptions, Listing};
 use crate::arguments::name::Name;
-use crate::arguments::times::end_text;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::cluster::change::Mode;
@@ -76,6 +78,8 @@ pub(crate) struct Update {
     name: Name,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    clusters: ClusterEdit,
     /// Add a principal, and keep the others, which `--principal`, `--user` and `--group` would replace.
     /// An e-mail address means a user. Can be repeated.
     #[arg(long, value_name = "PRINCIPAL", aliases = ["add", "add-user"])]
@@ -171,6 +175,13 @@ impl Update {
         };
 
         let mut policy = self.settings.apply_to(stored.clone(), &server, invocation).await?;
+        let [old_ids, new_ids] = [stored, &policy].map(|it| ClusterChoice::of(&it.selector).ids);
+        if let Some(warning) = CLUSTERS.replacement_warning(&old_ids, &new_ids) {
+            // The question follows with the plan.
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
+        policy.selector = self.clusters.apply_to_selector(&policy.selector)?;
+
         policy.principals.extend(self.add_principal.iter().map(|name| principal_of(name)));
         for principal in self.remove_principal.iter().map(|name| principal_of(name)) {
             if !policy.principals.contains(&principal) {
@@ -182,10 +193,11 @@ impl Update {
         if self.permanent {
             policy.end = None;
         }
-        if let Some(end) = policy.end.filter(|_| policy.end == stored.end) {
-            let zone = invocation.environment.time_zone().unwrap_or_default();
-            output::write_stderr_line(&format!("the policy still {}", end_text(end, None, zone)));
-        }
+        explain_previous_end(
+            stored,
+            &policy,
+            invocation.environment.time_zone().unwrap_or_default(),
+        );
         if self.no_project {
             policy.project.clear();
         }
@@ -195,6 +207,19 @@ impl Update {
         no_match::warn_of_selector(&server, &policy.selector).await;
         change(&server, name, Some(&policy), version, &self.options).await
     }
+}
+
+/// The plan has the ends in UTC, in which people easily overlook that an extension is none.
+fn explain_previous_end(old: &AccessPolicy, new: &AccessPolicy, zone: Zone) {
+    let Some(old_end) = old.end else { return };
+    let time = zone.describe(old_end.seconds);
+    output::write_stderr_line(&match new.end {
+        Some(end) if end == old_end => format!("the policy still ends on {time}"),
+        Some(end) if end.seconds < old_end.seconds => {
+            format!("warning: this shortens the policy, which was to end on {time}")
+        }
+        Some(_) | None => format!("the policy was to end on {time}"),
+    });
 }
 
 /// All policies, without their clusters.

@@ -129,6 +129,9 @@ impl Settings {
                 .exit(Exit::Usage));
         }
 
+        if let Some(warning) = times::utc_date_warning("--until", self.until, context) {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
         let end = Timestamp { seconds, nanos: 0 };
         output::write_stderr_line(&format!(
             "the policy {}",

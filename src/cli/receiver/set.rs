@@ -14,6 +14,7 @@ use super::review::Review;
 use super::settings::Settings;
 use super::{ReceiverKind, Severity, fetch, format, names, unknown};
 use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::list_edit::{CLUSTERS, ClusterEdit, RECIPIENTS};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, request_failure};
 use crate::cluster::no_match;
@@ -48,6 +49,26 @@ pub(crate) struct Update {
     destination: DestinationArgs,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    clusters: ClusterEdit,
+    /// For `email`: add these recipients, and keep the others, which `--to` would replace.
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        conflicts_with = "to",
+        alias = "add-to"
+    )]
+    add_recipient: Vec<String>,
+    /// For `email`: remove these recipients, and keep the others.
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        conflicts_with = "to",
+        alias = "remove-to"
+    )]
+    remove_recipient: Vec<String>,
     /// Has no effect.
     #[arg(long, hide = true)]
     replace: bool,
@@ -74,6 +95,14 @@ impl Update {
                 "to change only some settings, omit the kind: muster receiver update {} …",
                 quote(&destination.name)
             );
+            if self.clusters.is_given()
+                || !self.add_recipient.is_empty()
+                || !self.remove_recipient.is_empty()
+            {
+                return Err(Failure::new("with the kind, the command replaces all settings")
+                    .hint(without_kind)
+                    .exit(Exit::Usage));
+            }
             let request = complete_request(destination, self.settings)
                 .map_err(|failure| failure.hint(without_kind))?;
             let server = self.options.remote.connect_for_plan(invocation).await?;
@@ -88,13 +117,31 @@ impl Update {
         let (stored, version) =
             stored.find(|(it, _)| it.name == name).ok_or_else(|| unknown(&name, &all))?;
 
-        let urls = if urls.is_empty() { stored.urls.clone() } else { urls };
-        let request =
-            self.settings.for_update().request(NotificationReceiver { urls, ..stored.clone() })?;
+        let edited = NotificationReceiver {
+            urls: if urls.is_empty() { stored.urls.clone() } else { urls },
+            selector: self.clusters.apply_to_selector(&stored.selector)?,
+            email_to: RECIPIENTS.edit(
+                &stored.email_to,
+                &self.add_recipient,
+                &self.remove_recipient,
+            )?,
+            ..stored.clone()
+        };
+        let request = self.settings.for_update().request(edited.clone())?;
         let request = SetReceiverRequest { replace: true, if_version: version.clone(), ..request };
         output::write_stderr(&Comparison::with(stored, &server, &request).await?.text);
+        for warning in request.receiver.iter().flat_map(|new| replaced_lists(&edited, new)) {
+            self.options.ask_or_warn(&warning)?;
+        }
         send(&server, request, None, &self.options).await
     }
+}
+
+fn replaced_lists(old: &NotificationReceiver, new: &NotificationReceiver) -> Vec<String> {
+    let [old_ids, new_ids] = [old, new].map(|it| ClusterChoice::of(&it.selector).ids);
+    let clusters = CLUSTERS.replacement_warning(&old_ids, &new_ids);
+    let recipients = RECIPIENTS.replacement_warning(&old.email_to, &new.email_to);
+    clusters.into_iter().chain(recipients).collect()
 }
 
 /// The request for a receiver that has only the given settings.

@@ -10,7 +10,7 @@ use muster_proto::v1::{MaintenanceWindow, StartMaintenanceRequest};
 use muster_text::go_duration;
 use prost_types::Timestamp;
 
-use crate::arguments::times::end_text;
+use crate::arguments::times::{end_text, utc_date_warning};
 use crate::cluster::update::after;
 use crate::environment::Environment;
 use crate::output::{self, Exit, Failure};
@@ -110,9 +110,21 @@ impl Times {
         self.at.map(|at| at.start(self.context(now)))
     }
 
+    pub(super) fn utc_date_warnings(&self, now: Timestamp) -> impl Iterator<Item = String> {
+        let flags = [("--at", self.at), ("--until", self.until)];
+        flags
+            .map(|(flag, typed)| utc_date_warning(flag, typed, self.context(now)))
+            .into_iter()
+            .flatten()
+    }
+
     /// Tells on standard error what the times mean by this machine's clock.
     pub(super) fn explain(&self, now: Timestamp) -> Result<(), Failure> {
         let Some(end) = self.end(now)? else { return Ok(()) };
+        for warning in self.utc_date_warnings(now) {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
+
         let zone = self.local_zone();
         let start =
             self.start(now).map(|start| format!("starts on {} and ", zone.describe(start.seconds)));

@@ -15,6 +15,7 @@ use prost_types::Timestamp;
 use super::create::Settings;
 use super::format::settings;
 use super::{fetch_summary, find_muted, matching, names, window};
+use crate::arguments::list_edit::{CLUSTERS, ClusterEdit};
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::no_match;
 use crate::cluster::update::show_changes;
@@ -25,6 +26,8 @@ use crate::output::{self, Exit, Failure};
 pub(crate) struct Update {
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    clusters: ClusterEdit,
     /// Remove the schedule, and keep only the current or next occurrence.
     #[arg(long, conflicts_with = "schedule")]
     no_schedule: bool,
@@ -59,6 +62,10 @@ impl Update {
         self.settings
             .times
             .use_zones(&invocation.environment, window.map_or("", |it| &it.time_zone));
+        for warning in self.settings.times.utc_date_warnings(now) {
+            self.settings.options.ask_or_warn(&warning)?;
+        }
+
         if let Some(window) = window {
             return self.change_window(&server, window, now).await;
         }
@@ -76,7 +83,9 @@ impl Update {
     }
 
     fn changes_only_end_and_reason(&self) -> bool {
-        !self.settings.times.is_planned() && self.settings.selection.selector("").is_none()
+        !self.settings.times.is_planned()
+            && self.settings.selection.selector("").is_none()
+            && !self.clusters.is_given()
     }
 
     async fn change_window(
@@ -94,6 +103,10 @@ impl Update {
         } else if !self.settings.ids().is_empty() {
             (window.selector, window.clusters) = (String::new(), self.settings.ids());
         }
+        if let Some(warning) = CLUSTERS.replacement_warning(&stored.clusters, &window.clusters) {
+            options.ask_or_warn(&warning)?;
+        }
+        window.clusters = self.clusters.apply_to_ids(&window.clusters)?;
         if self.no_schedule {
             (window.schedule, window.duration) = (String::new(), None);
         }
@@ -235,7 +248,7 @@ impl Update {
         let has_clusters = !self.settings.ids().is_empty()
             || self.settings.selection.selector("").is_some()
             || is_cluster("").await?;
-        if !has_clusters || !self.settings.times.has_end() {
+        if !has_clusters || !self.settings.times.has_end() || self.clusters.is_given() {
             return Err(no_match::unknown_name(unknown(), "silence", name, names(summary))
                 .exit(Exit::Usage));
         }

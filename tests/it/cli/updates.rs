@@ -31,7 +31,7 @@ const OBJECTS: [&str; 6] = [
      --take-over --until 2099-01-31 --description first",
 ];
 
-const UPDATES: [&str; 39] = [
+const UPDATES: [&str; 47] = [
     "cluster update a --region us",
     "cluster update a --tier production",
     "cluster label a site=1",
@@ -45,6 +45,8 @@ const UPDATES: [&str; 39] = [
     "silence update once --reason=",
     "silence update once -l team=web",
     "silence update once --cluster b",
+    "silence update once --add-cluster a",
+    "silence update once --remove-cluster b",
     "silence update weekly --for 3h",
     "silence update weekly --schedule 0_4_*_*_SUN",
     "silence update weekly --time-zone UTC",
@@ -53,14 +55,20 @@ const UPDATES: [&str; 39] = [
     "receiver update mail smtp://127.0.0.1:2",
     "receiver update mail --from n@example.com",
     "receiver update mail --to b@example.com",
+    "receiver update mail --add-recipient c@example.com",
+    "receiver update mail --remove-recipient b@example.com",
     "receiver update mail --min-severity warning",
     "receiver update mail --region us",
     "receiver update mail --region=",
     "receiver update mail --cluster a",
+    "receiver update mail --add-cluster b",
+    "receiver update mail --remove-cluster a",
     "receiver update mail -l team=web",
     "receiver update mail --selector=",
     "receiver update mail --remind 3h",
     "policy update readers --cluster a",
+    "policy update readers --add-cluster b",
+    "policy update readers --remove-cluster a",
     "policy update readers --group hr",
     "policy update readers --add-principal b@example.com",
     "policy update readers --remove-principal group:hr",
@@ -178,6 +186,10 @@ async fn each_update_changes_only_its_setting() {
           - maintenance: once: selector: team=web
           + maintenance: once: clusters:
           + maintenance: once: clusters: - b
+        silence update once --add-cluster a
+          + maintenance: once: clusters: - a
+        silence update once --remove-cluster b
+          - maintenance: once: clusters: - b
         silence update weekly --for 3h
           - maintenance: weekly: duration: 2h
           + maintenance: weekly: duration: 3h
@@ -202,6 +214,10 @@ async fn each_update_changes_only_its_setting() {
         receiver update mail --to b@example.com
           - receivers: mail: email_to: - a@example.com
           + receivers: mail: email_to: - b@example.com
+        receiver update mail --add-recipient c@example.com
+          + receivers: mail: email_to: - c@example.com
+        receiver update mail --remove-recipient b@example.com
+          - receivers: mail: email_to: - b@example.com
         receiver update mail --min-severity warning
           - receivers: mail: min_severity: critical
           + receivers: mail: min_severity: warning
@@ -214,6 +230,10 @@ async fn each_update_changes_only_its_setting() {
         receiver update mail --cluster a
           + receivers: mail: clusters:
           + receivers: mail: clusters: - a
+        receiver update mail --add-cluster b
+          + receivers: mail: clusters: - b
+        receiver update mail --remove-cluster a
+          - receivers: mail: clusters: - a
         receiver update mail -l team=web
           - receivers: mail: selector: team=data
           + receivers: mail: selector: team=web
@@ -226,6 +246,10 @@ async fn each_update_changes_only_its_setting() {
           - policies: readers: selector: team=data
           + policies: readers: clusters:
           + policies: readers: clusters: - a
+        policy update readers --add-cluster b
+          + policies: readers: clusters: - b
+        policy update readers --remove-cluster a
+          - policies: readers: clusters: - a
         policy update readers --group hr
           - policies: readers: principals: - user:a@example.com
           + policies: readers: principals: - group:hr
@@ -291,6 +315,17 @@ async fn a_silence_with_different_ends_is_moved_with_the_longest() {
     let seconds = moved.end.unwrap().seconds - moved.start.unwrap().seconds;
     assert!(seconds.abs_diff(5 * 3600) < 600, "{moved:?}");
     assert_eq!(summary.cluster_maintenance, []);
+}
+
+#[tokio::test]
+async fn a_cluster_leaves_a_running_silence() {
+    let fixture = Fixture::start().await;
+    fixture.change("silence create repair a b --until 2098-01-01");
+    fixture.change("silence update repair --remove-cluster a");
+    let is_silenced =
+        |id| fixture.cli.ok(&["cluster", "list", "--prefix", id]).contains("in maintenance");
+    assert_eq!(["a", "b"].map(is_silenced), [false, true]);
+    assert!(fixture.cli.ok(&["silence", "list"]).contains("2098-01-01"));
 }
 
 #[tokio::test]
