@@ -12,7 +12,7 @@ use crate::pachctl::idp::{self, DocumentArgs, Idp};
 /// Connect identity providers, directories and CI platforms.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Connector {
-    /// List all connectors, each with the result of the replica's last check.
+    /// List all connectors, each with the result of its last check by the replica that responds.
     List(ListStyle),
     /// Print a connector, including its secrets.
     Describe {

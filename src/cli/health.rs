@@ -15,8 +15,8 @@ use super::output::{self, Failure};
 /// The response of a probe is one line, or a few for `/healthz`.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
-/// Check one replica, as a health check of a container. It needs no token. The exit code is 0 if the
-/// probe succeeds, otherwise 1.
+/// Check one replica, as a health check of a container. It needs no token. The exit code is 0 if
+/// the check succeeds, otherwise 1.
 #[derive(Debug, Args)]
 pub(crate) struct CheckHealth {
     /// What to check.

@@ -17,6 +17,8 @@ use crate::format::table::{properties, table};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Restore {
     /// Print whether the restore has to be confirmed, and which unknown clusters sent heartbeats.
+    ///
+    /// A cluster is unknown if the restored state does not contain it.
     Status(Remote),
     /// Confirm that the restored state is complete. From then on heartbeats of unknown clusters are
     /// rejected, which deactivates their enterprise features.

@@ -41,9 +41,8 @@ pub(crate) enum Snapshot {
     /// replicas join with empty data directories. Until `muster restore confirm`, unknown clusters
     /// have to retry their heartbeats instead of being rejected.
     Restore(Restore),
-    /// Save a snapshot of the applied state of a replica. With FILE, or `-` for standard output, it
-    /// is downloaded and verified. Without, it stays on the replica's host, and its path is
-    /// printed.
+    /// Save a snapshot of a replica's current state. With `FILE`, or `-` for standard output, it is
+    /// downloaded and verified. Without, it stays on the replica's host, and its path is printed.
     Save(Save),
 }
 

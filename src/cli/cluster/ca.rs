@@ -22,7 +22,7 @@ use crate::tls::PEER_CA_NAME;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ca {
-    /// Make the agents trust the next CA in addition to the current one.
+    /// Make the agents trust a new CA for Muster's certificates, in addition to the current one.
     Announce(Announce),
     /// Print the announced CA, and which clusters are ready for it.
     ///

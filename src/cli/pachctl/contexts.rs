@@ -27,10 +27,10 @@ use crate::output::{self, Failure};
 /// Manage contexts: the known servers, and which one is active.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Print the active context, a context, or the metrics setting.
+    /// Print the active context, a context, or whether `pachctl` may send usage metrics.
     #[command(subcommand)]
     Get(Get),
-    /// Set the active context, store a context, or change the metrics setting.
+    /// Set the active context, store a context, or set whether `pachctl` may send usage metrics.
     #[command(subcommand)]
     Set(Set),
     /// Change single fields of a context.
@@ -57,7 +57,7 @@ pub(crate) struct IgnoredArgs {
 pub(crate) enum Get {
     /// Print the name of the active context.
     ActiveContext(ShownWithIgnored),
-    /// Print the name of the active enterprise context. Default: the active context.
+    /// Print the name of the active enterprise context, or of the active context if none is set.
     ActiveEnterpriseContext(ShownWithIgnored),
     /// Print a context as JSON, including its token.
     Context {

@@ -63,7 +63,7 @@ pub(super) fn import_kube(
     ))
 }
 
-/// Create a context for an address, and make it the active one.
+/// Create a context for a server's address, and make it the active one.
 #[derive(Debug, Args)]
 pub(crate) struct Connect {
     /// `[grpc://|grpcs://]HOST[:PORT]` of the server.

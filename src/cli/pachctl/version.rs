@@ -19,7 +19,7 @@ pub(crate) fn compatible_version() -> Version {
     Version { major: 2, minor: 11, micro: 6, ..Version::default() }
 }
 
-/// Print the compatible Pachyderm versions of client and server. Muster's own version goes to
+/// Print the Pachyderm versions that client and server implement. Muster's own version goes to
 /// standard error; `muster --version` prints only that.
 #[derive(Debug, Args)]
 pub(crate) struct Show {

@@ -44,8 +44,9 @@ pub(crate) enum Receiver {
     Create(Box<Create>),
     /// Change the given settings of a receiver, and keep the others. An empty value clears a filter.
     ///
-    /// With a new URL, recipient or credential, the receiver gets its open incidents again. If the kind
-    /// precedes the name, the command replaces all settings instead, or creates the receiver.
+    /// With a new URL, recipient or credential, the receiver gets its open incidents again. If you
+    /// give a kind before the name, as in `muster receiver update webhook NAME URL`, the command
+    /// replaces all settings instead, or creates the receiver.
     #[command(override_usage = "muster receiver update [OPTIONS] <NAME> [URL]...")]
     Update(Box<Update>),
     /// Delete a receiver.

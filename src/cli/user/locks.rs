@@ -43,7 +43,8 @@ pub(crate) enum LockCommand {
     /// Block the logins of a user, and revoke the user's tokens in all managed clusters.
     ///
     /// The exit code is 0 if all clusters have confirmed, and 7 if the lock is stored but some have
-    /// not. A cluster confirms only while the lock is in force there.
+    /// not. A cluster counts as confirmed once its agent has applied the lock, but not while a
+    /// condition that locks depend on, such as `auth`, is failing there.
     Lock {
         #[command(flatten)]
         user: UserArgs,
@@ -56,7 +57,7 @@ pub(crate) enum LockCommand {
     },
     /// Let a locked user log in again. Revoked tokens stay revoked.
     ///
-    /// If the address belongs to another person now, use `muster user release` instead.
+    /// If the e-mail address belongs to another person now, use `muster user release` instead.
     ///
     /// The exit code is 7 if the unlock is stored, but some managed clusters have not confirmed it.
     Unlock(UserArgs),

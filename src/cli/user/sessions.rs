@@ -23,8 +23,8 @@ pub(crate) enum Session {
     List(List),
     /// Revoke sessions and their refresh tokens, and notify their applications.
     ///
-    /// Tokens of clusters stay valid: `muster user lock` revokes them, too. Exits with 1 if none of
-    /// the IDs matches.
+    /// Tokens that clusters have issued to the user stay valid: `muster user lock` revokes them,
+    /// too. Exits with 1 if none of the IDs matches.
     Revoke(Revoke),
 }
 

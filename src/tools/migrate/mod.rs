@@ -26,11 +26,12 @@ use muster_cli::output::Failure;
 /// Migrate from Pachyderm's enterprise server.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Migrate {
-    /// Read the server's Postgres databases, which have all secrets, and print a plan. With
-    /// --snapshot or --import, execute it.
+    /// Plan a migration from the Postgres databases of Pachyderm's enterprise server. They contain
+    /// all secrets. With `--snapshot` or `--import`, execute the plan.
     Database(Box<sources::FromDatabase>),
-    /// Read what the server's API returns to an administrator, and print a plan. With --snapshot or
-    /// --import, execute it. The API does not return the secrets of clusters.
+    /// Plan a migration from the API of Pachyderm's enterprise server, as its administrator. With
+    /// `--snapshot` or `--import`, execute the plan. The API does not return the secrets of
+    /// clusters.
     Api(Box<sources::FromApi>),
     Values(values::Values),
 }

@@ -58,7 +58,8 @@ pub(crate) enum Auth {
     GetRobotToken(tokens::GetRobotToken),
     /// Revoke one token, or all tokens of a user or robot.
     ///
-    /// This affects one server only. `muster user lock` removes a user from all managed clusters.
+    /// This affects only the active context's server, or with `--enterprise` only the enterprise
+    /// server. `muster user lock` removes a user from all managed clusters.
     Revoke(tokens::Revoke),
     #[command(flatten)]
     Locks(locks::LockCommand),

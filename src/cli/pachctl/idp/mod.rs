@@ -51,7 +51,7 @@ pub(crate) enum Idp {
         /// ID of the connector.
         id: String,
     },
-    /// List all connectors, each with the result of the replica's last check.
+    /// List all connectors, each with the result of its last check by the replica that responds.
     #[command(visible_alias = "list-connectors")]
     ListConnector(ListStyle),
     /// Create an OIDC client, an application that may request tokens, and print its secret.
