@@ -14,8 +14,13 @@ const EDITS_MAX: usize = 2;
 /// Such a selector is allowed, because its clusters may come later.
 pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
     let ClusterChoice { ids, labels } = ClusterChoice::of(selector);
-    warn_of_ids(server, &ids).await;
-    let selector = labels.as_str();
+    for problem in unknown_ids(server, &ids).await {
+        output::write_stderr_line(&format!("warning: {problem}"));
+    }
+    warn_of_labels(server, &labels).await;
+}
+
+pub(crate) async fn warn_of_labels(server: &Server, selector: &str) {
     if selector.trim().is_empty() {
         return;
     }
@@ -40,26 +45,26 @@ pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
     output::write_stderr_line(&warning);
 }
 
-async fn warn_of_ids(server: &Server, ids: &[String]) {
+/// A sentence for each of these IDs that is not registered.
+pub(crate) async fn unknown_ids(server: &Server, ids: &[String]) -> Vec<String> {
+    let mut problems = Vec::new();
     if ids.is_empty() {
-        return;
+        return problems;
     }
     let list = async |ids: &[String]| {
         let filter = ClusterFilter { ids: ids.to_vec(), ..ClusterFilter::default() };
         let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
         server.call(server.fleet().list(request)).await.map(|page| page.clusters)
     };
-    let Ok(found) = list(ids).await else { return };
+    let Ok(found) = list(ids).await else { return problems };
 
     for id in ids.iter().filter(|id| found.iter().all(|cluster| cluster.id != **id)) {
         let all = list(&[]).await.unwrap_or_default();
         let similar = closest(id, all.iter().map(|it| &it.id))
             .map(|it| format!("; the closest ID is {it:?}"));
-        output::write_stderr_line(&format!(
-            "warning: no cluster is registered as {id:?}{}",
-            similar.unwrap_or_default()
-        ));
+        problems.push(format!("no cluster is registered as {id:?}{}", similar.unwrap_or_default()));
     }
+    problems
 }
 
 /// The failure for an unknown name, with the command for the most similar of the `known` ones.

@@ -253,8 +253,12 @@ async fn send(
 ) -> Result<(), Failure> {
     let NotificationReceiver { name, selector, regions, .. } =
         request.receiver.clone().unwrap_or_default();
-    no_match::warn_of_selector(server, &selector).await;
     let ClusterChoice { ids, labels } = ClusterChoice::of(&selector);
+    // After a typing error, nobody would be notified of the cluster that was meant.
+    for problem in no_match::unknown_ids(server, &ids).await {
+        options.ask_or_warn(&problem)?;
+    }
+    no_match::warn_of_labels(server, &labels).await;
     if !ids.is_empty() && !labels.is_empty() {
         output::write_stderr_line(&format!(
             "note: a cluster must have one of the IDs and also match {labels}; an empty --selector or \

@@ -43,13 +43,7 @@ impl End {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
         let Some(name) = self.name.or(self.name_flag) else {
-            warn_of_windows(&server, &fetch_summary(&server).await?, &self.cluster).await?;
-            let request = SetAttributesRequest {
-                filter: Some(ClusterFilter { ids: self.cluster, ..ClusterFilter::default() }),
-                maintenance_until: Some(Timestamp::default()),
-                ..SetAttributesRequest::default()
-            };
-            return self.options.change(&server, async || Ok(request.clone())).await;
+            return end_for_clusters(&server, self.cluster, &self.options).await;
         };
 
         let summary = fetch_summary(&server).await?;
@@ -105,6 +99,21 @@ impl End {
             },
         )
     }
+}
+
+/// Ends the silences that were started at once with these IDs.
+pub(super) async fn end_for_clusters(
+    server: &Server,
+    ids: Vec<String>,
+    options: &ChangeOptions,
+) -> Result<(), Failure> {
+    warn_of_windows(server, &fetch_summary(server).await?, &ids).await?;
+    let request = SetAttributesRequest {
+        filter: Some(ClusterFilter { ids, ..ClusterFilter::default() }),
+        maintenance_until: Some(Timestamp::default()),
+        ..SetAttributesRequest::default()
+    };
+    options.change(server, async || Ok(request.clone())).await
 }
 
 /// Returns whether the maintenance will start again.

@@ -13,6 +13,7 @@ use muster_views::shell::quote;
 use prost_types::Timestamp;
 
 use super::create::Settings;
+use super::end::end_for_clusters;
 use super::format::settings;
 use super::{fetch_summary, find_muted, matching, names, window};
 use crate::arguments::list_edit::{CLUSTERS, ClusterEdit};
@@ -23,6 +24,7 @@ use crate::format::changes::changes;
 use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
+#[command(mut_arg("ids", |ids| ids.conflicts_with_all(["add_cluster", "remove_cluster"])))]
 pub(crate) struct Update {
     #[command(flatten)]
     settings: Settings,
@@ -47,7 +49,7 @@ impl Update {
         if let Some(stored) = window
             && !single.is_empty()
         {
-            if stored.waiting && self.changes_only_end_and_reason() && !self.no_schedule {
+            if stored.waiting && self.needs_no_window() && !self.no_schedule {
                 output::write_stderr_line(
                     "note: this changes the active silence, not the planned one of the same name",
                 );
@@ -73,7 +75,8 @@ impl Update {
             return self.change_single_clusters(&server, &single, now).await;
         }
         if let Some(cluster) = find_muted(&server, &name).await?
-            && self.changes_only_end_and_reason()
+            && self.needs_no_window()
+            && !self.clusters.is_given()
         {
             return self.change_muted(&server, cluster, now).await;
         }
@@ -82,10 +85,9 @@ impl Update {
         self.settings.create(&server, invocation).await
     }
 
-    fn changes_only_end_and_reason(&self) -> bool {
-        !self.settings.times.is_planned()
-            && self.settings.selection.selector("").is_none()
-            && !self.clusters.is_given()
+    /// Only a window can have a later start, a schedule or a selector.
+    fn needs_no_window(&self) -> bool {
+        !self.settings.times.is_planned() && self.settings.selection.selector("").is_none()
     }
 
     async fn change_window(
@@ -137,7 +139,7 @@ impl Update {
         let Settings { times, reason, options, .. } = &self.settings;
         let Some(first) = stored.first() else { return Ok(()) };
         let all_ids: Vec<String> = stored.iter().flat_map(|it| it.clusters.clone()).collect();
-        if !self.changes_only_end_and_reason() {
+        if !self.needs_no_window() {
             // A window of the same name takes the place of all entries, and must shorten none.
             let last =
                 stored.iter().max_by_key(|it| it.end.map(|end| end.seconds)).unwrap_or(first);
@@ -150,9 +152,17 @@ impl Update {
             return self.change_window(server, &merged, now).await;
         }
 
-        let given_ids = self.settings.ids();
+        let new_ids = self.clusters.apply_to_ids(&all_ids)?;
+        let mut changed_ids = self.settings.ids();
+        if changed_ids.is_empty() {
+            changed_ids.clone_from(&new_ids);
+        }
+        if self.clusters.is_given() && !times.has_end() && reason.is_none() {
+            changed_ids.retain(|id| !all_ids.contains(id));
+        }
+
         let mut groups = BTreeMap::<_, (&MaintenanceWindow, Vec<String>)>::new();
-        for id in if given_ids.is_empty() { all_ids.clone() } else { given_ids } {
+        for id in changed_ids {
             let old = stored.iter().find(|it| it.clusters.contains(&id)).unwrap_or(first);
             let key = (old.end.map(|end| end.seconds), &old.reason);
             groups.entry(key).or_insert((old, Vec::new())).1.push(id);
@@ -161,9 +171,10 @@ impl Update {
         for (old, ids) in groups.into_values() {
             let end = times.given_end(now, now)?.or(old.end);
             let reason = reason.clone().unwrap_or_else(|| old.reason.clone());
-            let mut new = MaintenanceWindow { end, reason: reason.clone(), ..old.clone() };
+            let whole = MaintenanceWindow { clusters: all_ids.clone(), ..old.clone() };
+            let mut new = MaintenanceWindow { end, reason: reason.clone(), ..whole.clone() };
             new.clusters.extend(ids.iter().filter(|id| !all_ids.contains(id)).cloned());
-            self.show(old, &new);
+            self.show(&whole, &new);
             let request = SetAttributesRequest {
                 filter: Some(ClusterFilter { ids, ..ClusterFilter::default() }),
                 maintenance_until: end,
@@ -183,7 +194,12 @@ impl Update {
             };
             options.change(server, if_unchanged).await?;
         }
-        Ok(())
+
+        let removed: Vec<String> = all_ids.into_iter().filter(|id| !new_ids.contains(id)).collect();
+        if removed.is_empty() {
+            return Ok(());
+        }
+        end_for_clusters(server, removed, options).await
     }
 
     async fn change_muted(

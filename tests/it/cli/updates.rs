@@ -318,14 +318,21 @@ async fn a_silence_with_different_ends_is_moved_with_the_longest() {
 }
 
 #[tokio::test]
-async fn a_cluster_leaves_a_running_silence() {
+async fn clusters_join_and_leave_a_running_silence_without_changing_the_others() {
     let fixture = Fixture::start().await;
-    fixture.change("silence create repair a b --until 2098-01-01");
+    let mut fleet = FleetClient::new(fixture.client.channel.clone());
+    let mut silenced =
+        async || fleet.summary(SummaryRequest {}).await.unwrap().into_inner().cluster_maintenance;
+
+    fixture.change("silence create repair a --for 2h --reason disk");
+    let first = silenced().await.remove(0);
+    fixture.change("silence update repair --add-cluster b");
+    let both = silenced().await;
+    assert_eq!(both[0], first);
+    assert_eq!((both[1].end, &both[1].reason), (first.end, &first.reason));
+
     fixture.change("silence update repair --remove-cluster a");
-    let is_silenced =
-        |id| fixture.cli.ok(&["cluster", "list", "--prefix", id]).contains("in maintenance");
-    assert_eq!(["a", "b"].map(is_silenced), [false, true]);
-    assert!(fixture.cli.ok(&["silence", "list"]).contains("2098-01-01"));
+    assert_eq!(silenced().await, both[1..]);
 }
 
 #[tokio::test]
