@@ -1,6 +1,7 @@
 """Member clusters that send heartbeats through the Service."""
 
 import threading
+import time
 
 import grpc
 from cluster import until
@@ -72,5 +73,5 @@ class Members:
         try:
             channel.unary_unary("/license_v2.API/Heartbeat")(request, timeout=self.timeout)
         except grpc.RpcError as error:
-            self.failures.append(f"{name}: {error.code()}: {error.details()}")
+            self.failures.append(f"{time.strftime('%X')} {name}: {error.code()}: {error.details()}")
         self.sent += 1
