@@ -86,14 +86,18 @@ def refuse_an_atomic_upgrade(release, node):
 
 def grow_and_shrink(release):
     """Three nodes cannot hold five replicas separately, but the rule returns with the third."""
-    notes = release.run(*release.helm("upgrade", "muster", release.chart, "--reuse-values", "--set=replicas=5"))
-    assert "WARNING: separate nodes are no longer required" in notes
-    release.wait_rollout()
-    release.wait_voters(5)
+    with Members(release):
+        notes = release.run(*release.helm("upgrade", "muster", release.chart, "--reuse-values", "--set=replicas=5"))
+        assert "WARNING: separate nodes are no longer required" in notes
+        release.wait_rollout()
+        release.wait_voters(5)
 
+    # No heartbeats are sent here: a removed replica cannot learn the result of the writes that it has forwarded.
     release.run(*release.command("replica", "remove", "muster-3", "muster-4"))
-    release.upgrade()
-    wait_for_a_replica_on_each_node(release)
+    until("the exit of the removed replicas", lambda: not any(map(release.is_ready, ["muster-3", "muster-4"])))
+    with Members(release):
+        release.upgrade()
+        wait_for_a_replica_on_each_node(release)
 
 
 def kill(release, node):
@@ -119,7 +123,7 @@ def test_drains_and_the_death_of_the_leaders_node(release):
         for node in WORKERS:
             drain(release, node)
         refuse_an_atomic_upgrade(release, release.field("pod/muster-0", ".spec.nodeName"))
-        grow_and_shrink(release)
+    grow_and_shrink(release)
 
     group = release.wait_voters(3)
     (leader,) = (it["name"] for it in group["replicas"] if it["id"] == group["leader"])
