@@ -291,7 +291,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
         ! client app is skipped: logins to this server use it
         * Policy readers withdraws repoReader from group:a, group:b in 1 cluster: a (1 not managed, where it has no effect)
         * Silence move no longer covers 1 cluster: b
-        * Silence weekly no longer covers 3 clusters: a, b, localhost
+        * Silence weekly no longer covers 2 clusters: a, b
         Plan: 0 to create, 1 to update, 7 to delete, 0 unchanged.
         All changes are applied.
     "#]]
