@@ -13,18 +13,31 @@ use muster_types::component::Component;
 
 use super::state_label;
 
-/// The label names and values of one series, with its number of clusters.
-type Counts<Value, const N: usize> = BTreeMap<[(&'static str, Value); N], u64>;
+/// The label values of one series, with its number of clusters.
+type Counts<Value, const N: usize> = BTreeMap<[Value; N], u64>;
 
 pub(super) fn publish_conditions(state: &State, now: LogTime) {
-    publish("muster_cluster_conditions", conditions(state, now));
-    publish("muster_clusters_down", outages(state));
-}
+    for (labels, clusters) in conditions(state, now) {
+        let [condition, component, region] = labels.map(str::to_owned);
+        gauge!(
+            "muster_cluster_conditions",
+            "condition" => condition,
+            "component" => component,
+            "region" => region,
+        )
+        .set(to_f64(clusters));
+    }
 
-fn publish<const N: usize>(metric: &'static str, counts: Counts<impl Into<String>, N>) {
-    for (labels, clusters) in counts {
-        let labels = labels.map(|(name, value)| (name, Into::<String>::into(value)));
-        gauge!(metric, &labels).set(to_f64(clusters));
+    for ([state, region, tier, component, severity], clusters) in outages(state) {
+        gauge!(
+            "muster_clusters_down",
+            "state" => state,
+            "region" => region,
+            "tier" => tier,
+            "component" => component,
+            "severity" => severity,
+        )
+        .set(to_f64(clusters));
     }
 }
 
@@ -39,8 +52,7 @@ fn conditions(state: &State, now: LogTime) -> Counts<&str, 3> {
             Condition::Down(component) => ("down", component.name()),
             Condition::Silent | Condition::Excused => ("unknown", ""),
         };
-        let labels =
-            [("condition", condition), ("component", component), ("region", cluster.region())];
+        let labels = [condition, component, cluster.region()];
         *counts.entry(labels).or_default() += 1;
     }
     counts
@@ -59,11 +71,11 @@ fn outages(state: &State) -> Counts<String, 5> {
         };
 
         let labels = [
-            ("state", state_label(cluster.health.status)),
-            ("region", cluster.region().to_owned()),
-            ("tier", cluster.tier().to_owned()),
-            ("component", component.name().to_owned()),
-            ("severity", severity_name(incident.severity()).to_owned()),
+            state_label(cluster.health.status),
+            cluster.region().to_owned(),
+            cluster.tier().to_owned(),
+            component.name().to_owned(),
+            severity_name(incident.severity()).to_owned(),
         ];
         *counts.entry(labels).or_default() += 1;
     }

@@ -52,10 +52,16 @@ const SIXTH: Release = Release {
     refusal: "but this release supports only up to 6",
 };
 /// Version 0.7.0.
-pub(crate) const PREVIOUS: Release = Release {
+const SEVENTH: Release = Release {
     commit: "0daeccd",
     feature_level: 7,
     refusal: "but this release supports only up to 7",
+};
+/// Version 0.8.0.
+pub(crate) const PREVIOUS: Release = Release {
+    commit: "7bfdda9b",
+    feature_level: 8,
+    refusal: "but this release supports only up to 8",
 };
 
 impl Release {
@@ -256,7 +262,8 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 
 mod older_releases {
     use super::{
-        FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, upgrade_by_hand, upgrade_with_upgrade_run,
+        FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, upgrade_by_hand,
+        upgrade_with_upgrade_run,
     };
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -287,6 +294,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_sixth_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&SIXTH).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_seventh_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&SEVENTH).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
