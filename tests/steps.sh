@@ -11,7 +11,13 @@ export MUSTER_TEST_REPORT MUSTER_TEST_SKIPPED=$MUSTER_TEST_REPORT/skipped
 
 slowest_tests_shown=20
 
+if [ "${CI:-}" = true ]; then
+  # A single build is faster and smaller without it.
+  export CARGO_INCREMENTAL=0
+fi
+
 # step NAME COMMAND…
+# A failure is added to the report, and ends the script.
 step() {
   local name=$1 start=$SECONDS
   shift
@@ -20,11 +26,35 @@ step() {
   (
     TIMEFORMAT='%0U %0S'
     usage=$MUSTER_TEST_REPORT/usage-$BASHPID
-    { time "$@" 2>&3 3>&-; } 3>&2 2>"$usage"
+    # With `|| result=$?`, a function would continue after a failed command.
+    set +e
+    { time { (set -e && "$@") 2>&3 3>&-; }; } 3>&2 2>"$usage"
+    result=$?
+
     read -r user system <"$usage"
     printf -- '-- %s: %d s, and %d s of CPU time\n' "$name" $((SECONDS - start)) $((user + system)) |
       tee -a "$MUSTER_TEST_REPORT/times"
+    if [ "$result" != 0 ]; then
+      record_failure "$name: exit code $result; its output is above, under \"== $name\""
+    fi
+    exit "$result"
   )
+}
+
+# check NAME COMMAND…
+# A step after whose failure the script continues, so that one run reports all failures.
+check() {
+  set +e
+  step "$@"
+  set -e
+}
+
+record_failure() {
+  echo "FAILED $1" >>"$MUSTER_TEST_REPORT/failed"
+}
+
+has_failures() {
+  [ -e "$MUSTER_TEST_REPORT/failed" ]
 }
 
 # The process groups of the steps whose output and result follow in finish_background, by name.
@@ -84,7 +114,7 @@ print_findings() {
   fi
   print_section skipped "skipped tests, and how to enable them"
   print_section flaky "flaky tests, which passed when they were repeated"
-  print_section failed "failed tests"
+  print_section failed "failed steps and tests"
 }
 
 finish() {
