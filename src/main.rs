@@ -10,5 +10,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    muster_manual::load(muster_manual_files::FILES);
     muster_tools::program::main(serve::command::run)
 }

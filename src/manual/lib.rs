@@ -6,17 +6,30 @@ mod links;
 mod section;
 mod terminal;
 
+use std::sync::OnceLock;
+
 pub use section::Section;
 
 /// The content of each file, by its path below `docs/`.
-static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+type Files = &'static [(&'static str, &'static [u8])];
+
+static FILES: OnceLock<Files> = OnceLock::new();
 
 /// The page with the conventions and the alerts. The procedures are in the directory of the same name.
 pub const RUNBOOKS_PAGE: &str = "runbooks.md";
 
+/// The program passes the table of `muster-manual-files` when it starts. Until then, the manual is empty.
+pub fn load(files: Files) {
+    FILES.get_or_init(|| files);
+}
+
+fn files() -> Files {
+    FILES.get().copied().unwrap_or_default()
+}
+
 /// A file below `docs/`, such as `images/etcd.svg`.
 pub fn file(path: &str) -> Option<&'static [u8]> {
-    FILES.iter().find(|(known, _)| *known == path).map(|(_, content)| *content)
+    files().iter().find(|(known, _)| *known == path).map(|(_, content)| *content)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +41,7 @@ pub struct Page {
 
 impl Page {
     pub fn all() -> impl Iterator<Item = Page> {
-        let pages = FILES.iter().filter(|(path, _)| path.rsplit('.').next() == Some("md"));
+        let pages = files().iter().filter(|(path, _)| path.rsplit('.').next() == Some("md"));
         pages.filter_map(|(path, content)| {
             Some(Page { path, markdown: str::from_utf8(content).ok()? })
         })
@@ -70,6 +83,7 @@ mod tests {
 
     #[test]
     fn a_runbook_is_found_by_its_heading_its_anchor_or_its_page() {
+        load(muster_manual_files::FILES);
         for name in [
             "A node is dead",
             "a-node-is-dead",
@@ -84,12 +98,14 @@ mod tests {
 
     #[test]
     fn no_two_runbooks_have_the_same_name() {
+        load(muster_manual_files::FILES);
         let anchors: BTreeSet<String> = runbooks().into_iter().map(|it| it.anchor).collect();
         assert_eq!(anchors.len(), runbooks().len());
     }
 
     #[test]
     fn a_runbook_has_its_subsections_but_not_the_next_runbook_or_the_steps_of_tests() {
+        load(muster_manual_files::FILES);
         let runbook = find("Restore from a snapshot").unwrap();
         for text in [runbook.to_html("/docs"), runbook.to_terminal("show")] {
             assert!(text.contains("muster restore confirm") && text.contains("After a restore"));
@@ -100,6 +116,7 @@ mod tests {
 
     #[test]
     fn every_link_in_the_terminal_names_something_that_can_be_printed() {
+        load(muster_manual_files::FILES);
         for runbook in runbooks() {
             let text = runbook.to_terminal("SHOW");
             for (_, name) in text.lines().filter_map(|line| line.split_once("SHOW ")) {

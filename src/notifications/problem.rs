@@ -271,6 +271,7 @@ mod tests {
 
     #[test]
     fn every_runbook_for_a_cause_exists() {
+        muster_manual::load(muster_manual_files::FILES);
         for runbook in [
             CLUSTER_IS_DOWN,
             AGENT_IS_SILENT,

@@ -178,6 +178,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_receiver_gets_a_link_to_a_runbook_that_exists() {
+        muster_manual::load(muster_manual_files::FILES);
         let links = crate::links::Links(Some("https://m".to_owned()));
         let origin = crate::origin::Origin { links, ..Default::default() };
         for mut incident in every_incident() {

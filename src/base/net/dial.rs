@@ -324,7 +324,8 @@ fn proxy_for(address: &Address, route: &Route) -> Option<Intercept> {
         return None;
     }
     let url = proxy::for_host(Traffic::Https, host, *port)?;
-    let proxy = Matcher::builder().all(url).build().intercept(&address.uri().parse().ok()?)?;
+    let proxy =
+        Matcher::builder().all(url).build_lossy().intercept(&address.uri().parse().ok()?)?;
     (proxy.uri().scheme_str() == Some("http")).then_some(proxy)
 }
 

@@ -7,8 +7,8 @@ use std::{env, fs, io};
 
 #[expect(clippy::disallowed_methods, reason = "Cargo gives a build script its paths in variables")]
 fn main() -> Result<(), Box<dyn Error>> {
-    let docs = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../docs");
-    println!("cargo::rerun-if-changed=../../docs");
+    let docs = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../../../docs");
+    println!("cargo::rerun-if-changed=../../../docs");
 
     let mut files = Vec::new();
     collect(&docs, &mut files)?;
@@ -17,7 +17,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut table = "&[\n".to_owned();
     for file in files {
         let name = file.strip_prefix(&docs)?.to_str().ok_or("a file name is not UTF-8")?;
-        let source = format!("/../../docs/{name}");
+        let source = format!("/../../../docs/{name}");
         writeln!(
             table,
             r#"({name:?}, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), {source:?}))),"#
