@@ -2,6 +2,9 @@
 
 #![expect(clippy::pedantic, reason = "generated code")]
 
+pub mod time;
+mod time_fields;
+
 include!(concat!(env!("OUT_DIR"), "/muster.log.v1.rs"));
 
 /// The compiled descriptors of these messages.

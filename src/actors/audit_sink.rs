@@ -185,7 +185,7 @@ impl Sink {
         let state = server.reader.local();
 
         let result = self.catch_up(state.audit(), replay);
-        self.report(&result, state.audit(), server.now().0);
+        self.report(&result, state.audit(), server.now().as_micros());
         match result {
             Ok(()) if self.has_next_batch(state.audit()) => Duration::ZERO,
             Ok(()) => POLL_INTERVAL,

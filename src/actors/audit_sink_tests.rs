@@ -19,7 +19,7 @@ fn add(state: &mut State, records: u64, salt: &str) {
         let kind = Kind::DeleteCluster(DeleteCluster { id: salt.to_owned() });
         let (index, command) =
             (state.index() + 1, Command { kind: Some(kind), ..Command::default() });
-        state.apply(&command, index, LogTime(index));
+        state.apply(&command, index, LogTime::from_micros(index));
     }
 }
 
@@ -27,7 +27,7 @@ fn set_retention(state: &mut State, records: u64) {
     let caller = Caller { who: Some(Who::Internal(Internal::AuthServer.into())) };
     let kind = Some(Kind::ConfigureAudit(ConfigureAudit { records, seconds: 0 }));
     let command = Command { caller: Some(caller), kind, ..Command::default() };
-    state.apply(&command, state.index() + 1, LogTime(0));
+    state.apply(&command, state.index() + 1, LogTime::NEVER);
 }
 
 struct TestSink {

@@ -276,7 +276,7 @@ impl Side<'_> {
         let by_window = match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,
             Some(parsed) if parsed.window.is_waiting => Coverage::Planned,
-            Some(parsed) => Coverage::RunningUntil(LogTime(parsed.window.end_us)),
+            Some(parsed) => Coverage::RunningUntil(parsed.window.end()),
         };
         by_attributes.max(by_window)
     }

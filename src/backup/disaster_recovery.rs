@@ -177,7 +177,7 @@ pub fn restore(
     let RestoreChanges { drop_tokens, reset_clock } = changes;
     let RestorableSnapshot { meta, mut state } = verified;
     if reset_clock {
-        state = state.with_clock_at(LogTime(SystemClock.now().0)).map_err(|_| {
+        state = state.with_clock_at(LogTime::from_micros(SystemClock.now().0)).map_err(|_| {
             RecoveryError::Inconsistent("the clock of the restored state cannot be reset")
         })?;
     }
@@ -308,14 +308,14 @@ fn prepare_new_group(
 ) -> NewGroup {
     let now = SystemClock.now();
     let index = log_end.index.saturating_add(INDEX_MARGIN);
-    state.restore(RestoreOptions { cause, index, now: LogTime(now.0), drop_tokens });
+    state.restore(RestoreOptions { cause, index, now: LogTime::from_micros(now.0), drop_tokens });
     NewGroup {
         group: predecessor.successor(),
         name: name.to_owned(),
         lineage: Lineage::default(),
         index: state.index(),
         term: log_end.term.saturating_add(TERM_MARGIN),
-        time: Timestamp(state.time().0),
+        time: Timestamp(state.time().as_micros()),
         created: now,
     }
 }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use super::name::BackupName;
-use muster_base::calendar::Zone;
+use muster_base::calendar::{DAY_SECONDS, Zone};
 
-const DAY_SECONDS: i64 = 86_400;
 /// Day 0 of the Unix epoch is a Thursday.
 const DAYS_SINCE_MONDAY: i64 = 3;
 

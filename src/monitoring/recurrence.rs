@@ -11,8 +11,6 @@ use muster_state::monitoring::maintenance::SCHEDULE_BYTES_MAX;
 use muster_state::monitoring::sentences::format_seconds;
 use muster_state::{LogTime, State, limits, rejection};
 
-const SECOND_US: u64 = 1_000_000;
-
 /// How many starts are checked for overlapping occurrences. With a monthly schedule, they span two
 /// leap years.
 const COMPARED_STARTS: usize = 100;
@@ -21,7 +19,7 @@ const COMPARED_STARTS: usize = 100;
 const FIELD_SIZES: [u32; 5] = [60, 24, 31, 12, 7];
 
 fn seconds(time: LogTime) -> Option<i64> {
-    i64::try_from(time.0 / SECOND_US).ok()
+    i64::try_from(time.as_seconds()).ok()
 }
 
 /// The start of the occurrence that follows the one in the window, and is not over at `now`. None if
@@ -30,21 +28,21 @@ pub fn next_start(window: &MaintenanceWindow, now: LogTime) -> Option<LogTime> {
     let schedule: CronExpression = window.schedule.parse().ok()?;
     let zone: Zone = window.time_zone.parse().ok()?;
 
-    let after = seconds(LogTime(window.start_us.max(now.0.saturating_sub(window.duration_us))))?;
+    let after = seconds(window.start().max(now - window.duration()))?;
     let local = successors(schedule.after(zone.local(after)?), |last| schedule.after(*last));
     let start = local.map_while(|local| zone.resolve(local)).find(|start| *start > after)?;
-    Some(LogTime(u64::try_from(start).ok()?.checked_mul(SECOND_US)?))
+    Some(LogTime::from_seconds(u64::try_from(start).ok()?))
 }
 
 /// The next start of each recurring window whose occurrence is over.
 pub fn next_occurrences(state: &State, now: LogTime) -> Vec<NextOccurrence> {
     let windows = state.fleet().monitoring().maintenance().iter().map(|it| &it.window);
-    let over = windows.filter(|it| !it.schedule.is_empty() && it.end_us <= now.0);
+    let over = windows.filter(|it| !it.schedule.is_empty() && it.end() <= now);
     let next = over.filter_map(|window| {
         Some(NextOccurrence {
             name: window.name.clone(),
             previous_start_us: window.start_us,
-            start_us: next_start(window, now)?.0,
+            start_us: next_start(window, now)?.as_micros(),
         })
     });
     next.collect()
@@ -98,7 +96,7 @@ fn check_duration(
     schedule: &CronExpression,
     now: LogTime,
 ) -> Result<(), Rejection> {
-    if window.duration_us < SECOND_US {
+    if window.duration().as_secs() == 0 {
         return Err(invalid("duration", "it must be at least a second"));
     }
 
@@ -107,7 +105,7 @@ fn check_duration(
         successors(first, |last| schedule.after(*last)).take(COMPARED_STARTS).collect();
     let gaps = starts.iter().zip(starts.iter().skip(1)).map(|(one, next)| next.abs_diff(*one));
     if let Some(gap) = gaps.min()
-        && gap.saturating_mul(SECOND_US) <= window.duration_us
+        && gap <= window.duration().as_secs()
     {
         let gap = format_seconds(gap);
         let problem =
@@ -124,14 +122,16 @@ mod tests {
     use super::*;
 
     fn at(text: &str) -> LogTime {
-        LogTime(DateTime::parse_from_rfc3339(text).unwrap().timestamp_micros().unsigned_abs())
+        LogTime::from_micros(
+            DateTime::parse_from_rfc3339(text).unwrap().timestamp_micros().unsigned_abs(),
+        )
     }
 
     fn window(schedule: &str, zone: &str, minutes: u64) -> MaintenanceWindow {
         MaintenanceWindow {
             schedule: schedule.to_owned(),
             time_zone: zone.to_owned(),
-            duration_us: minutes * 60 * SECOND_US,
+            duration_us: minutes * 60_000_000,
             ..MaintenanceWindow::default()
         }
     }
@@ -140,8 +140,8 @@ mod tests {
     fn starts(mut window: MaintenanceWindow, now: &str) -> [String; 3] {
         let (zone, mut now) = (window.time_zone.parse::<Zone>().unwrap(), at(now));
         [(); 3].map(|()| {
-            window.start_us = next_start(&window, now).unwrap().0;
-            now = LogTime(window.start_us + window.duration_us);
+            window.start_us = next_start(&window, now).unwrap().as_micros();
+            now = LogTime::from_micros(window.start_us + window.duration_us);
             zone.format(window.start_us).unwrap()
         })
     }
@@ -193,9 +193,9 @@ mod tests {
         assert_eq!(first_start(&weekly, at("2030-01-06T21:59:59Z")), Ok(friday));
         assert_eq!(first_start(&weekly, at("2030-01-06T22:00:00Z")), Ok(next));
         let saturday = at("2030-01-05T12:00:00Z");
-        weekly.start_us = at("2029-06-01T22:00:00Z").0;
+        weekly.start_us = at("2029-06-01T22:00:00Z").as_micros();
         assert_eq!(next_start(&weekly, saturday), Some(friday), "after an outage");
-        weekly.start_us = saturday.0;
+        weekly.start_us = saturday.as_micros();
         assert_eq!(next_start(&weekly, saturday), Some(next), "after an early end");
     }
 

@@ -7,7 +7,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use muster_state::time::TICK;
 use muster_state::{LogTime, State, limits};
 use tokio::time::Instant;
 
@@ -16,7 +18,7 @@ pub const COMMAND_BYTES: usize = 512 << 10;
 
 /// How far the schedule reaches. It is shorter than the slack of an hourly heartbeat, so that
 /// punctual clusters need no memory.
-const HORIZON_SECONDS: u64 = 10 * 60;
+const HORIZON: Duration = Duration::from_mins(10);
 
 /// When the leader of a term evaluates which cluster.
 #[derive(Debug, Default)]
@@ -54,7 +56,7 @@ impl EvaluationSchedule {
                 bytes += id.len();
                 due.push(id.to_string());
                 // Evaluated again in the next tick, when the command has been applied or failed.
-                self.deadlines.insert((LogTime(now.0 + 1), id));
+                self.deadlines.insert((now + TICK, id));
             } else if let Some(next) = next.filter(|at| *at <= self.horizon) {
                 self.deadlines.insert((next, id));
             }
@@ -79,7 +81,7 @@ impl EvaluationSchedule {
         let started = Instant::now();
         let fleet = state.fleet();
         let monitoring = fleet.monitoring();
-        let horizon = now.plus_seconds(HORIZON_SECONDS);
+        let horizon = now + HORIZON;
 
         let deadlines = fleet.iter_shared().filter_map(|(id, cluster)| {
             let (evaluation, next) = monitoring.evaluate(cluster, now);
@@ -122,7 +124,7 @@ mod tests {
             let internal = Some(Who::Internal(Internal::LicenseServer.into()));
             let caller = Some(Caller { who: internal });
             let command = Command { caller, kind: Some(kind), ..Command::default() };
-            let time = LogTime(second * 1_000_000);
+            let time = LogTime::from_seconds(second);
             let reply = self.state.apply(&command, self.index, time);
             assert!(!format!("{reply:?}").contains("Rejected"), "{reply:?}");
         }
@@ -135,7 +137,7 @@ mod tests {
 
         /// One tick of the monitor; returns the evaluated clusters.
         fn tick(&mut self, second: u64) -> Vec<String> {
-            let now = LogTime(second * 1_000_000);
+            let now = LogTime::from_seconds(second);
             let clusters = self.schedule.take_due(&self.state, 1, now);
             let command =
                 EvaluateFleet { term: 1, clusters: clusters.clone(), ..EvaluateFleet::default() };

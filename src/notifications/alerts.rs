@@ -5,6 +5,7 @@
 //! and have the ID 0.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use muster_base::runtime::clock;
 use muster_log::{FleetEvent, Incident, IncidentKind, IncidentUpdate, Severity};
@@ -22,10 +23,10 @@ use super::problem::{ProblemDescription, failed_component};
 pub(crate) const ALERTS_PATH: &str = "/api/v2/alerts";
 
 /// How long an alert stays active if it is not sent again: an outage of Muster must not end it.
-const VALID_SECONDS: u64 = 4 * 60 * 60;
+const VALIDITY: Duration = Duration::from_hours(4);
 /// How long an alert stays active if its end is never sent: a test, or a problem at feature level
 /// 2.
-const SHORT_VALID_SECONDS: u64 = 4 * 60;
+const SHORT_VALIDITY: Duration = Duration::from_mins(4);
 
 /// Labels identify an alert, so nothing in them may change while it is active.
 type Labels = BTreeMap<String, String>;
@@ -59,18 +60,16 @@ pub(crate) fn of(
         }
 
         // Events have log time, which may be ahead of the wall clock.
-        let start = LogTime(event.time_us).min(now);
+        let start = event.time().min(now);
         let end = match incident.resolution() {
-            Some(end) => LogTime(end.time_us).clamp(start, now),
-            None => {
-                now.plus_seconds(if gets_resolution { VALID_SECONDS } else { SHORT_VALID_SECONDS })
-            }
+            Some(end) => end.time().clamp(start, now),
+            None => now + if gets_resolution { VALIDITY } else { SHORT_VALIDITY },
         };
         let alert = json!({
             "labels": labels,
             "annotations": annotations(incident, event, origin, state.time().max(now)),
-            "startsAt": clock::rfc3339(start.0),
-            "endsAt": clock::rfc3339(end.0),
+            "startsAt": clock::rfc3339(start.as_micros()),
+            "endsAt": clock::rfc3339(end.as_micros()),
         });
         links::add(alert, "generatorURL", origin.links.incident(incident))
     };
@@ -82,8 +81,8 @@ pub(crate) fn sample(origin: &Origin, now: LogTime) -> Value {
     let alert = json!({
         "labels": labels("MusterTest", Severity::Info, origin),
         "annotations": {"summary": "this is a test of the notifications of Muster"},
-        "startsAt": clock::rfc3339(now.0),
-        "endsAt": clock::rfc3339(now.plus_seconds(SHORT_VALID_SECONDS).0),
+        "startsAt": clock::rfc3339(now.as_micros()),
+        "endsAt": clock::rfc3339((now + SHORT_VALIDITY).as_micros()),
     });
     links::add(alert, "generatorURL", origin.links.list())
 }
@@ -129,9 +128,9 @@ fn annotations(
     now: LogTime,
 ) -> BTreeMap<&'static str, String> {
     let end = incident.resolution();
-    let until_us = end.map_or(now.0, |end| end.time_us);
-    let silent_seconds = until_us.saturating_sub(incident.last_seen_us) / 1_000_000;
-    let was_seen = incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0;
+    let until = end.map_or(now, FleetEvent::time);
+    let last_seen =
+        incident.last_seen().filter(|_| incident.kind() == IncidentKind::ClusterUnheard);
     let sentence = |event| ProblemDescription::update_sentence(incident, event);
     let agent_label_keys = incident.reported_labels.join(",");
 
@@ -142,7 +141,7 @@ fn annotations(
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
         ("address", non_empty(incident.address.clone())),
         ("from_agent_ignored_by_policies", non_empty(agent_label_keys)),
-        ("last_heartbeat_age", was_seen.then(|| format_seconds(silent_seconds))),
+        ("last_heartbeat_age", last_seen.map(|seen| format_seconds((until - seen).as_secs()))),
         ("acknowledgement", incident.acknowledgement().map(sentence)),
         ("resolution", end.map(sentence)),
     ];

@@ -86,8 +86,8 @@ impl CloudEvent {
             "incidents": entries(notices, origin),
         });
         let data = links::add(data, LINK_KEY, origin.links.notices(notices));
-        let id = format!("reminder-{}-{}", previous.0, combined_id(notices));
-        CloudEvent::new(id, REMINDER_TYPE, "", now.0, &data, origin)
+        let id = format!("reminder-{}-{}", previous.as_micros(), combined_id(notices));
+        CloudEvent::new(id, REMINDER_TYPE, "", now.as_micros(), &data, origin)
     }
 
     pub(crate) fn sample(id: String, time_us: u64, origin: &Origin) -> CloudEvent {
@@ -176,7 +176,7 @@ fn incident(incident: &Incident, change: IncidentChange, origin: &Origin) -> Val
         "title": origin.headline(&Summary::of(incident).title),
         "change": change_name(change),
         "severity": severity_name(incident.severity()),
-        "opened": clock::rfc3339(incident.opened().0),
+        "opened": clock::rfc3339(incident.opened().as_micros()),
         "last_heartbeat": (incident.last_seen_us != 0).then(|| clock::rfc3339(incident.last_seen_us)),
         "address": incident.address,
         "labels": labels,

@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_hooks::mutant;
 use muster_log::{
@@ -27,20 +28,20 @@ use muster_state::{LogTime, State, limits};
 
 use super::backlog::{self, Chain, Cursor};
 use super::message::{Message, SendError};
-use super::pace::{CardLimit, Clock, INTERVAL_MIN, Pace, SECOND, SINGLE_EVENTS_MAX, packing_for};
+use super::pace::{CardLimit, Clock, INTERVAL_MIN, Pace, SINGLE_EVENTS_MAX, packing_for};
 pub use super::packing::Delivery;
 use super::packing::{ChainNotice, EventPacking};
 use super::retries::Retries;
 use super::{packing, pages};
 
 /// The longest `Retry-After` that Muster follows.
-const PAUSE_MAX: u64 = 3600 * SECOND;
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 /// How often Alertmanager gets all alerts, because it forgets them when it restarts.
-const ALERT_INTERVAL: u64 = 60 * SECOND;
+const ALERT_INTERVAL: Duration = Duration::from_mins(1);
 /// How long Alertmanager still gets an ended alert, in case one of its replicas was down.
-const RESOLVED_ALERT_TIME: u64 = 300 * SECOND;
+const RESOLVED_ALERT_TIME: Duration = Duration::from_mins(5);
 /// A sign of life needs a report of the leader that is at most this old.
-const REPORT_AGE_MAX: u64 = 15 * SECOND;
+const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 /// Without deliveries, the cursor's position is recorded once it has advanced by this many events.
 const UNRECORDED_EVENTS_MAX: u64 = 1000;
 
@@ -147,7 +148,7 @@ impl Dispatcher {
 
     /// Whether nothing may be sent now, not even the remaining deliveries of a plan.
     pub fn is_paused(&self, receiver: &ReceiverRecord, now: LogTime) -> bool {
-        now < self.paused_until.max(LogTime(receiver.paused_until_us))
+        now < self.paused_until.max(receiver.paused_until())
     }
 
     /// Whether a delivery of a plan may still be sent. `confirmed` is the state of a linearizable read
@@ -224,17 +225,16 @@ impl Dispatcher {
             return self.repeat_alerts(state, receiver, now);
         }
 
-        let interval_us = settings.repeat_ms.saturating_mul(1000);
-        let is_due =
-            !self.reminder_parts.is_empty() || has_elapsed(receiver.repeated_us, interval_us, now);
-        if interval_us == 0 || !is_due {
+        let interval = Duration::from_millis(settings.repeat_ms);
+        let is_due = !self.reminder_parts.is_empty() || now - receiver.repeated() >= interval;
+        if interval.is_zero() || !is_due {
             return None;
         }
 
         if settings.kind() == ReceiverKind::Watchdog {
             sign_of_life(state, now)
         } else {
-            self.reminder(state, receiver, interval_us, now)
+            self.reminder(state, receiver, interval, now)
         }
     }
 
@@ -244,7 +244,7 @@ impl Dispatcher {
         receiver: &ReceiverRecord,
         now: LogTime,
     ) -> Option<Delivery> {
-        if !has_elapsed(self.last_repetition.0, ALERT_INTERVAL, now) {
+        if now - self.last_repetition < ALERT_INTERVAL {
             return None;
         }
 
@@ -261,7 +261,7 @@ impl Dispatcher {
         &mut self,
         state: &State,
         receiver: &ReceiverRecord,
-        interval_us: u64,
+        interval: Duration,
         now: LogTime,
     ) -> Option<Delivery> {
         let recipient = Recipient::new(receiver, self.recipient);
@@ -284,8 +284,7 @@ impl Dispatcher {
             return Some(packing::reminder(&unacknowledged, now));
         }
 
-        let is_due =
-            unacknowledged.iter().any(|it| has_elapsed(it.problem().time_us, interval_us, now));
+        let is_due = unacknowledged.iter().any(|it| now - it.problem().time() >= interval);
         is_due.then(|| packing::reminder(&unacknowledged, now))
     }
 
@@ -468,7 +467,7 @@ impl Dispatcher {
         // After the rejection of one message, the others are still tried.
         if !error.is_rejection() {
             self.pause(error, clock);
-            record.paused_until_us = Some(self.paused_until.0);
+            record.paused_until_us = Some(self.paused_until.as_micros());
         } else if delivery.is_repetition() {
             self.rejected_repetitions = self.rejected_repetitions.saturating_add(1);
             self.repetition_retry_at = clock.retry_at(self.rejected_repetitions);
@@ -491,8 +490,7 @@ impl Dispatcher {
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
         self.paused_until = clock.retry_at(self.failures_in_a_row);
         if let SendError::Unavailable(_, Some(wait)) = error {
-            let wait_us = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).min(PAUSE_MAX);
-            self.paused_until = LogTime(clock.now.0.saturating_add(wait_us.max(SECOND)));
+            self.paused_until = clock.now + (*wait).clamp(Duration::from_secs(1), PAUSE_MAX);
         }
     }
 
@@ -505,7 +503,7 @@ impl Dispatcher {
             retry.is_suspect.then(|| FailedDelivery {
                 event: first.notice.event().sequence,
                 attempts: retry.attempts,
-                next_us: retry.next.0,
+                next_us: retry.next.as_micros(),
                 error: error.text().to_owned(),
                 is_undeliverable: false,
             })
@@ -532,10 +530,6 @@ fn events_to_retry(receiver: &ReceiverRecord) -> impl Iterator<Item = u64> {
     receiver.failed.iter().filter(|failed| failed.next_us > 0).map(|failed| failed.event)
 }
 
-fn has_elapsed(start_us: u64, duration_us: u64, now: LogTime) -> bool {
-    now.0 >= start_us.saturating_add(duration_us)
-}
-
 /// A watchdog gets no sign of life while the leader's reports are stale or a critical incident
 /// has reached nobody. The watchdog then raises its own alarm. A copy sends none, because that would
 /// hide the death of its original.
@@ -545,7 +539,7 @@ fn sign_of_life(state: &State, now: LogTime) -> Option<Delivery> {
     }
 
     let reported = state.fleet().monitoring().outages().available_until();
-    if has_elapsed(reported.0, REPORT_AGE_MAX, now) || has_unreported_critical_incident(state) {
+    if now - reported >= REPORT_AGE_MAX || has_unreported_critical_incident(state) {
         return None;
     }
     Some(Delivery::repetition(vec![Message::SignOfLife]))
@@ -585,9 +579,9 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
         };
         // Only accepted alerts are repeated, because a rejected one would fail the whole request.
         incident.updates.last().is_some_and(|last| recipient.has_accepted(last))
-            && incident.resolution().is_none_or(|end| {
-                end.time_us + RESOLVED_ALERT_TIME > now.0 && is_newest_of_subject()
-            })
+            && incident
+                .resolution()
+                .is_none_or(|end| now - end.time() < RESOLVED_ALERT_TIME && is_newest_of_subject())
     });
     current.cloned().collect()
 }

@@ -4,7 +4,10 @@
 //! Every message *for people*, which means Slack, Teams or e-mail, counts as combined. A webhook
 //! gets *single events*, one in each request, until there are too many in a minute.
 
+use std::time::Duration;
+
 use muster_log::{ReceiverKind, ReceiverRecord, Severity};
+use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
 
 use super::backlog::Chain;
@@ -23,12 +26,10 @@ pub(super) const INTERVAL_MIN: u64 = 1;
 const EVENT_WINDOW: u64 = 60;
 
 pub(super) const SINGLE_EVENTS_MAX: usize = 100;
-/// One second in microseconds. Times that are multiples of this constant are not scaled.
-pub(super) const SECOND: u64 = 1_000_000;
 /// A workflow of Teams may post 25 cards (messages) in 300 s. To stay below that, Muster sends this
 /// many at once, and then one in each [`CARD_INTERVAL`].
 const CARDS_AT_ONCE: u64 = 4;
-const CARD_INTERVAL: u64 = 15 * SECOND;
+const CARD_INTERVAL: Duration = Duration::from_secs(15);
 
 /// What this leader has recently sent to a receiver.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,17 +56,17 @@ pub(super) fn packing_for(count: usize) -> EventPacking {
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
     pub(super) now: LogTime,
-    /// How many microseconds a delay of one minute takes.
-    minute_us: u64,
+    /// How long a delay of one minute takes.
+    minute: Duration,
 }
 
 impl Clock {
     pub(super) fn of(state: &State, now: LogTime) -> Clock {
-        Clock { now, minute_us: state.fleet().monitoring().grace().min(60 * SECOND) }
+        Clock { now, minute: state.fleet().monitoring().grace().min(Duration::from_mins(1)) }
     }
 
     pub(super) fn after(self, start: LogTime, seconds: u64) -> LogTime {
-        LogTime(start.0.saturating_add(self.minute_us * seconds / 60))
+        start + self.minute.times(seconds).divided_by(60)
     }
 
     pub(super) fn has_passed(self, start: LogTime, seconds: u64) -> bool {
@@ -153,8 +154,9 @@ impl Pace {
         }
 
         let has_gathered = |chain: &Chain| {
-            let oldest_us = chain.notices.first().map_or(0, |notice| notice.event().time_us);
-            clock.has_passed(LogTime(oldest_us), GATHER_TIME)
+            let oldest =
+                chain.notices.first().map_or(LogTime::NEVER, |notice| notice.event().time());
+            clock.has_passed(oldest, GATHER_TIME)
         };
         clock.has_passed(self.last_combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)
     }
@@ -171,23 +173,23 @@ fn has_several_notices(delivery: &Delivery) -> bool {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CardLimit {
     /// When the bucket will be empty. `None` until this leader first uses the limit.
-    empty_at_us: Option<u64>,
+    empty_at: Option<LogTime>,
 }
 
 impl CardLimit {
     pub(super) fn allows(&mut self, receiver: &ReceiverRecord, now: LogTime) -> bool {
         // A new leader assumes that the last recorded attempt has filled the bucket.
-        let inherited_us = receiver
+        let inherited = receiver
             .results
             .last()
-            .map_or(0, |result| result.time_us + CARDS_AT_ONCE * CARD_INTERVAL);
-        let empty_at_us = *self.empty_at_us.get_or_insert(inherited_us);
+            .map_or(LogTime::NEVER, |result| result.time() + CARD_INTERVAL.times(CARDS_AT_ONCE));
+        let empty_at = *self.empty_at.get_or_insert(inherited);
 
-        empty_at_us <= now.0 + (CARDS_AT_ONCE - 1) * CARD_INTERVAL
+        empty_at <= now + CARD_INTERVAL.times(CARDS_AT_ONCE - 1)
     }
 
     pub(super) fn note_sent(&mut self, now: LogTime) {
-        self.empty_at_us = Some(self.empty_at_us.unwrap_or(0).max(now.0) + CARD_INTERVAL);
+        self.empty_at = Some(self.empty_at.unwrap_or(now).max(now) + CARD_INTERVAL);
     }
 }
 
@@ -205,10 +207,12 @@ mod tests {
             if second % 70 == 0 {
                 limit = CardLimit::default();
             }
-            if limit.allows(&receiver, LogTime(second * SECOND)) {
-                limit.note_sent(LogTime(second * SECOND));
-                receiver.results =
-                    vec![DeliveryResult { time_us: second * SECOND, ..<_>::default() }];
+            if limit.allows(&receiver, LogTime::from_seconds(second)) {
+                limit.note_sent(LogTime::from_seconds(second));
+                receiver.results = vec![DeliveryResult {
+                    time_us: LogTime::from_seconds(second).as_micros(),
+                    ..<_>::default()
+                }];
                 sent.push(second);
             }
         }

@@ -8,6 +8,7 @@ use muster_state::management::conditions;
 use muster_state::monitoring::sentences::{
     CUT_OFF, event_sentence, format_seconds, silent_sender_note,
 };
+use muster_state::time::DurationExt as _;
 use muster_types::component::Component;
 
 use crate::runbook::Runbook;
@@ -194,7 +195,7 @@ impl ProblemDescription {
 
     /// Whether the incident is only open because its cluster is not stable yet.
     pub fn works_again(incident: &Incident) -> bool {
-        incident.is_open() && incident.is_about_cluster() && incident.calm_since_us != 0
+        incident.is_open() && incident.is_about_cluster() && incident.calm_since().is_some()
     }
 
     /// Describes the current problem of an incident.
@@ -205,8 +206,8 @@ impl ProblemDescription {
     /// Describes a `problem` of this incident. If a cluster is still silent, the sentence counts
     /// the silence until `now`, not until the event.
     pub fn sentence(incident: &Incident, problem: &FleetEvent, now: LogTime) -> String {
-        let duration_us = now.0.saturating_sub(incident.last_seen_us);
-        let is_silent = incident.is_open() && incident.last_seen_us != 0;
+        let absence = now - incident.last_seen().unwrap_or(now);
+        let is_silent = incident.is_open() && incident.last_seen().is_some();
         let is_missing_or_lost =
             [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
 
@@ -219,11 +220,11 @@ impl ProblemDescription {
             )
         } else if is_silent && is_missing_or_lost && problem.reason.is_empty() {
             let FleetEvent { subject, current, .. } = problem;
-            let duration = format_seconds(duration_us / 1_000_000);
+            let duration = format_seconds(absence.as_secs());
             let note = silent_sender_note(problem.cause());
             format!("cluster {subject} is {current}: no heartbeat for {duration}{note}")
         } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
-            event_sentence(&FleetEvent { duration_us, ..problem.clone() })
+            event_sentence(&FleetEvent { duration_us: absence.to_micros(), ..problem.clone() })
         } else {
             ProblemDescription::update_sentence(incident, problem)
         }

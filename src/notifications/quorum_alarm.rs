@@ -9,6 +9,7 @@ use muster_log::{
 };
 use muster_state::monitoring::sentences::CUT_OFF;
 use muster_state::notifications::Route;
+use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
 
 use crate::message::{Message, Notice, PageAction};
@@ -33,7 +34,7 @@ impl QuorumAlarm {
         let event = FleetEvent {
             kind: FleetEventKind::QuorumLost.into(),
             severity: Severity::Critical.into(),
-            time_us: since.0,
+            time_us: since.as_micros(),
             current: replica.to_owned(),
             reason: reason.to_owned(),
             ..FleetEvent::default()
@@ -50,8 +51,8 @@ impl QuorumAlarm {
         let event = FleetEvent {
             kind: FleetEventKind::QuorumRestored.into(),
             severity: Severity::Info.into(),
-            time_us: now.0,
-            duration_us: now.0.saturating_sub(since.0),
+            time_us: now.as_micros(),
+            duration_us: (now - since).to_micros(),
             ..FleetEvent::default()
         };
         let mut alarm = QuorumAlarm::raised(replica, since);
@@ -115,16 +116,16 @@ mod tests {
             Some(Message::Page { action, key, .. }) => (action, key),
             other => panic!("{other:?}"),
         };
-        let (action, key) = page(QuorumAlarm::raised("a", LogTime(1)));
+        let (action, key) = page(QuorumAlarm::raised("a", LogTime::from_micros(1)));
         assert_eq!(action, PageAction::Trigger);
-        assert_eq!(page(QuorumAlarm::raised("b", LogTime(2))), (action, key.clone()));
-        let resolved = QuorumAlarm::resolved("b", LogTime(2), LogTime(3));
+        assert_eq!(page(QuorumAlarm::raised("b", LogTime::from_micros(2))), (action, key.clone()));
+        let resolved = QuorumAlarm::resolved("b", LogTime::from_micros(2), LogTime::from_micros(3));
         assert_eq!(page(resolved), (PageAction::Resolve, key));
     }
 
     #[test]
     fn a_watchdog_and_the_receiver_of_one_team_get_nothing() {
-        let alarm = QuorumAlarm::raised("a", LogTime(1));
+        let alarm = QuorumAlarm::raised("a", LogTime::from_micros(1));
         for receiver in
             [receiver(ReceiverKind::Watchdog, ""), receiver(ReceiverKind::Slack, "team=a")]
         {

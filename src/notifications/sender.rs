@@ -212,10 +212,10 @@ impl NotificationSender {
         let now = wall_clock();
         let origin = &target.origin;
         let event = match message {
-            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, origin)),
+            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.as_micros(), origin)),
             Message::Events(notices) => CloudEvent::of(notices, origin),
             Message::Reminder { notices, omitted, .. } => {
-                let previous = LogTime(target.receiver.repeated_us);
+                let previous = target.receiver.repeated();
                 Some(CloudEvent::reminder(notices, *omitted, previous, now, origin))
             }
             Message::Digest(_)
@@ -227,7 +227,7 @@ impl NotificationSender {
 
         let secrets = webhook_secret::decrypt(target.receiver, self.data_key(), state.time())
             .map_err(SendError::unavailable)?;
-        let timestamp = now.0 / 1_000_000;
+        let timestamp = now.as_seconds();
         let signature = webhook_secret::sign(&secrets, &event.id, timestamp, &event.body);
 
         let mut headers = headers(&target.credentials)?;
@@ -317,7 +317,7 @@ impl NotificationSender {
 
 /// This machine's time. Receivers compare timestamps with their clocks, so log time would not do.
 pub(crate) fn wall_clock() -> LogTime {
-    LogTime(SystemClock.now().0)
+    LogTime::from_micros(SystemClock.now().0)
 }
 
 fn no_format() -> SendError {
@@ -334,7 +334,7 @@ fn sign_of_life(message: &Message, group: &str) -> Option<Value> {
     Some(json!({
         "type": kind,
         "source": format!("/muster/{group}"),
-        "time": clock::rfc3339(wall_clock().0),
+        "time": clock::rfc3339(wall_clock().as_micros()),
     }))
 }
 
@@ -439,7 +439,7 @@ fn retry_after(value: &str, now: LogTime) -> Option<Duration> {
         return Some(Duration::from_secs(seconds));
     }
     let end = httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    Some(end.saturating_sub(Duration::from_micros(now.0)))
+    Some(end.saturating_sub(now - LogTime::NEVER))
 }
 
 /// The text of an error, followed by its innermost cause.
@@ -559,7 +559,7 @@ mod tests {
             ("-1", None),
             ("soon", None),
         ] {
-            let wait = retry_after(value, LogTime(60_000_000));
+            let wait = retry_after(value, LogTime::from_micros(60_000_000));
             assert_eq!(wait, seconds.map(Duration::from_secs), "{value}");
         }
     }

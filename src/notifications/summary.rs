@@ -187,7 +187,13 @@ mod tests {
 
             incident.updates[0].addressed = 1;
             let state = muster_state::State::default();
-            let alerts = crate::alerts::of(&incident, 1, &state, &origin, muster_state::LogTime(1));
+            let alerts = crate::alerts::of(
+                &incident,
+                1,
+                &state,
+                &origin,
+                muster_state::LogTime::from_micros(1),
+            );
             let notices = vec![Notice::Update(incident.into(), 0)];
             let digest = Message::Digest(notices.clone());
             let action = crate::message::PageAction::Trigger;

@@ -153,7 +153,7 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
         } else {
             String::new()
         };
-    let since = format_time(incident.opened().0);
+    let since = format_time(incident.opened().as_micros());
     let number = if incident.id == 0 { String::new() } else { format!(" {}", incident.id) };
     lines.push(format!("Incident{number} ({severity}) since {since}{last_heartbeat}"));
     if incident.merged > 0 {
@@ -491,7 +491,8 @@ mod tests {
     fn the_first_notices_are_complete_and_all_others_are_named() {
         let long = "x".repeat(200);
         let notices = vec![lost(1, "payroll"), lost(2, "a\nb"), lost(3, &long)];
-        let reminder = Message::Reminder { notices, omitted: 4, now: LogTime(7_260_000_000) };
+        let reminder =
+            Message::Reminder { notices, omitted: 4, now: LogTime::from_micros(7_260_000_000) };
         let text = Text::of(&reminder, 1, &Origin::default()).unwrap();
         let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
         expect![[r#"

@@ -84,7 +84,7 @@ pub(crate) fn decrypt(
     let mut secrets = vec![current];
 
     let has_previous =
-        !receiver.previous_secret_sealed.is_empty() && now.0 < receiver.previous_until_us;
+        !receiver.previous_secret_sealed.is_empty() && now < receiver.previous_until();
     if has_previous && let Ok(previous) = unseal(&receiver.previous_secret_sealed) {
         secrets.push(previous);
     }
@@ -139,10 +139,13 @@ mod tests {
             previous_until_us: 9,
             ..ReceiverRecord::default()
         };
-        assert_eq!(decrypt(&receiver, Some(&old), LogTime(8)).unwrap(), ["new", "old"]);
-        assert_eq!(decrypt(&receiver, Some(&old), LogTime(9)).unwrap(), ["new"]);
         assert_eq!(
-            decrypt(&receiver, None, LogTime(9)),
+            decrypt(&receiver, Some(&old), LogTime::from_micros(8)).unwrap(),
+            ["new", "old"]
+        );
+        assert_eq!(decrypt(&receiver, Some(&old), LogTime::from_micros(9)).unwrap(), ["new"]);
+        assert_eq!(
+            decrypt(&receiver, None, LogTime::from_micros(9)),
             Err(SecretEncryptionError::NoKeyToDecrypt)
         );
 
@@ -156,6 +159,9 @@ mod tests {
             ..receiver
         };
         let key = DataKey::from_text(&"n".repeat(32));
-        assert_eq!(decrypt(&receiver, key.as_ref(), LogTime(8)).unwrap(), ["new", "old"]);
+        assert_eq!(
+            decrypt(&receiver, key.as_ref(), LogTime::from_micros(8)).unwrap(),
+            ["new", "old"]
+        );
     }
 }

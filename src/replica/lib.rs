@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use muster_base::calendar::DAY_SECONDS;
 use muster_base::net::url_check;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
@@ -30,7 +31,7 @@ use muster_cluster::group::{Group, GroupMemberStatus, MembershipError, RaftRole}
 use muster_cluster::impairment::Impairment;
 use muster_cluster::members::MembershipCommand;
 use muster_cluster::types::{GroupId, ReplicaId, Timestamp};
-use muster_state::restore::TIME_MARGIN_SECONDS;
+use muster_state::restore::TIME_MARGIN;
 use muster_state::{State, license};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -97,7 +98,6 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    const DAY: i64 = 24 * 60 * 60;
     /// The name of the certificate that clients get at the public address, wherever TLS ends.
     pub const PUBLIC_CERTIFICATE: &str = "the certificate of the public address";
 
@@ -107,7 +107,7 @@ impl Expiry {
     }
 
     pub fn critical_seconds(&self) -> i64 {
-        (self.lifetime_seconds.unwrap_or(i64::MAX) / 10).clamp(1, 3 * Self::DAY)
+        (self.lifetime_seconds.unwrap_or(i64::MAX) / 10).clamp(1, 3 * DAY_SECONDS)
     }
 
     /// `now` is in seconds since the Unix epoch.
@@ -260,13 +260,13 @@ impl Replica {
     }
 
     /// Milliseconds by which this machine's clock is ahead of the group's time; 0 until a leader is
-    /// known. A restored group starts [`TIME_MARGIN_SECONDS`] ahead, which is not an error.
+    /// known. A restored group starts [`TIME_MARGIN`] ahead, which is not an error.
     pub fn clock_ahead(&self) -> i64 {
         let Some(time) = self.group.time() else { return 0 };
         let ahead = i128::from(SystemClock.now().0) - i128::from(time.0);
         let ahead = i64::try_from(ahead / 1000).unwrap_or(i64::MAX);
         let is_restored = self.group.with_local(|state| state.quarantine().is_active());
-        let margin = i64::try_from(TIME_MARGIN_SECONDS * 1000).unwrap_or_default();
+        let margin = i64::try_from(TIME_MARGIN.as_secs() * 1000).unwrap_or_default();
         if is_restored && (-margin..0).contains(&ahead) { 0 } else { ahead }
     }
 

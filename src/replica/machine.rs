@@ -25,7 +25,7 @@ impl StateMachine for Machine {
 
     fn apply(&mut self, entry: CommittedCommand<'_>) -> Bytes {
         let reply = match Command::decode(entry.command) {
-            Ok(command) => self.0.apply(&command, entry.index, LogTime(entry.time.0)),
+            Ok(command) => self.0.apply(&command, entry.index, LogTime::from_micros(entry.time.0)),
             // The log has checksums, so a command that cannot be decoded was written by a newer
             // version. All replicas of this version reject it.
             Err(_) => Reply {

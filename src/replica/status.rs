@@ -9,6 +9,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::net::rate_limits::retry;
 use muster_log::{LicenseState, Rejection, RejectionKind};
 use muster_pachyderm::auth_v2::{Permission, ResourceType};
@@ -101,14 +102,13 @@ fn not_done_status(reason: NotDone) -> Status {
             "too many requests are pending, nothing was done: retry later",
             Duration::from_secs(1),
         ),
-        NotDone::DiskFull => Status::resource_exhausted(
+        NotDone::DiskFull => ErrorReason::DiskFull.attach_to(Status::resource_exhausted(
             "the disk is almost full, nothing was done: free disk space on the replicas that \
              `muster replica list` reports; heartbeats and deletions are the last requests to be \
              rejected",
-        ),
-        NotDone::TooLarge => {
-            Status::resource_exhausted("the request is too large, nothing was done")
-        }
+        )),
+        NotDone::TooLarge => ErrorReason::RequestTooLarge
+            .attach_to(Status::resource_exhausted("the request is too large, nothing was done")),
     }
 }
 
@@ -382,6 +382,11 @@ fn rejection_status(rejection: &Rejection) -> Status {
         ),
     };
     let mut status = Status::new(code, text);
+    if rejection.kind() == RejectionKind::TokenRevoked {
+        status = ErrorReason::TokenRevoked.attach_to(status);
+    } else if rejection.kind() == RejectionKind::UserLocked {
+        status = ErrorReason::UserLocked.attach_to(status);
+    }
     if let Ok(role) = rejection.sufficient_role.parse()
         && !rejection.sufficient_role.is_empty()
     {

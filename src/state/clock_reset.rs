@@ -21,7 +21,7 @@ impl State {
         }
         self.auth.delete_logins();
         self.identity.delete_keys_and_sessions();
-        let reset = ClockReset { old: self.time.0, now: now.0 };
+        let reset = ClockReset { old: self.time.as_micros(), now: now.as_micros() };
         State::from_records(self.records().map(|record| reset.record(record)))
     }
 }

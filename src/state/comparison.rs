@@ -1,6 +1,7 @@
 //! The log entry at which replicas compare their states.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{CompareStates, Rejection, reply};
 
@@ -11,7 +12,7 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 
 /// The replica takes the copy within this time. While it exists, changed rows need memory twice.
-const COPY_SECONDS: u64 = 10;
+const COPY_LIFETIME: Duration = Duration::from_secs(10);
 
 impl ReplicatedCommand for CompareStates {
     const ACCESS: AccessRule = AccessRule::Internal;
@@ -37,6 +38,6 @@ impl State {
 
     pub(crate) fn release_compared_state(&mut self) {
         let now = self.time;
-        self.to_compare.take_if(|copy| copy.time.plus_seconds(COPY_SECONDS) < now);
+        self.to_compare.take_if(|copy| copy.time + COPY_LIFETIME < now);
     }
 }

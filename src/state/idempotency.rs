@@ -153,7 +153,7 @@ impl IdempotencyCache {
             return false;
         };
         self.order.len() > limits::CACHED_RESPONSES_MAX
-            || oldest.at.plus_seconds(limits::CACHED_RESPONSE_SECONDS_MAX) < now
+            || oldest.at + limits::CACHED_RESPONSE_AGE_MAX < now
     }
 
     /// Adds the newest response. An existing key keeps its response.

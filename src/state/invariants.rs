@@ -63,8 +63,8 @@ fn first_broken_of_fleet(state: &State) -> Option<&'static str> {
         {
             return Some("FLEET-1");
         }
-        let is_heartbeat_early =
-            cluster.last_heartbeat.0 != 0 && cluster.last_heartbeat < cluster.created_at;
+        let is_heartbeat_early = cluster.last_heartbeat != crate::LogTime::NEVER
+            && cluster.last_heartbeat < cluster.created_at;
         if cluster.created_at > now || cluster.last_heartbeat > now || is_heartbeat_early {
             return Some("FLEET-3");
         }

@@ -33,13 +33,13 @@ pub mod rpcs;
 pub mod secret;
 pub mod server_info;
 pub mod snapshot;
-pub mod time;
 pub mod versions;
 
 use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::command::Kind;
+pub use muster_log::time;
 use muster_log::{AuditRecord, Command, LicenseState, Rejection, RejectionKind, Reply, reply};
 
 use self::audit::command_records::RecordPolicy;

@@ -141,9 +141,8 @@ pub fn is_in_grace(license: &License, now: LogTime) -> bool {
 }
 
 pub fn effective_expiry(license: &License) -> Option<Timestamp> {
-    const DAY: i64 = 24 * 60 * 60;
     let expires = license.expires?;
-    let grace = i64::from(license.grace_days.unwrap_or(0)) * DAY;
+    let grace = i64::from(license.grace_days.unwrap_or(0)) * 24 * 60 * 60;
     if grace == 0 {
         return Some(expires);
     }

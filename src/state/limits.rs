@@ -1,6 +1,8 @@
 //! The limits of the replicated state. A comment says what is counted, and then why the value fits
 //! or what happens beyond it. An *entry* is an entry of the Raft log.
 
+use std::time::Duration;
+
 use muster_log::{Rejection, RejectionKind};
 
 use crate::rejection;
@@ -38,12 +40,12 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 pub const CACHED_RESPONSES_MAX: usize = 10_000;
 
 /// Lifetime of a cached response: longer than clients retry.
-pub const CACHED_RESPONSE_SECONDS_MAX: u64 = 24 * 60 * 60;
+pub const CACHED_RESPONSE_AGE_MAX: Duration = Duration::from_hours(24);
 
 /// A replaced cluster secret stays valid for a week while the new one is not used, so that
 /// operators can configure it in the cluster. A second change invalidates the first secret
 /// immediately.
-pub const PREVIOUS_SECRET_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
+pub const PREVIOUS_SECRET_LIFETIME_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// Listed unknown clusters after a restore: operators read the list before confirming.
 pub const UNKNOWN_CLUSTERS_MAX: usize = 1_000;
@@ -91,11 +93,11 @@ pub const PRINCIPAL_BYTES_MAX: usize = 1024;
 /// Pending logins: they can be started without authentication, and last minutes.
 pub const LOGINS_MAX: usize = 10_000;
 
-pub const LOGIN_SECONDS_MAX: u64 = 10 * 60;
+pub const LOGIN_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// How long a repeated activation of auth can replace an unused root token: enough to repeat the
 /// command after a failover.
-pub const ACTIVATION_RETRY_SECONDS: u64 = 5 * 60;
+pub const ACTIVATION_RETRY_TIME: Duration = Duration::from_mins(5);
 
 /// Unfinished logins of one address before it is rate-limited: it takes twenty addresses to reach
 /// [`LOGINS_MAX`].
@@ -120,27 +122,28 @@ pub const CLIENTS_MAX: usize = CLUSTERS_MAX;
 pub const CLIENT_BYTES_MAX: usize = 64 * 1024;
 
 /// Seconds between rotations of the signing key: 30 days.
-pub const KEY_ROTATION_SECONDS: u64 = 30 * 24 * 60 * 60;
+pub const KEY_ROTATION_INTERVAL: Duration = Duration::from_hours(30 * 24);
 
 /// Seconds that a key is published before it signs: a day; applications cache keys for minutes.
-pub const KEY_PREPUBLISH_SECONDS: u64 = 24 * 60 * 60;
+pub const KEY_PREPUBLISH_TIME: Duration = Duration::from_hours(24);
 
 /// Maximum lifetime of an ID token: 30 days.
-pub const ID_TOKEN_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
+pub const ID_TOKEN_LIFETIME_MAX: Duration = Duration::from_hours(30 * 24);
 pub const ID_TOKEN_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
 
 /// Seconds that a retired key stays published: a day longer than the lifetime of ID tokens.
-pub const KEY_RETIRED_SECONDS: u64 = ID_TOKEN_SECONDS_MAX + 24 * 60 * 60;
+pub const RETIRED_KEY_RETENTION: Duration =
+    ID_TOKEN_LIFETIME_MAX.saturating_add(Duration::from_hours(24));
 
 /// Retired keys: usually one or two; more only if the clock jumps.
 pub const KEYS_RETIRED_MAX: usize = 16;
 
 /// Seconds in which an authorization code can be exchanged for tokens.
-pub const CODE_VALID_SECONDS: u64 = 60;
+pub const CODE_LIFETIME: Duration = Duration::from_mins(1);
 
 /// Seconds until a code is deleted: longer than a login can take, so that each login has only one
 /// code.
-pub const CODE_RETENTION_SECONDS: u64 = 15 * 60;
+pub const CODE_RETENTION: Duration = Duration::from_mins(15);
 
 /// Stored authorization codes: about twenty logins per second.
 pub const CODES_MAX: usize = 20_000;
@@ -148,7 +151,7 @@ pub const CODES_MAX: usize = 20_000;
 /// Bytes of a grant: the user's claims with a thousand groups of usual length.
 pub const GRANT_BYTES_MAX: usize = 64 * 1024;
 
-pub const ACCESS_TOKEN_SECONDS: u64 = 60 * 60;
+pub const ACCESS_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
 
 pub const REFRESH_TOKENS_MAX: usize = 100_000;
 
@@ -157,7 +160,7 @@ pub const REFRESH_TOKENS_PER_USER_MAX: usize = 20;
 
 /// Seconds in which a used refresh token returns the same successor again: the response may have
 /// been lost.
-pub const REFRESH_REUSE_GRACE_SECONDS: u64 = 10;
+pub const REFRESH_REUSE_GRACE: Duration = Duration::from_secs(10);
 
 /// Revoked grants whose access tokens may not have expired yet.
 pub const REVOKED_GRANTS_MAX: usize = 20_000;
@@ -180,7 +183,7 @@ pub const SESSIONS_ENDED_AT_ONCE_MAX: usize = 50;
 pub const LOGOUT_NOTICES_MAX: usize = 20_000;
 
 /// Seconds for which a back-channel logout is repeated.
-pub const LOGOUT_NOTICE_SECONDS: u64 = 24 * 60 * 60;
+pub const LOGOUT_NOTICE_LIFETIME: Duration = Duration::from_hours(24);
 
 /// Stored SAML assertions: one for each code.
 pub const ASSERTIONS_MAX: usize = CODES_MAX;
@@ -192,7 +195,7 @@ pub const ASSERTIONS_PER_USER_MAX: usize = 500;
 /// Login names with wrong passwords. Beyond the limit, the one with the fewest is forgotten.
 pub const WRONG_PASSWORDS_MAX: usize = 100_000;
 
-pub const DEVICE_LOGIN_SECONDS: u64 = 10 * 60;
+pub const DEVICE_LOGIN_LIFETIME: Duration = Duration::from_mins(10);
 
 /// Pending logins of devices. They need no credentials, so a new one replaces the oldest.
 pub const DEVICE_LOGINS_MAX: usize = 10_000;
@@ -227,7 +230,7 @@ pub const AUDIT_SECONDS_DEFAULT: u64 = 400 * 24 * 60 * 60;
 pub const AUDIT_DELETED_PER_RECORD_MAX: usize = 256;
 
 /// Aggregation window: repeated calls are counted for this time, then the count is recorded.
-pub const AUDIT_WINDOW_SECONDS: u64 = 5 * 60;
+pub const AUDIT_WINDOW: Duration = Duration::from_mins(5);
 
 /// Kinds of unauthenticated calls that are counted separately in one window. Constant rejections of
 /// all kinds fill the default retention in two and a half days.
@@ -282,7 +285,7 @@ pub const DELETED_ATTRIBUTES_MAX: usize = 10_000;
 pub const DELETED_CLUSTERS_MAX: usize = 2000;
 
 /// For how long a deleted cluster stays in reports: as long as the daily totals of a registered one.
-pub const DELETED_CLUSTER_SECONDS: u64 = 400 * 24 * 60 * 60;
+pub const DELETED_CLUSTER_RETENTION: Duration = Duration::from_hours(400 * 24);
 
 /// Maximum expected time between two heartbeats: 30 days.
 pub const INTERVAL_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
@@ -307,13 +310,13 @@ pub const OUTAGE_REGIONS_MAX: usize = 100;
 pub const REGION_OUTAGES_MAX: usize = 30;
 
 /// Retention of outages: a week, which is longer than any cluster takes to become LOST.
-pub const OUTAGE_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
+pub const OUTAGE_AGE_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// Stored events of the fleet: about 30 MB.
 pub const EVENTS_MAX: usize = 100_000;
 
 /// Retention of events: 30 days.
-pub const EVENT_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
+pub const EVENT_AGE_MAX: Duration = Duration::from_hours(30 * 24);
 
 /// Stored events of one cluster, so that one cluster cannot displace the events of other clusters.
 pub const CLUSTER_EVENTS_MAX: usize = 100;
@@ -392,7 +395,7 @@ pub const REUSABLE_TOKEN_SECONDS_MAX: u64 = 3650 * 24 * 60 * 60;
 pub const LINKED_CLIENTS_MAX: usize = 8;
 
 /// How long an unfinished rotation keeps the previous secrets valid, as pachd may still use them.
-pub const ROTATION_SECONDS_MAX: u64 = 365 * 24 * 60 * 60;
+pub const ROTATION_TIME_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Active and ended locks of users. At the limit, a new lock displaces an ended one.
 pub const LOCKS_MAX: usize = 100_000;
@@ -414,7 +417,7 @@ pub const FORGOTTEN_ACCOUNTS_MAX: usize = 100;
 /// ends this many.
 pub const ORPHANS_PER_ENTRY_MAX: usize = 64;
 /// The default lifetime of a user's token in pachd.
-pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
+pub const CLUSTER_SESSION_LIFETIME: Duration = Duration::from_hours(30 * 24);
 
 /// Reasons whose hold is recorded. The brake holds further ones only while they are a mass removal.
 pub const HELD_REASONS_MAX: usize = 200;
@@ -443,7 +446,7 @@ pub const SCIM_RESOURCE_BYTES_MAX: usize = 16 << 10;
 pub const SCIM_EARLIER_NAMES_MAX: usize = 8;
 
 /// An account is kept this long after its last login, so that a lock finds it after a long leave.
-pub const ACCOUNT_SECONDS: u64 = 400 * 24 * 60 * 60;
+pub const ACCOUNT_RETENTION: Duration = Duration::from_hours(400 * 24);
 
 /// Addresses of one account. The first one and the newest ones are kept.
 pub const ACCOUNT_ADDRESSES_MAX: usize = 8;
@@ -453,10 +456,10 @@ pub const ACCOUNT_CLIENTS_MAX: usize = 8;
 
 /// How long one attempt to refresh a grant keeps other attempts out: longer than a request to an
 /// identity provider and the log entry of its result.
-pub const REFRESH_LEASE_SECONDS: u64 = 15;
+pub const REFRESH_LEASE: Duration = Duration::from_secs(15);
 
 /// A cluster whose clock is behind accepts an ID token this long after its expiry.
-pub const CLUSTER_CLOCK_MARGIN_SECONDS: u64 = 5 * 60;
+pub const CLUSTER_CLOCK_MARGIN: Duration = Duration::from_mins(5);
 
 /// Users whose groups are remembered. A further one displaces the user with the oldest login.
 pub const KNOWN_USERS_MAX: usize = 100_000;

@@ -131,7 +131,7 @@ impl Quarantine {
         let head = self.active.as_ref().map(|watch| {
             Kind::Quarantine(QuarantineRecord {
                 cause: watch.cause.into(),
-                since_us: watch.since.0,
+                since_us: watch.since.as_micros(),
                 untold: watch.unlisted_heartbeats,
                 witness: watch.witness.clone(),
             })
@@ -140,7 +140,7 @@ impl Quarantine {
         let strays = strays.map(|(id, cluster)| StrayRecord {
             id: id.as_ref().to_owned(),
             beats: cluster.heartbeats,
-            last_us: cluster.last_heartbeat.0,
+            last_us: cluster.last_heartbeat.as_micros(),
         });
         let strays = RecordChunks::of(strays).map(|strays| Kind::Strays(StrayRecords { strays }));
         head.into_iter().chain(strays)
@@ -150,7 +150,7 @@ impl Quarantine {
         self.active = Some(ActiveQuarantine {
             cause: record.cause(),
             witness: record.witness.clone(),
-            since: LogTime(record.since_us),
+            since: record.since(),
             unknown_clusters: OrdMap::new(),
             unlisted_heartbeats: record.untold,
         });
@@ -166,10 +166,8 @@ impl Quarantine {
             if last.is_some_and(|last| last >= record.id.as_str()) {
                 return Err(StateLoadError::OrderWrong("strays"));
             }
-            let cluster = UnknownCluster {
-                heartbeats: record.beats,
-                last_heartbeat: LogTime(record.last_us),
-            };
+            let cluster =
+                UnknownCluster { heartbeats: record.beats, last_heartbeat: record.last() };
             watch.unknown_clusters.insert(Arc::from(record.id.as_str()), cluster);
         }
         Ok(())

@@ -1,6 +1,8 @@
 //! The first state of a new group: restored from a snapshot, or recovered from the only surviving
 //! replica of a group that lost its quorum.
 
+use std::time::Duration;
+
 use muster_log::RestoreCause;
 
 use crate::State;
@@ -13,7 +15,7 @@ pub const INDEX_MARGIN: u64 = 1 << 35;
 
 /// Added to the later of the snapshot's time and the clock: the clocks of the previous group may
 /// have been ahead of this one.
-pub const TIME_MARGIN_SECONDS: u64 = 10;
+pub const TIME_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreOptions {
@@ -33,7 +35,7 @@ impl State {
         let backup = self.time;
         let later = self.time.max(options.now);
         self.index = self.index.max(options.index);
-        self.time = later.plus_seconds(TIME_MARGIN_SECONDS);
+        self.time = later + TIME_MARGIN;
         if options.drop_tokens {
             self.auth.delete_sessions();
             self.identity.delete_sessions();

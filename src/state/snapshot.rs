@@ -63,7 +63,7 @@ impl State {
             .map(|clusters| Kind::Clusters(ClusterRecords { clusters }));
         let deleted = self.fleet.deleted.iter().map(|it| DeletedClusterRecord {
             cluster: Some(cluster_record(&it.id, &it.cluster)),
-            deleted_us: it.deleted_at.0,
+            deleted_us: it.deleted_at.as_micros(),
         });
         let deleted = RecordChunks::of(deleted)
             .map(|clusters| Kind::DeletedClusters(DeletedClusterRecords { clusters }));
@@ -93,7 +93,7 @@ impl State {
     fn summary(&self) -> Summary {
         Summary {
             format: self.level,
-            time_us: self.time.0,
+            time_us: self.time.as_micros(),
             clusters: count(self.fleet.len()),
             answers: count(self.idempotency_cache.len()),
             index: self.index,
@@ -113,7 +113,7 @@ impl State {
             sign_ins: count(self.identity.sign_ins().len()),
             deleted_attributes: count(self.fleet.deleted_attributes.len()),
             deleted_clusters: count(self.fleet.deleted.len()),
-            clusters_forgotten_until_us: self.fleet.deleted.forgotten_until.0,
+            clusters_forgotten_until_us: self.fleet.deleted.forgotten_until.as_micros(),
             fleet_events: count(self.fleet.monitoring().events().len()),
             incidents: count(self.incidents().len()),
             receivers: count(self.receivers.len()),
@@ -134,10 +134,9 @@ impl State {
             return Err(StateLoadError::FormatUnknown(summary.format));
         }
 
-        let mut state =
-            State { index: summary.index, time: LogTime(summary.time_us), ..State::default() };
+        let mut state = State { index: summary.index, time: summary.time(), ..State::default() };
         state.raise_level(summary.format);
-        state.fleet.deleted.forgotten_until = LogTime(summary.clusters_forgotten_until_us);
+        state.fleet.deleted.forgotten_until = summary.clusters_forgotten_until();
         state.fleet.start_after(state.index, state.time);
         for record in records {
             state.load(record.kind.ok_or(StateLoadError::KindUnknown)?)?;
@@ -322,7 +321,7 @@ fn enterprise_record(membership: &LicenseRegistration) -> EnterpriseRecord {
         secret_digest: membership.secret.to_vec().into(),
         license: membership.license.as_deref().cloned(),
         heartbeat_failed: membership.license.is_none(),
-        last_heartbeat_us: membership.last_heartbeat.0,
+        last_heartbeat_us: membership.last_heartbeat.as_micros(),
         secret_sealed: membership.secret_sealed.clone(),
     }
 }
@@ -343,7 +342,7 @@ fn load_enterprise(
     enterprise.set(LicenseRegistration {
         license_server: record.license_server,
         id: record.id,
-        last_heartbeat: LogTime(record.last_heartbeat_us),
+        last_heartbeat: LogTime::from_micros(record.last_heartbeat_us),
         secret: read_digest("secret_digest", &record.secret_digest)?,
         license,
         secret_sealed: record.secret_sealed,
@@ -366,9 +365,9 @@ fn cluster_record(id: &str, cluster: &Cluster) -> ClusterRecord {
         previous_secret_digest: bytes(previous.map(|previous| previous.secret)),
         agent_secret_digest: bytes(other.agent),
         retired_secret_digest: bytes(other.retired),
-        previous_until_us: previous.map_or(0, |previous| previous.valid_until.0),
-        created_at_us: cluster.created_at.0,
-        last_heartbeat_us: cluster.last_heartbeat.0,
+        previous_until_us: previous.map_or(0, |previous| previous.valid_until.as_micros()),
+        created_at_us: cluster.created_at.as_micros(),
+        last_heartbeat_us: cluster.last_heartbeat.as_micros(),
         version: texts.version.to_owned(),
         auth_enabled: cluster.auth_enabled,
         client_id: texts.client_id.to_owned(),
@@ -417,7 +416,11 @@ fn load_deleted_clusters(
         let record = cluster.ok_or(StateLoadError::FieldDamaged("deleted clusters"))?;
         let id = Arc::from(record.id.as_str());
         let cluster = load_cluster(record)?;
-        fleet.deleted.push(DeletedCluster { id, cluster, deleted_at: LogTime(deleted_us) });
+        fleet.deleted.push(DeletedCluster {
+            id,
+            cluster,
+            deleted_at: LogTime::from_micros(deleted_us),
+        });
     }
     Ok(())
 }
@@ -425,7 +428,7 @@ fn load_deleted_clusters(
 fn load_cluster(record: ClusterRecord) -> Result<Cluster, StateLoadError> {
     let optional =
         |field, bytes: &[u8]| (!bytes.is_empty()).then(|| read_digest(field, bytes)).transpose();
-    let valid_until = LogTime(record.previous_until_us);
+    let valid_until = record.previous_until();
     let previous = optional("previous_secret_digest", &record.previous_secret_digest)?;
     let other = OtherSecrets {
         previous: previous.map(|secret| PreviousSecret { secret, valid_until }),
@@ -443,8 +446,8 @@ fn load_cluster(record: ClusterRecord) -> Result<Cluster, StateLoadError> {
     let derived = if record.last_heartbeat_us == 0 { Status::Pending } else { Status::Healthy };
     Ok(Cluster {
         texts: texts.pack(),
-        created_at: LogTime(record.created_at_us),
-        last_heartbeat: LogTime(record.last_heartbeat_us),
+        created_at: record.created_at(),
+        last_heartbeat: record.last_heartbeat(),
         auth_enabled: record.auth_enabled,
         enterprise_server: record.enterprise_server,
         attributes: record.attributes.as_ref().map(|it| Arc::new(Attributes::load(it))),
@@ -460,7 +463,7 @@ fn cached_response_record(key: &Digest, response: &CachedResponse) -> AnswerReco
         key: key.to_vec().into(),
         question: response.request_digest.to_vec().into(),
         reply: Some(response.reply.clone()),
-        answered_us: response.at.0,
+        answered_us: response.at.as_micros(),
         token_digest: response.token_digest.map(|digest| digest.to_vec().into()),
     }
 }
@@ -475,7 +478,7 @@ fn load_cached_responses(
             CachedResponse {
                 request_digest: read_digest("question", &record.question)?,
                 reply: record.reply.ok_or(StateLoadError::FieldDamaged("reply"))?,
-                at: LogTime(record.answered_us),
+                at: LogTime::from_micros(record.answered_us),
                 token_digest: record
                     .token_digest
                     .map(|digest| read_digest("token_digest", &digest))

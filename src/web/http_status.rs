@@ -3,6 +3,7 @@
 //! `UNIMPLEMENTED` or `INTERNAL`.
 
 use actix_web::http::StatusCode;
+use muster_base::net::error_reason::ErrorReason;
 use muster_log::RejectionKind as Kind;
 use muster_replica::status::rejection;
 use muster_state::audit::rejection_name;
@@ -29,22 +30,6 @@ const REJECTIONS: [(Kind, StatusCode); 17] = [
     (Kind::CommandTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
 ];
 
-/// The same for errors without a rejection: the start of the message, the status and the reason.
-#[rustfmt::skip]
-const MESSAGES: [(&str, StatusCode, &str); 11] = [
-    ("token expiration is in the past", StatusCode::UNAUTHORIZED, "TOKEN_EXPIRED"),
-    ("ID does not exist", StatusCode::NOT_FOUND, "NOT_FOUND"),
-    ("cannot overwrite existing token", StatusCode::CONFLICT, "TOKEN_TAKEN"),
-    ("too many clusters for one message", StatusCode::CONFLICT, "RESPONSE_TOO_LARGE"),
-    ("too many tokens for one message", StatusCode::CONFLICT, "RESPONSE_TOO_LARGE"),
-    ("the request is larger than", StatusCode::PAYLOAD_TOO_LARGE, "REQUEST_TOO_LARGE"),
-    ("the request is too large", StatusCode::PAYLOAD_TOO_LARGE, "REQUEST_TOO_LARGE"),
-    ("the metadata of the request has more", StatusCode::PAYLOAD_TOO_LARGE, "REQUEST_TOO_LARGE"),
-    ("cannot reach the license server", StatusCode::FAILED_DEPENDENCY, "LICENSE_SERVER_FAILED"),
-    ("provided OIDC issuer does not", StatusCode::FAILED_DEPENDENCY, "ISSUER_FAILED"),
-    ("the disk is almost full", StatusCode::INSUFFICIENT_STORAGE, "DISK_FULL"),
-];
-
 pub(super) fn of(status: &Status) -> StatusCode {
     classify(status).0
 }
@@ -60,8 +45,22 @@ fn classify(status: &Status) -> (StatusCode, &'static str) {
         let special = REJECTIONS.into_iter().find(|(kind, _)| *kind == rejection.kind());
         return (special.map_or(by_code.0, |it| it.1), rejection_name(rejection.kind()));
     }
-    let special = MESSAGES.into_iter().find(|(start, ..)| status.message().starts_with(start));
-    special.map_or(by_code, |(_, status, reason)| (status, reason))
+
+    let Some(reason) = ErrorReason::of(status) else { return by_code };
+    let http_status = match reason {
+        ErrorReason::NotFound => StatusCode::NOT_FOUND,
+        ErrorReason::TokenTaken | ErrorReason::ResponseTooLarge => StatusCode::CONFLICT,
+        ErrorReason::RequestTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        ErrorReason::LicenseServerFailed | ErrorReason::IssuerFailed => {
+            StatusCode::FAILED_DEPENDENCY
+        }
+        ErrorReason::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+        // The JSON API names these by their code or their rejection.
+        ErrorReason::IncidentResolved | ErrorReason::TokenRevoked | ErrorReason::UserLocked => {
+            return by_code;
+        }
+    };
+    (http_status, reason.name())
 }
 
 fn of_code(code: Code) -> (StatusCode, &'static str) {

@@ -52,7 +52,7 @@ struct Leader {
 }
 
 fn log_time(now: u64) -> LogTime {
-    LogTime((EPOCH + now) * 1_000_000)
+    LogTime::from_seconds(EPOCH + now)
 }
 
 /// The second of the simulation at a log time.
@@ -162,7 +162,7 @@ impl<'a> Group<'a> {
     }
 
     pub(super) fn silence(&mut self, silence: Silence, end: u64, now: u64) {
-        let end_us = log_time(end).0;
+        let end_us = log_time(end).as_micros();
         let of = |number: usize| SetClusterAttributes {
             clusters: Vec::from_iter(self.scenario.clusters.get(number).map(|it| it.id.clone())),
             ..SetClusterAttributes::default()
@@ -183,7 +183,7 @@ impl<'a> Group<'a> {
                 window: Some(MaintenanceWindow {
                     name: region.to_owned(),
                     selector: format!("region={region}"),
-                    start_us: log_time(now).0,
+                    start_us: log_time(now).as_micros(),
                     end_us,
                     reason: "upgrade".to_owned(),
                     ..MaintenanceWindow::default()

@@ -300,7 +300,7 @@ impl AuthModel {
         let tokens = state.auth().tokens();
         let unexpired = |(digest, token): (&[u8; 32], &muster_state::auth::tokens::AuthToken)| {
             let known = self.tokens.get(digest.as_slice());
-            known.is_some_and(|it| *it.0 == *token.subject && it.1 == token.expires.0)
+            known.is_some_and(|it| *it.0 == *token.subject && it.1 == token.expires.as_micros())
         };
         let same = tokens.iter_unrevoked().count() == self.tokens.len()
             && tokens.iter_unrevoked().all(unexpired);

@@ -25,8 +25,8 @@ pub(crate) fn visible_state_hash(state: &State) -> u64 {
         fold.add_bytes(id.as_bytes());
         fold.add_bytes(cluster.address().as_bytes());
         fold.add_bytes(cluster.user_address().as_bytes());
-        fold.add_number(cluster.created_at.0);
-        fold.add_number(cluster.last_heartbeat.0);
+        fold.add_number(cluster.created_at.as_micros());
+        fold.add_number(cluster.last_heartbeat.as_micros());
     }
     fold.add_number(u64::from(state.auth().is_on()));
     for name in 0..TOKEN_COUNT {

@@ -174,7 +174,7 @@ impl<'a> Simulation<'a> {
         } else {
             0
         };
-        LogTime((now + offset + 1_000_000) * 1_000_000)
+        LogTime::from_seconds(now + offset + 1_000_000)
     }
 
     fn apply(&mut self, kind: Kind, now: u64) {

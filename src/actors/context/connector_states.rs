@@ -183,11 +183,24 @@ impl ConnectorStates {
         }
 
         let peers = server.replica.peers();
+        let problems = self.problems(
+            |problem| peers.iter().filter(|peer| peer.has(problem)).count(),
+            |problem| server.replica.has_incident(problem),
+        );
+        server.replica.report(Check::Connectors, problems);
+    }
+
+    /// Also learns from the other replicas. `peers_with` counts those that report a problem.
+    fn problems(
+        &self,
+        peers_with: impl Fn(&HealthProblem) -> usize,
+        has_incident: impl Fn(&HealthProblem) -> bool,
+    ) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         let mut entries = self.entries.lock();
         for (id, entry) in entries.iter_mut() {
             let problem = failing_problem(id);
-            let failing_peers = peers.iter().filter(|peer| peer.has(&problem)).count();
+            let failing_peers = peers_with(&problem);
             if entry.failing_peers != failing_peers {
                 entry.failing_peers = failing_peers;
                 entry.is_doubted = true;
@@ -195,7 +208,7 @@ impl ConnectorStates {
 
             let disproof = entry.error().map(|error| disproved_problem(id, error));
             if entry.evidence == Evidence::None
-                && disproof.as_ref().is_some_and(|it| peers.iter().any(|peer| peer.has(it)))
+                && disproof.as_ref().is_some_and(|it| peers_with(it) > 0)
             {
                 entry.evidence = Evidence::Disproved;
             }
@@ -205,12 +218,12 @@ impl ConnectorStates {
                 Some(_) if entry.evidence == Evidence::Disproved => problems.extend(disproof),
                 Some(result) if result.prevents_logins => problems.push(problem),
                 // An incident is open, as after a restart, and only a check shows if it still holds.
-                None if server.replica.has_incident(&problem) => entry.is_doubted = true,
+                None if has_incident(&problem) => entry.is_doubted = true,
                 Some(_) | None => (),
             }
         }
         problems.extend(issuer_problems(&entries));
-        server.replica.report(Check::Connectors, problems);
+        problems
     }
 
     /// Brings the next check forward if the last one has failed.
@@ -282,5 +295,106 @@ impl ServerContext {
     /// None if this replica cannot decrypt the configuration, or finds it invalid.
     pub fn open_connector(&self, record: &log::Connector) -> Option<Connector> {
         self.connector_states.cache.open(record, self.data_key()?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use muster_base::net::client_tls::TrustedRoots;
+    use muster_base::runtime::clock::SystemClock;
+    use muster_identity::connectors::ConnectorError;
+
+    use super::*;
+
+    const ID: &str = "company";
+    const FAILING: [ProblemKind; 1] = [ProblemKind::ConnectorFailing];
+    const UNRELIABLE: [ProblemKind; 1] = [ProblemKind::ConnectorCheckUnreliable];
+
+    fn connector(version: i64) -> log::Connector {
+        log::Connector { id: ID.to_owned(), version, ..log::Connector::default() }
+    }
+
+    impl ConnectorStates {
+        fn after_check(error: Option<&'static str>) -> ConnectorStates {
+            let roots = TrustedRoots::load(&[]).unwrap();
+            let options =
+                ConnectorOptions { allow_mocks: false, roots, clock: Arc::new(SystemClock) };
+            let states = ConnectorStates::new(options);
+            states.check(error);
+            states
+        }
+
+        fn check(&self, error: Option<&'static str>) {
+            let mut report = CheckReport::failed("connect", ConnectorError::Unavailable(""));
+            report.steps[0].error = error.map(ConnectorError::Unavailable);
+            self.record(&connector(1), &report, LogTime::NEVER);
+        }
+
+        fn reported(&self, of_peers: &[HealthProblem]) -> Vec<ProblemKind> {
+            let peers_with = |own: &HealthProblem| of_peers.iter().filter(|it| *it == own).count();
+            self.problems(peers_with, |_| false).iter().map(|problem| problem.kind).collect()
+        }
+
+        fn is_checked_early(&self) -> bool {
+            self.entries.lock()[ID].is_doubted
+        }
+    }
+
+    #[test]
+    fn a_new_failure_is_checked_early_once() {
+        let states = ConnectorStates::after_check(None);
+        assert!(states.reported(&[]).is_empty() && !states.is_checked_early());
+
+        states.check(Some("refused"));
+        assert_eq!(states.reported(&[]), FAILING);
+        assert!(states.is_checked_early());
+
+        states.check(Some("refused"));
+        assert!(!states.is_checked_early());
+        assert!(states.result(&connector(2)).is_none(), "a new version has no result");
+    }
+
+    #[test]
+    fn a_login_disproves_an_error_until_the_error_changes_or_a_login_fails() {
+        let states = ConnectorStates::after_check(Some("refused"));
+        states.note_successful_login(ID);
+        states.check(Some("refused"));
+        assert_eq!(states.reported(&[]), UNRELIABLE);
+        assert_eq!(states.result(&connector(1)).unwrap().error, None);
+
+        states.check(Some("timed out"));
+        assert_eq!(states.reported(&[]), FAILING);
+
+        states.note_successful_login(ID);
+        states.note_failed_login(ID);
+        assert_eq!(states.reported(&[]), FAILING);
+    }
+
+    #[test]
+    fn a_login_at_a_peer_disproves_only_the_same_unconfirmed_error() {
+        let peer = ConnectorStates::after_check(Some("refused"));
+        peer.note_successful_login(ID);
+        let disproof = peer.problems(|_| 0, |_| false);
+
+        assert_eq!(ConnectorStates::after_check(Some("timed out")).reported(&disproof), FAILING);
+
+        let states = ConnectorStates::after_check(Some("refused"));
+        assert_eq!(states.reported(&disproof), UNRELIABLE);
+        states.note_failed_login(ID);
+        assert_eq!(states.reported(&disproof), FAILING);
+    }
+
+    #[test]
+    fn a_failed_login_or_a_failure_at_a_peer_brings_the_check_forward() {
+        let states = ConnectorStates::after_check(None);
+        states.note_failed_login(ID);
+        assert!(states.is_checked_early());
+
+        states.check(None);
+        assert!(!states.is_checked_early());
+        assert!(states.reported(&[failing_problem(ID)]).is_empty());
+        assert!(states.is_checked_early());
     }
 }

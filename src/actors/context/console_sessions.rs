@@ -5,6 +5,7 @@
 //! for a session.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
@@ -19,7 +20,7 @@ use crate::context::ServerContext;
 /// Associated data of the encrypted token. Part of the stored format.
 const PURPOSE: &str = "token of a console session";
 /// Local sessions cannot be ended at other replicas, so they are short.
-const LOCAL_SECONDS: u64 = 60 * 60;
+const LOCAL_LIFETIME: Duration = Duration::from_hours(1);
 const LOCAL_SESSIONS_MAX: usize = 1000;
 
 /// Sessions that only this replica knows, by ID. Operators need the console most when the group
@@ -86,7 +87,7 @@ impl ConsoleSessions {
     /// Stores a session in this replica, and returns its secret. The token must be valid.
     pub fn start_local(&self, token: &str) -> Result<String, CallError> {
         let (secret, session) = new_session(token)?;
-        let ends_us = self.0.now().plus_seconds(LOCAL_SECONDS).0;
+        let ends_us = (self.0.now() + LOCAL_LIFETIME).as_micros();
 
         let mut sessions = self.0.local_sessions.0.lock();
         if sessions.len() >= LOCAL_SESSIONS_MAX
@@ -105,7 +106,7 @@ impl ConsoleSessions {
         let stored = state.identity().sign_ins().console_sessions.get(&id, now).cloned();
         let local = || self.0.local_sessions.0.lock().get(&id).cloned();
         let record = stored.or_else(local)?;
-        if now.0 > record.ends_us {
+        if now > record.ends() {
             return None;
         }
 

@@ -81,7 +81,7 @@ pub struct ServerContext {
 impl ServerContext {
     /// The group's time, by which licenses and tokens expire.
     pub fn now(&self) -> LogTime {
-        LogTime(self.replica.time().0)
+        LogTime::from_micros(self.replica.time().0)
     }
 
     pub fn delays(&self) -> Delays {

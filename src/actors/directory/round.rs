@@ -91,7 +91,7 @@ impl Round {
         }
 
         let result = Some(self.result.clone());
-        let summary = RecordFindings { result, asked_us: asked_at.0, ..self.command() };
+        let summary = RecordFindings { result, asked_us: asked_at.as_micros(), ..self.command() };
         if let Err(error) = self.propose(summary).await {
             tracing::debug!(id, %error, "cannot store the result of the LDAP directory check");
         }
@@ -120,8 +120,12 @@ impl Round {
     ) -> Result<(), CallError> {
         for batch in user_ids.chunks(limits::FINDINGS_PER_COMMAND_MAX) {
             let replicated = batch.to_vec();
-            self.propose(RecordFindings { replicated, asked_us: asked_at.0, ..self.command() })
-                .await?;
+            self.propose(RecordFindings {
+                replicated,
+                asked_us: asked_at.as_micros(),
+                ..self.command()
+            })
+            .await?;
         }
         Ok(())
     }
@@ -143,8 +147,12 @@ impl Round {
 
         for changes in answers.entry_changes.chunks(limits::ENTRY_CHANGES_PER_COMMAND_MAX) {
             let entry_changes = changes.to_vec();
-            self.propose(RecordFindings { entry_changes, asked_us: asked_at.0, ..self.command() })
-                .await?;
+            self.propose(RecordFindings {
+                entry_changes,
+                asked_us: asked_at.as_micros(),
+                ..self.command()
+            })
+            .await?;
         }
 
         self.record_replicated(&answers.replicated, asked_at).await?;
@@ -152,7 +160,7 @@ impl Round {
         let mut findings = answers.findings;
         findings.retain(|finding| scan.is_news(finding));
         self.confirm_and_record(&scan, findings, LookupScope::Users, asked_at).await?;
-        self.result.users_checked_us = asked_at.0;
+        self.result.users_checked_us = asked_at.as_micros();
         Ok(())
     }
 
@@ -178,7 +186,7 @@ impl Round {
         }
         self.progress.last_done_id = reading.stopped_after.unwrap_or_default();
         if self.progress.last_done_id.is_empty() && self.result.error.is_empty() {
-            self.result.groups_checked_us = self.progress.started.0;
+            self.result.groups_checked_us = self.progress.started.as_micros();
         }
         Ok(())
     }
@@ -210,7 +218,7 @@ impl Round {
     async fn record(&self, findings: Vec<Finding>, asked_at: LogTime) -> Result<(), CallError> {
         let mut findings = findings.into_iter().peekable();
         while findings.peek().is_some() {
-            let mut command = RecordFindings { asked_us: asked_at.0, ..self.command() };
+            let mut command = RecordFindings { asked_us: asked_at.as_micros(), ..self.command() };
             let mut bytes = 0;
             while bytes < COMMAND_BYTES_TARGET
                 && command.findings.len() < limits::FINDINGS_PER_COMMAND_MAX

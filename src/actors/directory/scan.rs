@@ -204,7 +204,7 @@ impl<'a> DirectoryScan<'a> {
         let is_changed = has_moved || entry_id != account.entry_id;
         if is_changed
             && !lag_guard.awaits_replication(account)
-            && !lag_guard.may_lack(LogTime(account.gained_us))
+            && !lag_guard.may_lack(account.gained())
         {
             let change =
                 EntryChange { user_id: user_id.to_owned(), address: email.clone(), entry_id };

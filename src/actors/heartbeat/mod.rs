@@ -12,8 +12,11 @@
 //! ```
 //!
 //! The batch is private state, and actix runs one handler at a time, so nothing here needs a lock.
-//! A handler never blocks: it starts a task, whose result returns as a message.
+//! A handler never blocks its thread: it starts a task, whose result returns as a message. While the
+//! actor is proposing, it also suspends its mailbox, and takes the waiting heartbeats afterwards.
 
+#[cfg(test)]
+mod actor_tests;
 mod queue;
 
 use std::sync::Arc;
@@ -23,6 +26,7 @@ use actix::fut::ActorFutureExt as _;
 use actix::{
     Actor, Addr, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _,
 };
+use futures::future::BoxFuture;
 use muster_log::{Beat, Internal, RecordHeartbeats, Rejection, RejectionKind, command};
 use muster_replica::heartbeats::{HeartbeatResult, check_heartbeat_locally, heartbeat_results};
 use muster_replica::{Call, CallError, CommittedReply, NotDone};
@@ -55,8 +59,27 @@ const CONCURRENT_ENTRIES_MAX: usize = 128;
 /// The timeout for one entry; clusters time out after a minute.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Where the actor writes its batches.
+pub trait HeartbeatLog: Sync {
+    /// The round-trip time to the other replicas, which is zero within a local network.
+    fn round_trip(&self) -> Duration;
+
+    /// Writes heartbeats as one entry.
+    fn append(&self, beats: Vec<Beat>) -> BoxFuture<'_, Result<CommittedReply, CallError>>;
+}
+
+impl HeartbeatLog for ServerContext {
+    fn round_trip(&self) -> Duration {
+        self.replica.group().round_trip()
+    }
+
+    fn append(&self, beats: Vec<Beat>) -> BoxFuture<'_, Result<CommittedReply, CallError>> {
+        Box::pin(propose(self, beats))
+    }
+}
+
 pub struct HeartbeatActor {
-    server: &'static ServerContext,
+    log: &'static dyn HeartbeatLog,
     /// Runs the connections of clients and peers. Entries are written there, because each message to
     /// a peer and each response would otherwise have to wake another thread.
     network_runtime: Handle,
@@ -164,9 +187,9 @@ impl Handler<EntryFinished> for HeartbeatActor {
 }
 
 impl HeartbeatActor {
-    pub fn new(server: &'static ServerContext, network_runtime: Handle) -> HeartbeatActor {
+    pub fn new(log: &'static dyn HeartbeatLog, network_runtime: Handle) -> HeartbeatActor {
         HeartbeatActor {
-            server,
+            log,
             network_runtime,
             phase: Phase::Idle,
             queue: HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX),
@@ -217,7 +240,7 @@ impl HeartbeatActor {
 
         self.phase = Phase::Proposing;
         let permits = Arc::clone(&self.concurrent_entries);
-        let entry = write_entry(self.server, beats, senders, permits, context.address());
+        let entry = write_entry(self.log, beats, senders, permits, context.address());
         let task = self.network_runtime.spawn(entry);
 
         // `wait` leaves new messages in the mailbox without waking this thread for each. The actor
@@ -235,7 +258,7 @@ impl HeartbeatActor {
 
 /// Proposes a batch, responds to its callers, and tells the actor when the next batch may follow.
 async fn write_entry(
-    server: &'static ServerContext,
+    log: &'static dyn HeartbeatLog,
     beats: Vec<Beat>,
     senders: Vec<ResultSender>,
     concurrent_entries: Arc<Semaphore>,
@@ -245,12 +268,12 @@ async fn write_entry(
 
     // Between regions, waiting for the commit would double the latency of the next batch, so that
     // follows after a pause. Within a local network, the round trip counts as zero.
-    let pause = server.replica.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
+    let pause = log.round_trip() / ENTRIES_PER_ROUND_TRIP;
     if !pause.is_zero()
         && let Ok(permit) = concurrent_entries.acquire_owned().await
     {
         tokio::spawn(async move {
-            send_results(propose(server, beats).await, senders);
+            send_results(log.append(beats).await, senders);
             drop(permit);
         });
         tokio::time::sleep(pause).await;
@@ -258,7 +281,7 @@ async fn write_entry(
         return;
     }
 
-    let outcome = propose(server, beats).await;
+    let outcome = log.append(beats).await;
     // The message precedes the responses, so that the next heartbeats of these clusters count for
     // the next batch. `do_send` also delivers it to a full mailbox.
     actor.do_send(finished);

@@ -2,6 +2,7 @@
 
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use metrics::gauge;
+use muster_base::calendar::DAY_SECONDS;
 use muster_base::runtime::telemetry::to_f64;
 use muster_log::{Connector, IncidentKind, Internal, RecordServerEvent, Severity};
 use muster_monitoring::gauges::replaced_series;
@@ -16,7 +17,6 @@ use crate::own_call;
 
 /// In incidents, a certificate is named by this prefix and the ID of its connector.
 const NAME_PREFIX: &str = "connector ";
-const DAY_SECONDS: u64 = 24 * 60 * 60;
 /// Days before the expiry from which a certificate has an incident, the most severe first.
 const EXPIRY_THRESHOLDS: [(u64, Severity); 2] = [(3, Severity::Critical), (30, Severity::Warning)];
 
@@ -116,8 +116,10 @@ fn certificate_of(server: &ServerContext, connector: &Connector) -> Certificate 
         return if result.error.is_none() { Certificate::Valid } else { Certificate::Unknown };
     };
 
-    let seconds_left = expiry.saturating_sub(server.now().0 / 1_000_000);
-    let threshold = EXPIRY_THRESHOLDS.iter().find(|(days, _)| seconds_left <= days * DAY_SECONDS);
+    let seconds_left = expiry.saturating_sub(server.now().as_seconds());
+    let threshold = EXPIRY_THRESHOLDS
+        .iter()
+        .find(|(days, _)| seconds_left <= days * DAY_SECONDS.unsigned_abs());
     let Some((_, severity)) = threshold else { return Certificate::Valid };
     Certificate::Due(Renewal {
         severity: *severity,

@@ -24,6 +24,7 @@ use muster_pachyderm::license_v2::api_client::ApiClient;
 use muster_replica::{Call, CallError};
 use muster_state::command::access_rule;
 use muster_state::enterprise::LicenseRegistration;
+use muster_state::time::DurationExt as _;
 use muster_state::{State, rejection};
 use tokio::time::Instant;
 use tonic::Status;
@@ -198,7 +199,7 @@ fn is_heartbeat_due(server: &ServerContext) -> bool {
     }
 
     let now = server.now();
-    let age = Duration::from_micros(now.0.saturating_sub(stored.last_heartbeat.0));
+    let age = Duration::from_micros((now - stored.last_heartbeat).to_micros());
     age >= server.config.own_heartbeat_interval
         && (stored.is_remote() || state.fleet().get(&stored.id).is_some())
 }

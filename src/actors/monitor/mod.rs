@@ -140,9 +140,8 @@ impl Leadership {
         }
 
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let grace_us = grace_ms.saturating_mul(1000);
         // The group uses the leader's setting, which is stored before anything is evaluated.
-        if monitoring.grace() != grace_us {
+        if monitoring.grace() != Duration::from_millis(grace_ms) {
             propose(server, ConfigureMonitoring { grace_ms }).await;
             return self;
         }

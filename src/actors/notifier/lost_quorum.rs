@@ -160,7 +160,7 @@ impl QuorumWatch {
 
     async fn resolve(&mut self, server: &ServerContext) {
         let state = server.reader.local();
-        let now = LogTime(server.replica.real_time().0);
+        let now = LogTime::from_micros(server.replica.real_time().0);
         let alarm = QuorumAlarm::resolved(server.replica.name(), self.since, now);
 
         let alerted = state.receivers().iter().filter(|it| self.unresolved.contains(&it.id));

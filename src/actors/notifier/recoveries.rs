@@ -17,7 +17,7 @@ use crate::context::ServerContext;
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
 
 /// An outage that has ended this shortly before the first check was ended by this start.
-const START_MARGIN_US: u64 = 5_000_000;
+const START_MARGIN: Duration = Duration::from_secs(5);
 
 pub(super) struct Recovery {
     pub(super) outage_start: LogTime,
@@ -65,17 +65,15 @@ impl Recoveries {
         let open = kinds.into_iter().flat_map(|kind| state.incidents().open_of(kind));
         let earlier = std::mem::replace(&mut self.absences, open.map(|it| it.opened()).collect());
         let ended = earlier.into_iter().filter(|opened| !self.absences.contains(opened));
-        let long_absence = ended.min().filter(|opened| opened.plus_seconds(alert_delay / 2) <= now);
+        let long_absence =
+            ended.min().filter(|opened| *opened + Duration::from_secs(alert_delay / 2) <= now);
 
-        let checked = self
-            .checked_until
-            .replace(now)
-            .unwrap_or(LogTime(now.0.saturating_sub(START_MARGIN_US)));
+        let checked = self.checked_until.replace(now).unwrap_or(now - START_MARGIN);
         let outages = state.fleet().monitoring().outages().since("", checked).into_iter();
         // The time before the group existed is stored as an outage, too.
-        let mut outages = outages.filter(|it| it.start != LogTime(0));
-        let outage =
-            outages.find(|it| it.end > checked && it.start.plus_seconds(alert_delay) <= it.end);
+        let mut outages = outages.filter(|it| it.start != LogTime::NEVER);
+        let outage = outages
+            .find(|it| it.end > checked && it.start + Duration::from_secs(alert_delay) <= it.end);
 
         // Nobody reports the outage of a single replica, unless it is what remains of a larger group.
         let had_peers = is_quarantined || state.fleet().monitoring().members().len() > 1;

@@ -1,12 +1,13 @@
 //! Whether the audit log reaches back as far as its settings promise.
 
+use std::time::Duration;
+
+use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::DoctorFinding;
 use muster_state::LogTime;
 use muster_state::audit::AuditLog;
 
 use super::{Facts, advice};
-
-const DAY_SECONDS: u64 = 24 * 60 * 60;
 
 pub(super) fn retention(Facts { state, config, now, .. }: &Facts) -> Vec<DoctorFinding> {
     Vec::from_iter(short_retention(state.audit(), config.audit.file.is_some(), *now))
@@ -19,8 +20,9 @@ fn short_retention(audit: &AuditLog, has_file: bool, now: LogTime) -> Option<Doc
     }
 
     let retention = audit.retention();
-    let is_early =
-        |time: LogTime| time != LogTime::NEVER && time.plus_seconds(retention.seconds) > now;
+    let is_early = |time: LogTime| {
+        time != LogTime::NEVER && time + Duration::from_secs(retention.seconds) > now
+    };
     let deleted = audit.deletions();
     let (what, until) = if is_early(deleted.changes_until) {
         ("administrative changes", deleted.changes_until)
@@ -30,12 +32,12 @@ fn short_retention(audit: &AuditLog, has_file: bool, now: LogTime) -> Option<Doc
         return None;
     };
 
-    let kept_days = now.0.saturating_sub(until.0) / 1_000_000 / DAY_SECONDS;
+    let kept_days = (now - until).as_secs() / DAY_SECONDS.unsigned_abs();
     Some(advice(
         &format!(
             "The audit log has all {what} of only the last {kept_days} of {} days, because it is limited \
              to {} records.",
-            retention.seconds / DAY_SECONDS,
+            retention.seconds / DAY_SECONDS.unsigned_abs(),
             retention.records
         ),
         "Raise --audit-records on all replicas, or send the log to a collector with --audit-file.",

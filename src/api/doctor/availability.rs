@@ -214,7 +214,7 @@ pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFin
         ));
     }
 
-    let now = i64::try_from(now.0 / 1_000_000).unwrap_or_default();
+    let now = i64::try_from(now.as_seconds()).unwrap_or_default();
     let last = options.schedule.up_to(now).unwrap_or(now);
     if options.schedule.after(now).is_none_or(|next| next - last > BACKUP_GAP_SECONDS_MAX) {
         findings.push(advice(
@@ -280,18 +280,21 @@ fn is_inside(folder: &Path, outer: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn a_deferred_upgrade_gets_a_reminder_after_a_week() {
-        let start = LogTime(1_000_000);
+        let start = LogTime::from_micros(1_000_000);
         let upgrade = PendingUpgrade {
             current_level: 6,
             target_level: 7,
             deferred_since: start.to_proto(),
             obstacles: Vec::new(),
         };
-        let after_hours = |hours: u64| upgrade_reminder(&upgrade, start.plus_seconds(hours * 3600));
+        let after_hours =
+            |hours: u64| upgrade_reminder(&upgrade, start + Duration::from_secs(hours * 3600));
         assert_eq!(after_hours(7 * 24 - 1), None);
         assert_eq!(after_hours(7 * 24).unwrap().command, "muster upgrade finalize");
     }

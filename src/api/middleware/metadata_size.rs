@@ -1,6 +1,7 @@
 //! Limits the size of a request's metadata. pachctl sends its whole command line in it, which may be
 //! long; Muster does not use it.
 
+use muster_base::net::error_reason::ErrorReason;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
@@ -24,7 +25,7 @@ pub(crate) fn limit(request: &mut Request<Body>) -> Result<(), Status> {
     let path = uri.path_and_query().map_or(0, |path| path.as_str().len());
     if fields + path + uri.authority().map_or(0, |host| host.as_str().len()) > KEPT_BYTES_MAX {
         let text = format!("the metadata of the request has more than {KEPT_BYTES_MAX} bytes");
-        return Err(Status::resource_exhausted(text));
+        return Err(ErrorReason::RequestTooLarge.attach_to(Status::resource_exhausted(text)));
     }
     Ok(())
 }

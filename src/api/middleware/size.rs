@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use muster_actors::context::ServerContext;
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::net::metadata::TOKEN;
 use muster_replica::CallError;
 use muster_state::State;
@@ -43,7 +44,7 @@ pub(crate) async fn limit_for_caller(
 }
 
 pub(crate) fn too_large(bytes: usize) -> Status {
-    Status::resource_exhausted(format!(
+    ErrorReason::RequestTooLarge.attach_to(Status::resource_exhausted(format!(
         "the request is larger than the {bytes} bytes that its caller may send, nothing was done"
-    ))
+    )))
 }

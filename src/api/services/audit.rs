@@ -5,7 +5,6 @@ use muster_proto::v1::{
     AuditAnchor, AuditGaps, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
     ListAuditRequest, ListAuditResponse, audit_server,
 };
-use muster_state::LogTime;
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 use muster_views::audit::is_read;
@@ -104,7 +103,7 @@ fn page(search: &Search, audit: &AuditLog, request: &ListAuditRequest) -> ListAu
 /// Whether a record is not older than `since`. Times increase with the sequence number.
 fn is_recent_enough(record: &log::AuditRecord, request: &ListAuditRequest) -> bool {
     let Some(since) = &request.since else { return true };
-    let time = LogTime(record.time_us).to_proto().unwrap_or_default();
+    let time = record.time().to_proto().unwrap_or_default();
     (time.seconds, time.nanos) >= (since.seconds, since.nanos)
 }
 
@@ -131,7 +130,7 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
         && (request.request_id.is_empty() || record.request_id == request.request_id)
         && record.rpc.to_lowercase().contains(&request.rpc.to_lowercase())
         && has(&record.resource, &request.resource)
-        && !request.until.as_ref().is_some_and(|until| LogTime(record.time_us).is_after(until))
+        && !request.until.as_ref().is_some_and(|until| record.time().is_after(until))
 }
 
 fn anchor_message(anchor: ChainLink) -> AuditAnchor {
@@ -141,7 +140,7 @@ fn anchor_message(anchor: ChainLink) -> AuditAnchor {
 fn audit_record(record: &log::AuditRecord) -> AuditRecord {
     AuditRecord {
         sequence: record.sequence,
-        time: LogTime(record.time_us).to_proto(),
+        time: record.time().to_proto(),
         index: record.index,
         principal: record.principal.clone(),
         peer: record.peer.clone(),
@@ -158,6 +157,7 @@ fn audit_record(record: &log::AuditRecord) -> AuditRecord {
 mod tests {
     use muster_log::command::Kind;
     use muster_log::{ActivateLicense, AddCluster, Command, DeleteCluster, License};
+    use muster_state::LogTime;
     use muster_state::State;
     use prost_types::Timestamp;
 
@@ -182,7 +182,7 @@ mod tests {
             state.apply(
                 &Command { kind: Some(kind), ..Command::default() },
                 index,
-                LogTime(index * 1_000_000),
+                LogTime::from_seconds(index),
             );
         }
         state
@@ -214,7 +214,7 @@ mod tests {
         let mut state = state(7);
         let add = AddCluster { id: String::new(), ..AddCluster::default() };
         let command = Command { kind: Some(Kind::AddCluster(add)), ..Command::default() };
-        state.apply(&command, 8, LogTime(8_000_000));
+        state.apply(&command, 8, LogTime::from_micros(8_000_000));
         let list = |change: fn(&mut ListAuditRequest)| {
             let mut request = ListAuditRequest::default();
             change(&mut request);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use muster_actors::context::ServerContext;
+use muster_base::net::error_reason::ErrorReason;
 use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
 use muster_notifications::Links;
 use muster_notifications::cloud_event::change_name;
@@ -98,8 +99,10 @@ impl incident_server::Incident for IncidentService {
         }
         for id in &ids {
             if !find(&state, *id)?.is_open() {
-                return Err(Status::failed_precondition(format!(
-                    "incident {id} is resolved already: only open incidents can be acknowledged"
+                return Err(ErrorReason::IncidentResolved.attach_to(Status::failed_precondition(
+                    format!(
+                        "incident {id} is resolved already: only open incidents can be acknowledged"
+                    ),
                 )));
             }
         }
@@ -135,7 +138,7 @@ fn position(incident: &Incident) -> String {
         i32::from(Severity::Critical) - i32::from(incident.severity()),
         u8::from(incident.is_about_cluster()),
         u8::from(incident.acknowledgement().is_some()),
-        incident.opened().0,
+        incident.opened().as_micros(),
         incident.id,
     );
     // Below feature level 3, there are no IDs.
@@ -230,14 +233,14 @@ fn incident_message(
         address: incident.address.clone(),
         labels: incident.labels.iter().map(|it| (it.key.clone(), it.value.clone())).collect(),
         reported_labels: incident.reported_labels.clone(),
-        last_seen: LogTime(incident.last_seen_us).to_proto(),
+        last_seen: LogTime::from_micros(incident.last_seen_us).to_proto(),
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {
-            time: LogTime(it.time_us).to_proto(),
+            time: it.time().to_proto(),
             principal: it.principal.clone(),
             note: it.reason.clone(),
         }),
-        resolved_at: incident.resolution().and_then(|it| LogTime(it.time_us).to_proto()),
+        resolved_at: incident.resolution().and_then(|it| it.time().to_proto()),
     }
 }
 
@@ -331,7 +334,7 @@ mod tests {
             &State::default(),
             incidents.iter().cloned(),
             &ListIncidentsRequest::default(),
-            LogTime(0),
+            LogTime::NEVER,
         );
         assert_eq!((listed.incidents[0].id, listed.incidents.len()), (2001, 1000));
         assert_eq!(listed.omitted, 1001);
@@ -342,7 +345,7 @@ mod tests {
             &State::default(),
             incidents.into_iter(),
             &request,
-            LogTime(0),
+            LogTime::NEVER,
         );
         assert_eq!(listed.incidents.iter().map(|it| it.id).collect::<Vec<_>>(), [2001, 1, 2]);
         assert_eq!(listed.counts.iter().map(|it| it.incidents).collect::<Vec<_>>(), [1, 2000]);
@@ -359,7 +362,7 @@ mod tests {
                 &State::default(),
                 incidents.iter().cloned(),
                 &request,
-                LogTime(0),
+                LogTime::NEVER,
             );
             assert_eq!(page.incidents.iter().map(|it| it.id).collect::<Vec<_>>(), expected);
             assert_eq!(page.next_page_token.is_empty(), expected == [4]);

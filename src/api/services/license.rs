@@ -7,6 +7,7 @@ use metrics::{Counter, Histogram};
 use muster_actors::context::ServerContext;
 use muster_actors::heartbeat;
 use muster_actors::license::{ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster};
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::net::rate_limits::AttemptOutcome;
 use muster_log::{Beat, DeleteCluster, RejectionKind, RemoveLicenseAndClusters};
 use muster_pachyderm::enterprise_v2::{LicenseRecord, State as WireState, TokenInfo};
@@ -232,9 +233,9 @@ fn fit_into_message<T: Message>(rows: impl Iterator<Item = T>) -> Result<Vec<T>,
         let len = row.encoded_len();
         bytes += 1 + prost::length_delimiter_len(len) + len;
         if bytes > MESSAGE_BYTES_MAX {
-            return Err(Status::resource_exhausted(
+            return Err(ErrorReason::ResponseTooLarge.attach_to(Status::resource_exhausted(
                 "too many clusters for one message: use `muster fleet`, which reads them in pages",
-            ));
+            )));
         }
         fitting.push(row);
     }

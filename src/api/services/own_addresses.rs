@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial;
+use muster_base::net::error_reason::ErrorReason;
 use muster_pachyderm::admin_v2::InspectClusterRequest;
 use muster_pachyderm::admin_v2::api_client::ApiClient;
 use tokio::time::Instant;
@@ -88,7 +89,8 @@ async fn fetch_cluster_id(address: &Address) -> Result<String, Status> {
 /// The status never contains the error text of the other server, which may be a text that clients
 /// match.
 fn unreachable_server(reason: &str) -> Status {
-    Status::unavailable(format!("cannot reach the license server: {reason}"))
+    ErrorReason::LicenseServerFailed
+        .attach_to(Status::unavailable(format!("cannot reach the license server: {reason}")))
 }
 
 #[cfg(test)]

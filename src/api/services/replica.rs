@@ -276,7 +276,7 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         applied_index: info.applied,
         last_index: info.last_index,
         log_bytes: info.log_bytes,
-        applied_time: LogTime(info.time_us).to_proto(),
+        applied_time: LogTime::from_micros(info.time_us).to_proto(),
         leader_seen_ms: info.leader_age.map(millis),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         draining: info.draining,
@@ -306,7 +306,9 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
             election_ms: millis(info.election_timeout),
             heartbeat_ms: millis(info.heartbeat_interval),
         }),
-        held_clock: info.unaccepted_clock_us.and_then(|clock| LogTime(clock).to_proto()),
+        held_clock: info
+            .unaccepted_clock_us
+            .and_then(|clock| LogTime::from_micros(clock).to_proto()),
         expiries: info.expiries.into_iter().map(expiry).collect(),
         members: info.members.into_iter().map(member).collect(),
     }

@@ -6,6 +6,7 @@ pub mod client_tls;
 pub mod coalescing;
 pub mod connection_limits;
 pub mod dial;
+pub mod error_reason;
 pub mod failover;
 pub mod http_client;
 pub mod metadata;

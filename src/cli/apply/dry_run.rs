@@ -1,10 +1,11 @@
 //! Lets the server try the requests of a plan together, which finds denials and the effects.
 
+use muster_base::net::error_reason::ErrorReason;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{ClusterFilter, Effects, PlanRequest, PlanStep};
 use muster_views::effects::EffectSum;
 use prost::Message as _;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::document::{Document, Section};
 use super::kinds::Kind;
@@ -117,7 +118,7 @@ fn check_failure(server: &Server, status: &Status) -> Failure {
 }
 
 fn is_too_large(status: &Status) -> bool {
-    status.code() == Code::ResourceExhausted && status.message().contains("is larger than")
+    ErrorReason::of_response(status) == Some(ErrorReason::RequestTooLarge)
 }
 
 fn step(change: &Change) -> Option<(&Change, PlanStep)> {

@@ -7,6 +7,7 @@ pub(crate) mod summary;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
+use muster_base::net::error_reason::ErrorReason;
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, FleetIncident, ListIncidentsRequest,
     ListIncidentsResponse,
@@ -163,8 +164,10 @@ impl Acknowledge {
         let response = server.call(server.incident().acknowledge(request)).await;
         if let Err(status) = response {
             let failure = failure(&server, "cannot acknowledge incidents of", &status);
+            let is_resolved =
+                ErrorReason::of_response(&status) == Some(ErrorReason::IncidentResolved);
             return Err(match ids.as_slice() {
-                [id] if status.message().contains("resolved") => failure
+                [id] if is_resolved => failure
                     .cause("an incident is resolved when the cluster recovers, or when you silence or mute the cluster")
                     .hint(format!("muster incident describe {id}")),
                 _ => failure,

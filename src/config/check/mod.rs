@@ -344,7 +344,7 @@ impl Check<'_> {
         if !HEARTBEAT_GRACE.contains(&config.heartbeat_grace) {
             self.problem(setting::HEARTBEAT_GRACE, "must be 1s to 1h");
         }
-        if config.sso_lifetime.as_secs() > muster_state::limits::ID_TOKEN_SECONDS_MAX {
+        if config.sso_lifetime.as_secs() > muster_state::limits::ID_TOKEN_LIFETIME_MAX.as_secs() {
             self.problem(setting::SSO_LIFETIME, "must be at most 30d");
         }
         // Every request would fail.

@@ -17,7 +17,6 @@ use super::{BrowserContext, LoginError, Provider, ProviderView};
 
 /// Bytes of the digest that stands for a connector: SAML limits the relay state to 80 bytes.
 const TAG_BYTES: usize = 12;
-const SECOND_US: u64 = 1_000_000;
 
 /// The default is for a login without an assertion.
 #[derive(Clone, Copy, Default)]
@@ -81,7 +80,8 @@ impl Provider {
 
         let id = hex::encode(token_digest(&verified.id));
         let ticket = entropy::url_secret();
-        let micros = |seconds: Option<u64>| seconds.unwrap_or_default().saturating_mul(SECOND_US);
+        let micros =
+            |seconds: Option<u64>| LogTime::from_seconds(seconds.unwrap_or_default()).as_micros();
         let mut person =
             person_record(view, verified.identity.clone(), view.now, self.data_key()?)?;
         person.asserted_us =
@@ -131,7 +131,7 @@ impl Provider {
         };
         let times = AssertionTimes {
             issued_us: record.person.as_ref().map_or(0, |person| person.asserted_us),
-            session_end: (record.session_ends_us > 0).then_some(LogTime(record.session_ends_us)),
+            session_end: (record.session_ends_us > 0).then_some(record.session_ends()),
         };
         Ok((identity, times))
     }

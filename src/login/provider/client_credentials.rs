@@ -43,14 +43,14 @@ impl Provider {
             scope: scopes.text(),
             jti: entropy::uuid(),
             iat: now,
-            exp: now.saturating_add(limits::ACCESS_TOKEN_SECONDS),
+            exp: now.saturating_add(limits::ACCESS_TOKEN_LIFETIME.as_secs()),
             ..AccessTokenClaims::default()
         };
 
         Ok(TokenResponse {
             access_token: signer.sign(TokenKind::Access, &claims).map_err(signing_error)?,
             token_type: "bearer",
-            expires_in: limits::ACCESS_TOKEN_SECONDS,
+            expires_in: limits::ACCESS_TOKEN_LIFETIME.as_secs(),
             refresh_token: None,
             id_token: String::new(),
             scope: claims.scope,

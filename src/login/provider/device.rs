@@ -4,8 +4,8 @@
 use muster_base::secrets::entropy;
 use muster_identity::pkce;
 use muster_log::{DenyDeviceLogin, DeviceLogin, OidcClient, StartDeviceLogin};
+use muster_state::limits;
 use muster_state::secret::token_digest;
-use muster_state::{LogTime, limits};
 use rand::seq::IndexedRandom as _;
 use serde::Serialize;
 
@@ -117,7 +117,7 @@ impl Provider {
             device_code,
             user_code,
             verification_uri,
-            expires_in: limits::DEVICE_LOGIN_SECONDS,
+            expires_in: limits::DEVICE_LOGIN_LIFETIME.as_secs(),
             interval: POLL_SECONDS,
         })
     }
@@ -147,7 +147,7 @@ impl Provider {
 
         // Once the user has signed in, the device code is an authorization code.
         if let Some(issued) = identity.codes().get(&digest) {
-            let end = LogTime(issued.issued_us).plus_seconds(limits::CODE_VALID_SECONDS);
+            let end = issued.issued() + limits::CODE_LIFETIME;
             if issued.attempt.is_empty() && end < view.now {
                 return Err(TokenError::ExpiredToken);
             }

@@ -367,7 +367,7 @@ impl Provider {
         // A browser can hold back the answer that it carries from the identity provider, so such
         // claims count as being from the start of the login.
         let is_direct = self.connector(view, login)?.password_prompt().is_some();
-        let asked = if is_direct { view.now } else { LogTime(login.started_us()) };
+        let asked = if is_direct { view.now } else { LogTime::from_micros(login.started_us()) };
         let mut grant = grant_of(view, login, identity, asked, key)?;
         grant.person.get_or_insert_default().asserted_us = times.issued_us;
 
@@ -510,7 +510,7 @@ pub(super) fn person_record(
         groups: identity.groups,
         memory_sealed: connector_data.unwrap_or_default().into(),
         password_changed_us,
-        claimed_us: if view.state.has(Feature::Accounts) { claimed.0 } else { 0 },
+        claimed_us: if view.state.has(Feature::Accounts) { claimed.as_micros() } else { 0 },
         asserted_us: 0,
         directory_server: identity
             .directory_server

@@ -83,7 +83,7 @@ impl Provider {
             if lease.generation < family.generation {
                 return Ok(false);
             }
-            if family.lease_ends_us <= now.0 {
+            if family.lease_ends() <= now {
                 match self.execute(lease.clone(), request.origin, request.deadline).await {
                     Ok(()) => return Ok(true),
                     Err(CallError::Rejected(_)) => (),
@@ -169,8 +169,8 @@ fn claims_time(view: &ProviderView, family: &RefreshRecord, grant: &Grant) -> Lo
         return view.now;
     }
     match grant.person.as_ref().map_or(0, |person| person.claimed_us) {
-        0 => LogTime(family.created_us),
-        claimed_us => LogTime(claimed_us),
+        0 => family.created(),
+        claimed_us => LogTime::from_micros(claimed_us),
     }
 }
 

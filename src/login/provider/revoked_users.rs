@@ -14,17 +14,16 @@ use super::{Provider, ProviderView, TokenError};
 
 /// Associated data of the encrypted principal in an access token. Part of the token's format.
 const PRINCIPAL_PURPOSE: &str = "user of an access token";
-const SECOND_US: u64 = 1_000_000;
 
 impl Provider {
     /// Times in tokens are whole seconds, so a token from the second of a revocation is revoked.
     /// Waits for the end of this second, so that a new login gets valid tokens.
     pub(super) async fn wait_after_revocation(&self, view: &ProviderView, grant: &Grant) {
         let revoked = view.state.identity().revoked_grants().user_revoked_at(&user_of(grant));
-        let Some(LogTime(revoked)) = revoked else { return };
-        let next_second = (revoked - revoked % SECOND_US).saturating_add(SECOND_US);
-        let remaining = next_second.saturating_sub(self.0.server.replica.time().0);
-        tokio::time::sleep(Duration::from_micros(remaining.min(SECOND_US))).await;
+        let Some(revoked) = revoked else { return };
+        let next_second = LogTime::from_seconds(revoked.as_seconds() + 1);
+        let remaining = next_second - LogTime::from_micros(self.0.server.replica.time().0);
+        tokio::time::sleep(remaining.min(Duration::from_secs(1))).await;
     }
 
     /// The claim `principal` of an access token.
@@ -41,7 +40,7 @@ impl Provider {
             let encrypted = URL_SAFE_NO_PAD.decode(&claims.principal).ok()?;
             self.0.server.data_key()?.decrypt(PRINCIPAL_PURPOSE, &encrypted).ok()
         });
-        let issued = LogTime(claims.iat.saturating_mul(SECOND_US));
+        let issued = LogTime::from_seconds(claims.iat);
         user.is_some_and(|user| {
             view.state.identity().revoked_grants().covers(&user, issued)
                 || view.state.management().locks().covers(&user, issued)

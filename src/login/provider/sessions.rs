@@ -1,6 +1,8 @@
 //! Single sign-on. A login starts a browser session, with which further applications get their
 //! codes. The cookie is a secret, and the replicated session has its digest as its ID.
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use muster_identity::connectors::{Connector, ConnectorIdentity};
@@ -25,7 +27,7 @@ pub const SIGNED_OUT: &str = "signed-out";
 const COOKIE_PURPOSE: &str = "browser session";
 /// Seconds for which the answer of a connector that redirects is reused. After that, the browser
 /// passes through the identity provider again, so that its changes of users and groups apply.
-const CONFIRMED_SECONDS: u64 = 5 * 60;
+const CONFIRMED_TIME: Duration = Duration::from_mins(5);
 const USER_AGENT_CHARS_MAX: usize = 200;
 
 fn session_id(cookie: &str) -> String {
@@ -44,7 +46,7 @@ fn has_same_user(one: &BrowserSession, other: &BrowserSession) -> bool {
 impl ProviderView {
     /// The session of a cookie, if it can serve further logins.
     pub fn session(&self, cookie: &str) -> Option<&BrowserSession> {
-        let session = self.session_to_end(cookie).filter(|it| self.now.0 <= it.ends_us)?;
+        let session = self.session_to_end(cookie).filter(|it| self.now <= it.ends())?;
         self.state.identity().connectors().get(&session.connector_id).and(Some(session))
     }
 
@@ -70,8 +72,9 @@ impl ProviderView {
         request: &AuthorizationRequest,
         hint: &str,
     ) -> bool {
-        let signed_in = LogTime(session.signed_in_us);
-        let is_recent = request.max_age.is_none_or(|age| self.now < signed_in.plus_seconds(age));
+        let signed_in = session.signed_in();
+        let is_recent =
+            request.max_age.is_none_or(|age| self.now < signed_in + Duration::from_secs(age));
         let user_id = session.person.as_ref().map_or("", |it| it.user_id.as_str());
         let is_hinted = hint.is_empty()
             || self
@@ -112,7 +115,8 @@ impl Provider {
             person.memory_sealed.clear();
         }
 
-        let configured_end = view.now.plus_seconds(self.0.server.config.sso_lifetime.as_secs());
+        let configured_end =
+            view.now + Duration::from_secs(self.0.server.config.sso_lifetime.as_secs());
         let user_agent = browser.user_agent.chars().filter(|c| !c.is_control());
         let session = BrowserSession {
             connector_id: login.connector.clone(),
@@ -121,10 +125,10 @@ impl Provider {
             has_groups: requirements_of_request(&login.request).groups
                 || connector.uses_assertions(),
             signed_in_us: grant.signed_in_us,
-            ends_us: end.map_or(configured_end, |end| end.min(configured_end)).0,
-            kept_us: configured_end
-                .plus_seconds(id_lifetime(view).max(refresh_lifetime(view)).as_secs())
-                .0,
+            ends_us: end.map_or(configured_end, |end| end.min(configured_end)).as_micros(),
+            kept_us: (configured_end
+                + Duration::from_secs(id_lifetime(view).max(refresh_lifetime(view)).as_secs()))
+            .as_micros(),
             address: browser.address.clone(),
             user_agent: user_agent.take(USER_AGENT_CHARS_MAX).collect(),
             ..BrowserSession::default()
@@ -235,7 +239,7 @@ impl Provider {
             return Ok(Some((ConnectorIdentity { authenticated_at, ..identity }, view.now)));
         }
 
-        let is_old = LogTime(session.confirmed_us).plus_seconds(CONFIRMED_SECONDS) < view.now;
+        let is_old = session.confirmed() + CONFIRMED_TIME < view.now;
         let needs_refresh_token = needs.offline_access && !connector.uses_assertions();
         let can_redirect = connector.password_prompt().is_none() && !request.is_silent;
         let lacks_groups = needs.groups && !session.has_groups;
@@ -243,6 +247,6 @@ impl Provider {
         if lacks_groups || should_redirect {
             return Ok(None);
         }
-        Ok(Some((known, LogTime(session.confirmed_us))))
+        Ok(Some((known, session.confirmed())))
     }
 }

@@ -119,7 +119,7 @@ impl From<CallError> for TokenError {
 const ACCESS_TOKEN_GROUPS_BYTES_MAX: usize = 1024;
 /// Lifetime of an access token whose groups are only in the record of the authorization code.
 const ACCESS_WITHOUT_GROUPS_SECONDS: u64 =
-    limits::CODE_RETENTION_SECONDS - limits::CODE_VALID_SECONDS;
+    limits::CODE_RETENTION.as_secs() - limits::CODE_LIFETIME.as_secs();
 pub(super) const INVALID_GRANT: &str =
     "the code or refresh token is unknown, expired, revoked or already used";
 const REUSED_GRANT: &str =
@@ -222,7 +222,7 @@ impl Provider {
             (None, _) => String::new(),
         };
         let previous = client
-            .filter(|it| view.now.0 <= it.previous_secret_until_us)
+            .filter(|it| view.now <= it.previous_secret_until())
             .and_then(|it| secrets::decrypt_previous_client_secret(it, self.0.server.data_key()?));
 
         let mut valid_secrets = previous.iter().chain([&secret]);
@@ -391,7 +391,7 @@ impl Provider {
         };
         let expires_in = match generation {
             0 if groups_omitted => ACCESS_WITHOUT_GROUPS_SECONDS,
-            _ => limits::ACCESS_TOKEN_SECONDS,
+            _ => limits::ACCESS_TOKEN_LIFETIME.as_secs(),
         };
         let access = AccessTokenClaims {
             iss: view.issuer.text().to_owned(),

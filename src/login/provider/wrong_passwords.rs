@@ -28,7 +28,9 @@ impl Provider {
         let counts = &view.state.identity().sign_ins().wrong_passwords;
         id.and_then(|id| counts.get(&id, view.now)).map_or_else(GroupCount::default, |it| {
             GroupCount {
-                remaining: Duration::from_micros(it.forgotten_us.saturating_sub(view.now.0)),
+                remaining: Duration::from_micros(
+                    it.forgotten_us.saturating_sub(view.now.as_micros()),
+                ),
                 epoch: it.unlocked_us,
             }
         })

@@ -74,7 +74,7 @@ impl LoginFlow {
             tokio::time::timeout_at(deadline, user).await.unwrap_or(Err(OidcError::Timeout))?;
         self.report_groups_overage(&user, origin);
 
-        let now = Duration::from_micros(self.0.now().0);
+        let now = Duration::from_micros(self.0.now().as_micros());
         let remaining = Duration::from_secs(user.expires_at).saturating_sub(now);
         // A token without `iat` counts as older than any revocation.
         let issued_us = user.issued_at.saturating_mul(1_000_000).max(1);

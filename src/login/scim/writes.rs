@@ -1,5 +1,7 @@
 //! Turns a request that changes a user or a group into one log entry.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use muster_base::runtime::supervisor::blocking;
 use muster_base::secrets::entropy;
@@ -8,14 +10,13 @@ use muster_identity::scim::schema::Schema;
 use muster_identity::scim::{Draft, ScimError, parse_body};
 use muster_log::{ChangeScimResource, Internal, RejectionKind, ScimKind, ScimResource};
 use muster_replica::{Call, CallError};
-use muster_state::LogTime;
 use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{ScimResponse, ScimSession, current_state, failure};
 
 /// Requests that only read cause at most one log entry in this time.
-const REQUEST_TIME_PRECISION_SECONDS: u64 = 60;
+const REQUEST_TIME_PRECISION: Duration = Duration::from_mins(1);
 
 /// The bits of an ID after its time in milliseconds.
 const RANDOM_ID_BITS: u32 = 22;
@@ -76,7 +77,7 @@ impl Write {
 impl ScimSession {
     /// IDs grow with the time, so new resources do not shift the pages, and a restore reuses none.
     pub(super) fn new_id(&self) -> u64 {
-        let milliseconds = self.server.now().0 / 1000;
+        let milliseconds = self.server.now().as_micros() / 1000;
         (milliseconds << RANDOM_ID_BITS) | (entropy::seed() >> (u64::BITS - RANDOM_ID_BITS))
     }
 
@@ -129,8 +130,7 @@ impl ScimSession {
     pub(super) async fn note_request(&self) {
         let status = self.state.directory_status(&self.id);
         let is_due = status.scim_refused_us > status.scim_request_us
-            || LogTime(status.scim_request_us).plus_seconds(REQUEST_TIME_PRECISION_SECONDS)
-                < self.server.now();
+            || status.scim_request() + REQUEST_TIME_PRECISION < self.server.now();
         if is_due && let Err(error) = self.execute(ChangeScimResource::default()).await {
             tracing::debug!(%error, "cannot record the time of a SCIM request");
         }

@@ -7,7 +7,7 @@ use muster_base::runtime::telemetry::to_f64;
 use muster_log::{FleetEventKind, IncidentKind};
 use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::severity_name;
-use muster_state::monitoring::timeline::Condition;
+use muster_state::monitoring::timeline::Liveness;
 use muster_state::{LogTime, State};
 use muster_types::component::Component;
 
@@ -46,11 +46,11 @@ fn conditions(state: &State, now: LogTime) -> Counts<&str, 3> {
     let mut counts = Counts::new();
     for (_, cluster) in state.fleet().iter().filter(|(id, it)| !it.is_own_registration(id)) {
         let is_planned = || monitoring.maintenance_end(cluster, now).is_some();
-        let (condition, component) = match cluster.health.timeline().condition() {
-            Condition::Up => ("up", ""),
-            Condition::Down(_) | Condition::Silent if is_planned() => ("planned", ""),
-            Condition::Down(component) => ("down", component.name()),
-            Condition::Silent | Condition::Excused => ("unknown", ""),
+        let (condition, component) = match cluster.health.timeline().liveness() {
+            Liveness::Up => ("up", ""),
+            Liveness::Down(_) | Liveness::Absent if is_planned() => ("planned", ""),
+            Liveness::Down(component) => ("down", component.name()),
+            Liveness::Absent | Liveness::Excused => ("unknown", ""),
         };
         let labels = [condition, component, cluster.region()];
         *counts.entry(labels).or_default() += 1;

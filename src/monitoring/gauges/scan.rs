@@ -57,7 +57,7 @@ impl FleetScanner {
         loop {
             let started = Instant::now();
             let state = self.reader.local();
-            let now = LogTime(SystemClock.now().0);
+            let now = LogTime::from_micros(SystemClock.now().0);
             let labels = Arc::clone(&self.labels);
             supervisor::blocking(move || {
                 publish_incidents(&state);
@@ -119,7 +119,7 @@ fn age_position(cluster: &Cluster, now: LogTime) -> usize {
     if cluster.last_heartbeat == LogTime::NEVER {
         return AGE_BRACKETS.len() + 1;
     }
-    let age = now.0.saturating_sub(cluster.last_heartbeat.0) / 1_000_000;
+    let age = (now - cluster.last_heartbeat).as_secs();
     AGE_BRACKETS.iter().position(|most| age <= *most).unwrap_or(AGE_BRACKETS.len())
 }
 
@@ -197,7 +197,7 @@ mod tests {
             let internal = Some(Who::Internal(Internal::LicenseServer.into()));
             let caller = Some(Caller { who: internal });
             let command = Command { caller, kind: Some(kind), ..Command::default() };
-            let reply = state.apply(&command, index, LogTime(1_000_000));
+            let reply = state.apply(&command, index, LogTime::from_micros(1_000_000));
             assert!(!format!("{reply:?}").contains("Rejected"), "{reply:?}");
         }
         state
@@ -231,11 +231,11 @@ mod tests {
             add("b"),
             Kind::SetClusterAttributes(attributes),
         ]);
-        let scanned = scan(&state, LogTime(2_000_000));
+        let scanned = scan(&state, LogTime::from_micros(2_000_000));
         let regions = scanned.ages.iter().map(|(region, ages)| (region.as_str(), ages[11]));
         assert_eq!(regions.collect::<Vec<_>>(), [("", 1), ("eu", 1)]);
         assert_eq!(scanned.overlays, [1, 1, 0, 0, 0]);
-        assert_eq!(scan(&state, LogTime(9_000_000)).overlays, [0, 1, 0, 0, 0]);
+        assert_eq!(scan(&state, LogTime::from_micros(9_000_000)).overlays, [0, 1, 0, 0, 0]);
         assert_eq!(scanned.alerted, BTreeMap::new());
     }
 }

@@ -248,7 +248,7 @@ mod tests {
                     let kind = Some(command::Kind::RecordProblems(changes));
                     let command =
                         Command { caller: Some(Caller { who }), kind, ..Command::default() };
-                    self.state.apply(&command, self.state.index() + 1, LogTime(1));
+                    self.state.apply(&command, self.state.index() + 1, LogTime::from_micros(1));
                 }
             }
             let open = self.state.incidents().open();

@@ -1,7 +1,7 @@
 //! Aggregation of rejected calls. The first call of each kind is recorded immediately; further ones
 //! are counted until the window ends. So unauthenticated callers cause at most
 //! [`limits::AUDIT_ANONYMOUS_KINDS_MAX`] records, as many counts and one more in each
-//! [`limits::AUDIT_WINDOW_SECONDS`]. Authenticated principals have separate limits, for each and
+//! [`limits::AUDIT_WINDOW`]. Authenticated principals have separate limits, for each and
 //! for all together.
 
 use imbl::OrdMap;
@@ -151,7 +151,7 @@ impl AggregationWindow {
     }
 
     pub(super) fn has_ended(&self, now: LogTime) -> bool {
-        !self.counts.is_empty() && self.started.plus_seconds(limits::AUDIT_WINDOW_SECONDS) <= now
+        !self.counts.is_empty() && self.started + limits::AUDIT_WINDOW <= now
     }
 
     /// Returns the counts as records and starts a new window.

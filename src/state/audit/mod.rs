@@ -18,6 +18,7 @@ mod reserve;
 mod shares;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::{OrdMap, Vector};
 use muster_log::caller::Who;
@@ -74,7 +75,7 @@ impl Default for Retention {
 
 impl Retention {
     fn has_expired(self, record: &AuditRecord, now: LogTime) -> bool {
-        LogTime(record.time_us).plus_seconds(self.seconds) < now
+        record.time() + Duration::from_secs(self.seconds) < now
     }
 }
 
@@ -127,7 +128,7 @@ impl AuditLog {
         let reserved = u64::try_from(self.reserve.len()).unwrap_or(u64::MAX);
         match self.records.front() {
             Some(oldest) if self.anchor.sequence > reserved => {
-                let time = LogTime(oldest.time_us);
+                let time = oldest.time();
                 Deletions { records_until: time, changes_until: time }
             }
             Some(_) | None => Deletions::default(),
@@ -137,7 +138,7 @@ impl AuditLog {
     /// The time of the newest record that has left the hash chain.
     pub fn unchained_until(&self) -> LogTime {
         let reserved = self.reserve.before(u64::MAX).next_back().map_or(0, |it| it.time_us);
-        self.deletions().records_until.max(LogTime(reserved))
+        self.deletions().records_until.max(LogTime::from_micros(reserved))
     }
 
     /// Whether each new record displaces one from the chain.
@@ -211,9 +212,7 @@ impl AuditLog {
         is_similar: impl Fn(&AuditRecord) -> bool,
     ) -> bool {
         let newest = self.records.iter().rev().take(limits::AUDIT_SEARCHED_MAX);
-        let recent = newest.take_while(|record| {
-            LogTime(record.time_us).plus_seconds(limits::AUDIT_WINDOW_SECONDS) > now
-        });
+        let recent = newest.take_while(|record| record.time() + limits::AUDIT_WINDOW > now);
         let alike = recent.filter(|record| {
             record.principal == event.principal
                 && record.rpc == event.rpc
@@ -240,7 +239,8 @@ impl AuditLog {
     fn append(&mut self, at: AppliedEntry, event: AuditRecord) {
         let last = self.last();
         let sequence = last.sequence.saturating_add(1);
-        let mut record = AuditRecord { sequence, time_us: at.time.0, index: at.index, ..event };
+        let mut record =
+            AuditRecord { sequence, time_us: at.time.as_micros(), index: at.index, ..event };
         record.hash = chain::hash(&last.hash, &record).to_vec().into();
         let record = Arc::new(record);
         self.push(Arc::clone(&record));
@@ -287,7 +287,7 @@ impl AuditLog {
         if !self.reserve.separates_changes() {
             return;
         }
-        let time = LogTime(record.time_us);
+        let time = record.time();
         self.deleted.records_until = self.deleted.records_until.max(time);
         if self.reserve.is_change(record) {
             self.deleted.changes_until = self.deleted.changes_until.max(time);

@@ -7,7 +7,6 @@ use super::aggregation::AggregationWindow;
 use super::chain::ChainLink;
 use super::{AuditLog, Deletions, Retention};
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
-use crate::time::LogTime;
 
 impl AuditLog {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
@@ -16,10 +15,10 @@ impl AuditLog {
             anchor_hash: self.anchor.hash.to_vec().into(),
             retention_records: self.retention.records,
             retention_seconds: self.retention.seconds,
-            window_began_us: self.window.started.0,
+            window_began_us: self.window.started.as_micros(),
             tallies: self.window.records(),
-            deleted_until_us: self.deleted.records_until.0,
-            changes_deleted_until_us: self.deleted.changes_until.0,
+            deleted_until_us: self.deleted.records_until.as_micros(),
+            changes_deleted_until_us: self.deleted.changes_until.as_micros(),
         };
         let records = RecordChunks::of(self.records.iter().map(|record| record.as_ref().clone()))
             .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: false }));
@@ -36,10 +35,10 @@ impl AuditLog {
         self.retention =
             Retention { records: stored.retention_records, seconds: stored.retention_seconds };
         self.deleted = Deletions {
-            records_until: LogTime(stored.deleted_until_us),
-            changes_until: LogTime(stored.changes_deleted_until_us),
+            records_until: stored.deleted_until(),
+            changes_until: stored.changes_deleted_until(),
         };
-        self.window = AggregationWindow::load(LogTime(stored.window_began_us), stored.tallies);
+        self.window = AggregationWindow::load(stored.window_began(), stored.tallies);
         Ok(())
     }
 

@@ -273,7 +273,7 @@ pub(super) fn apply_claim_keeping_removals(
     let last_removal = groups.claim_times.get(principal).copied().unwrap_or(LogTime::NEVER);
 
     // The time of an ID token has only whole seconds.
-    let is_outdated = issued.0 / 1_000_000 < last_removal.0 / 1_000_000;
+    let is_outdated = issued.as_seconds() < last_removal.as_seconds();
     if is_outdated {
         claimed.retain(|group| was_claimed(group));
     }

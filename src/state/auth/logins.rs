@@ -6,6 +6,7 @@
 //! 3. `IssueUserToken` exchanges the finished login for a token, and deletes the login.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
@@ -143,7 +144,7 @@ impl OidcLogins {
                 nonce: String::new(),
                 nonce_digest: login.nonce.to_vec().into(),
                 pkce_verifier_sealed: login.pkce_verifier_sealed.clone(),
-                expires_us: login.expires.0,
+                expires_us: login.expires.as_micros(),
                 finished: login.progress != LoginProgress::Started,
                 subject,
                 groups,
@@ -162,7 +163,7 @@ impl OidcLogins {
         let login = OidcLogin {
             nonce,
             pkce_verifier_sealed: record.pkce_verifier_sealed,
-            expires: LogTime(record.expires_us),
+            expires: LogTime::from_micros(record.expires_us),
             address: Arc::from(record.address.as_str()),
             progress,
         };
@@ -237,7 +238,7 @@ impl ReplicatedCommand for StartLogin {
         let login = OidcLogin {
             nonce,
             pkce_verifier_sealed: self.pkce_verifier_sealed.clone(),
-            expires: now.plus_seconds(self.ttl_seconds.min(limits::LOGIN_SECONDS_MAX)),
+            expires: now + Duration::from_secs(self.ttl_seconds).min(limits::LOGIN_TIME_MAX),
             address: Arc::from(address),
             progress: LoginProgress::Started,
         };

@@ -15,7 +15,6 @@ use crate::auth::revocation_list::RevokedToken;
 use crate::auth::{AuthState, bindings};
 use crate::secret::Digest;
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
-use crate::time::LogTime;
 
 impl AuthState {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
@@ -65,7 +64,7 @@ impl AuthState {
         self.tokens.iter().map(|(digest, token)| TokenRecord {
             digest: digest.to_vec().into(),
             subject: token.subject.as_ref().to_owned(),
-            expires_us: token.expires.0,
+            expires_us: token.expires.as_micros(),
             issued_index: token.issued_index,
         })
     }
@@ -80,7 +79,7 @@ impl AuthState {
     fn revocation_list_records(&self) -> impl Iterator<Item = EndedTokenRecord> {
         self.tokens.revocation_list().iter().map(|(digest, token)| EndedTokenRecord {
             digest: digest.to_vec().into(),
-            expires_us: token.expires.0,
+            expires_us: token.expires.as_micros(),
             revoked_index: token.revoked_index,
         })
     }
@@ -90,7 +89,11 @@ impl AuthState {
         self.groups.iter().flat_map(|(principal, groups)| {
             let header = MembershipRecord {
                 principal: principal.as_ref().to_owned(),
-                claim_reduced_us: self.groups.claim_times.get(principal).map_or(0, |time| time.0),
+                claim_reduced_us: self
+                    .groups
+                    .claim_times
+                    .get(principal)
+                    .map_or(0, |time| time.as_micros()),
                 ..MembershipRecord::default()
             };
             let memberships = groups.iter().map(|(group, source)| MembershipRecord {
@@ -127,7 +130,7 @@ impl AuthState {
             if self.tokens.last_digest().is_some_and(|last| *last >= digest) {
                 return Err(StateLoadError::OrderWrong("tokens"));
             }
-            let expires = LogTime(record.expires_us);
+            let expires = record.expires();
             self.tokens.insert(digest, &record.subject, expires, record.issued_index);
         }
         Ok(())
@@ -159,7 +162,7 @@ impl AuthState {
             if self.tokens.revocation_list().last().is_some_and(|last| *last >= digest) {
                 return Err(StateLoadError::OrderWrong("ended tokens"));
             }
-            let expires = LogTime(record.expires_us);
+            let expires = record.expires();
             self.tokens.load_revoked_token(
                 digest,
                 RevokedToken { expires, revoked_index: record.revoked_index },
@@ -173,7 +176,7 @@ impl AuthState {
             if record.group.is_empty() {
                 self.groups.add_principal(&record.principal);
                 if record.claim_reduced_us > 0 {
-                    let claim_time = LogTime(record.claim_reduced_us);
+                    let claim_time = record.claim_reduced();
                     self.groups.claim_times.insert(Arc::from(record.principal), claim_time);
                 }
             } else {

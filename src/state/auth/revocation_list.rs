@@ -97,7 +97,7 @@ mod tests {
         for (number, revoked, expires) in [(1, 7, 0), (2, 5, 90), (3, 6, 0), (4, 8, 10)] {
             list.insert(
                 [number; 32],
-                RevokedToken { expires: LogTime(expires), revoked_index: revoked },
+                RevokedToken { expires: LogTime::from_micros(expires), revoked_index: revoked },
             );
         }
         list.keep_newest(2);

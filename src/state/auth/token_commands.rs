@@ -1,6 +1,8 @@
 //! The commands that issue tokens to robots and root, and that revoke, delete and restore tokens.
 //! Tokens for users are issued in `user_tokens.rs`.
 
+use std::time::Duration;
+
 use muster_log::{
     DeleteExpiredTokens, ForgetRevokedTokens, IssueRobotToken, Rejection, RejectionKind,
     RestoreToken, RevokeToken, RevokeTokensOf, RotateRootToken, TokenIssued, TokensRemoved, reply,
@@ -50,9 +52,9 @@ impl ReplicatedCommand for IssueRobotToken {
         let digest = secret::read("token_digest", &self.token_digest)?;
         auth.tokens.check_new(&digest)?;
 
-        let expires = if ttl == 0 { LogTime::NEVER } else { entry.time.plus_seconds(ttl) };
+        let expires = if ttl == 0 { LogTime::NEVER } else { entry.time + Duration::from_secs(ttl) };
         auth.tokens.insert(digest, &subject, expires, entry.index);
-        Ok(reply::Kind::TokenIssued(TokenIssued { expires_us: expires.0, subject }))
+        Ok(reply::Kind::TokenIssued(TokenIssued { expires_us: expires.as_micros(), subject }))
     }
 }
 
@@ -189,7 +191,7 @@ impl ReplicatedCommand for RestoreToken {
         let entry = state.entry();
         let auth = &mut state.auth;
         auth.require_on()?;
-        let expires = LogTime(self.expires_us);
+        let expires = self.expires();
         if expires != LogTime::NEVER && expires <= entry.time {
             return Err(rejection::new(RejectionKind::TokenExpiryPast));
         }

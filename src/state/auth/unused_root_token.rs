@@ -22,16 +22,16 @@ pub(crate) struct UnusedRoot {
 
 impl UnusedRoot {
     pub(super) fn new(digest: Digest, now: LogTime) -> UnusedRoot {
-        UnusedRoot { digest, until: now.plus_seconds(limits::ACTIVATION_RETRY_SECONDS) }
+        UnusedRoot { digest, until: now + limits::ACTIVATION_RETRY_TIME }
     }
 
     pub(crate) fn record(self) -> UnusedRootToken {
-        UnusedRootToken { digest: self.digest.to_vec().into(), until_us: self.until.0 }
+        UnusedRootToken { digest: self.digest.to_vec().into(), until_us: self.until.as_micros() }
     }
 
     pub(crate) fn load(record: &UnusedRootToken) -> Result<UnusedRoot, StateLoadError> {
         let digest = snapshot::read_digest("digest", &record.digest)?;
-        Ok(UnusedRoot { digest, until: LogTime(record.until_us) })
+        Ok(UnusedRoot { digest, until: record.until() })
     }
 }
 

@@ -1,6 +1,8 @@
 //! Issues a token to a user who has logged in. The proof is either an ID token, which the server has
 //! verified before it proposes the command, or a finished login from [`super::logins`].
 
+use std::time::Duration;
+
 use muster_log::{GroupsClaim, IssueUserToken, Rejection, RejectionKind, TokenIssued, reply};
 
 use super::logins::LoginProgress;
@@ -53,7 +55,7 @@ impl ReplicatedCommand for IssueUserToken {
         let digest = secret::read("token_digest", &self.token_digest)?;
         state.auth.tokens.check_new(&digest)?;
 
-        let expires = state.time.plus_seconds(self.ttl_seconds);
+        let expires = state.time + Duration::from_secs(self.ttl_seconds);
         state.auth.tokens.insert(digest, &self.subject, expires, state.index);
         if let Some(claim) = &claim {
             update_groups(self, state, claim);
@@ -62,7 +64,7 @@ impl ReplicatedCommand for IssueUserToken {
             state.auth.logins.remove(digest);
         }
         Ok(reply::Kind::TokenIssued(TokenIssued {
-            expires_us: expires.0,
+            expires_us: expires.as_micros(),
             subject: self.subject.clone(),
         }))
     }
@@ -91,7 +93,7 @@ fn check_not_revoked(command: &IssueUserToken, state: &State) -> Result<(), Reje
 
 /// When the ID token was issued, if the command has that time.
 fn id_token_time(command: &IssueUserToken) -> Option<LogTime> {
-    if command.id_token_issued_us == 0 { None } else { Some(LogTime(command.id_token_issued_us)) }
+    if command.id_token_issued_us == 0 { None } else { Some(command.id_token_issued()) }
 }
 
 /// Without an active license, only administrators can log in. From feature level 5, that includes
@@ -116,8 +118,7 @@ fn update_groups(command: &IssueUserToken, state: &mut State, claim: &GroupsClai
     let issued = id_token_time(command).unwrap_or(now).min(now);
 
     if state.has(Feature::Accounts) {
-        let claimed_at =
-            if claim.claimed_us > 0 { LogTime(claim.claimed_us).min(now) } else { issued };
+        let claimed_at = if claim.claimed_us > 0 { claim.claimed().min(now) } else { issued };
         groups::apply_newest_claim(&mut state.auth.groups, user, claim, claimed_at);
     } else if state.has(Feature::RevokedGrants) {
         groups::apply_claim_keeping_removals(&mut state.auth.groups, user, claim, issued);

@@ -13,6 +13,7 @@
 //!    The first review records these reasons, so that case 3 keeps them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use muster_log::{Absence, Finding, PendingRemoval};
 
@@ -30,7 +31,7 @@ pub const ALWAYS_ALLOWED: usize = 10;
 const WHOLE_TEAM_MIN: usize = 3;
 
 /// Removals count together if they are at most this far apart, and a repair ends after such a pause.
-const WINDOW_SECONDS: u64 = 10 * 60;
+const WINDOW: Duration = Duration::from_mins(10);
 
 /// What a review needs besides the state.
 #[derive(Clone, Copy)]
@@ -107,8 +108,7 @@ impl Tally<'_> {
             return false;
         };
 
-        let counted =
-            affected().filter(|it| it.is_pending || it.time.plus_seconds(WINDOW_SECONDS) > oldest);
+        let counted = affected().filter(|it| it.is_pending || it.time + WINDOW > oldest);
         let count = counted.map(|it| it.user_id).collect::<BTreeSet<_>>().len();
         count > ALWAYS_ALLOWED && count * 100 > self.account_count * usize::from(self.percent_max)
     }
@@ -166,7 +166,7 @@ impl State {
                 }
             }
             if !kept.is_empty() {
-                let since = LogTime(removal.since_us);
+                let since = removal.since();
                 review.held.push(HeldRemoval { finding: part_of(&finding, &kept), since });
                 review.held_reasons.extend(kept);
             }
@@ -215,7 +215,7 @@ impl State {
             return Reasons::new();
         }
 
-        let is_repair_over = LogTime(status.repaired_us).plus_seconds(WINDOW_SECONDS) < brake.now;
+        let is_repair_over = status.repaired() + WINDOW < brake.now;
         let mut holds = status.holds;
         holds.retain(|hold| status.repaired_us < hold.since_us || !is_repair_over);
 
@@ -246,7 +246,7 @@ impl State {
     /// None if the brake is off, or has nothing to hold.
     fn tally<'a>(&'a self, connector: &'a str, brake: Brake<'_>) -> Option<Tally<'a>> {
         let directory = self.directory(connector)?;
-        let oldest = directory.pending.values().map(|it| LogTime(it.since_us)).min()?;
+        let oldest = directory.pending.values().map(PendingRemoval::since).min()?;
         if brake.percent_max >= 100 {
             return None;
         }
@@ -254,7 +254,7 @@ impl State {
         let mut by_reason: BTreeMap<Reason, Vec<Affected<'_>>> = BTreeMap::new();
         for (user_id, removal) in &directory.pending {
             let finding = self.pending_finding(AccountRef { connector, user_id });
-            let affected = Affected { user_id, time: LogTime(removal.since_us), is_pending: true };
+            let affected = Affected { user_id, time: removal.since(), is_pending: true };
             for reason in waiting_reasons(removal, &finding) {
                 by_reason.entry(reason).or_default().push(affected);
             }
@@ -266,7 +266,7 @@ impl State {
             let recent = account.last_removal.as_ref().filter(|removal| {
                 removal.counts_for_brake
                     && removal.removed_us > directory.status.approved_us
-                    && LogTime(removal.removed_us).plus_seconds(WINDOW_SECONDS) > oldest
+                    && removal.removed() + WINDOW > oldest
             });
             if recent.is_some() || !is_absent(account) {
                 account_count += 1;
@@ -275,8 +275,7 @@ impl State {
 
             let Some(removal) = recent else { continue };
             let user_id = AccountRef::of_row(account).user_id;
-            let affected =
-                Affected { user_id, time: LogTime(removal.removed_us), is_pending: false };
+            let affected = Affected { user_id, time: removal.removed(), is_pending: false };
             for reason in removal.finding.iter().flat_map(Reason::all_of) {
                 by_reason.entry(reason).or_default().push(affected);
             }

@@ -2,6 +2,7 @@
 //! incidents all show this one list.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use muster_log::{Absence, Account, ScimKind, ScimResource};
 use muster_text::case;
@@ -18,7 +19,7 @@ use crate::{LogTime, State, limits};
 pub const SILENT_DAYS: u64 = 30;
 
 /// For this time after a change of a user's groups, the report of a cluster may have the earlier ones.
-const REPORT_AGE_SECONDS_MAX: u64 = 65 * 60;
+const REPORT_AGE_MAX: Duration = Duration::from_mins(65);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapKind {
@@ -92,10 +93,8 @@ impl State {
             }
         }
 
-        let displaced = LogTime(status.displaced_us);
-        if displaced != LogTime::NEVER
-            && now < displaced.plus_seconds(limits::CLUSTER_SESSION_SECONDS)
-        {
+        let displaced = LogTime::from_micros(status.displaced_us);
+        if displaced != LogTime::NEVER && now < displaced + limits::CLUSTER_SESSION_LIFETIME {
             gaps.push(Gap::of_directory(GapKind::AccountsDisplaced));
         }
         gaps
@@ -116,8 +115,8 @@ impl State {
 
         if let Protocol::Scim(names) = protocol {
             gaps.extend(self.scim_gaps(connector, names, reported));
-            let last_request = LogTime(self.directory_status(connector).scim_request_us);
-            let silent_from = last_request.plus_seconds(SILENT_DAYS * 24 * 60 * 60);
+            let last_request = self.directory_status(connector).scim_request();
+            let silent_from = last_request + Duration::from_secs(SILENT_DAYS * 24 * 60 * 60);
             if last_request != LogTime::NEVER && silent_from < now {
                 gaps.push(Gap::of_directory(GapKind::ProviderSilent));
             }
@@ -148,8 +147,9 @@ impl State {
             let user = UserName::of_address(email);
             // The revision of a user is the time of the last change.
             let records = self.management.users().spellings(user.principal());
-            let changed = LogTime(records.iter().map(|it| it.revision).max().unwrap_or(0));
-            if now < changed.plus_seconds(REPORT_AGE_SECONDS_MAX) {
+            let changed =
+                LogTime::from_micros(records.iter().map(|it| it.revision).max().unwrap_or(0));
+            if now < changed + REPORT_AGE_MAX {
                 continue;
             }
 
@@ -217,10 +217,10 @@ impl State {
     pub(crate) fn note_displaced(&mut self, account: &Account) {
         let connector = AccountRef::of_row(account).connector;
         let seen_us = current_address(account).map_or(0, |address| address.seen_us);
-        let last_login = LogTime(seen_us.max(account.cluster_login_us));
-        let may_have_tokens = self.time < last_login.plus_seconds(limits::CLUSTER_SESSION_SECONDS);
+        let last_login = LogTime::from_micros(seen_us.max(account.cluster_login_us));
+        let may_have_tokens = self.time < last_login + limits::CLUSTER_SESSION_LIFETIME;
         if may_have_tokens && !is_absent(account) && self.directory(connector).is_some() {
-            self.directory_mut(connector).status.displaced_us = self.time.0;
+            self.directory_mut(connector).status.displaced_us = self.time.as_micros();
         }
     }
 }

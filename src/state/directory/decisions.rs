@@ -105,7 +105,7 @@ impl ReplicatedCommand for DecideRemovals {
         if self.approves {
             let now = state.time;
             let status = &mut state.directory_mut(&self.connector_id).status;
-            status.approved_us = now.0;
+            status.approved_us = now.as_micros();
             // The holds end now and not with the leader's next review. A leaver who arrived in between
             // would be held, and would keep the hold alive for all later ones.
             match &self.reason {
@@ -152,7 +152,7 @@ impl ReplicatedCommand for ReviewDirectory {
         let earlier = std::mem::take(&mut status.holds);
         for reason in &self.held {
             let known = earlier.iter().find(|hold| hold.reason.as_ref() == Some(reason));
-            let since_us = known.map_or(now.0, |hold| hold.since_us);
+            let since_us = known.map_or(now.as_micros(), |hold| hold.since_us);
             status.holds.push(Hold { reason: Some(reason.clone()), since_us });
         }
         status.is_followed = self.is_followed;

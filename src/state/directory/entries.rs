@@ -42,13 +42,13 @@ fn move_to(account: &mut Account, email: &str, now: LogTime) -> bool {
     }
 
     // The current address is the one that was seen last, and its time stands for the last login.
-    let last_login = LogTime(current.seen_us.saturating_add(1));
+    let last_login = LogTime::from_micros(current.seen_us.saturating_add(1));
     add_address(account, email, true, last_login);
     for address in &mut account.addresses {
         if address.email == email && address.first_seen_us == 0 {
-            address.first_seen_us = now.0;
+            address.first_seen_us = now.as_micros();
         }
     }
-    account.gained_us = now.0;
+    account.gained_us = now.as_micros();
     true
 }

@@ -116,13 +116,15 @@ impl State {
 
         let mut removal = PendingRemoval {
             finding: Some(finding),
-            found_us: self.time.0,
-            since_us: self.pending_removal(key).map_or(self.time.0, |earlier| earlier.since_us),
+            found_us: self.time.as_micros(),
+            since_us: self
+                .pending_removal(key)
+                .map_or(self.time.as_micros(), |earlier| earlier.since_us),
             index: self.index,
             ..PendingRemoval::default()
         };
         if let Source::Search { asked, connector_version } = source {
-            removal.found_us = asked.0;
+            removal.found_us = asked.as_micros();
             removal.connector_version = Some(connector_version);
         }
         self.directory_mut(connector).pending.insert(user_id, removal);
@@ -131,7 +133,7 @@ impl State {
     /// Runs when the directory takes a removal back.
     pub(super) fn note_repair(&mut self, connector: &str) {
         if self.directory(connector).is_some_and(|directory| !directory.status.holds.is_empty()) {
-            self.directory_mut(connector).status.repaired_us = self.time.0;
+            self.directory_mut(connector).status.repaired_us = self.time.as_micros();
         }
     }
 
@@ -139,12 +141,12 @@ impl State {
     /// this time. That is right if the claims were `requested` before the removal was found.
     pub(crate) fn keep_lost_groups(&mut self, key: AccountRef<'_>, requested: LogTime) {
         let now = self.time;
-        let is_newer = self.pending_removal(key).is_some_and(|it| it.found_us > requested.0);
+        let is_newer = self.pending_removal(key).is_some_and(|it| it.found() > requested);
         if is_newer
             && !self.pending_finding(key).lost_groups.is_empty()
             && let Some(removal) = self.directory_mut(key.connector).pending.get_mut(key.user_id)
         {
-            removal.found_us = now.0;
+            removal.found_us = now.as_micros();
         }
     }
 
@@ -184,7 +186,7 @@ impl ReplicatedCommand for RecordFindings {
             return Err(rejection::too_many("findings", limits::FINDINGS_PER_COMMAND_MAX));
         }
 
-        let asked = LogTime(self.asked_us);
+        let asked = self.asked();
         let source = Source::Search { asked, connector_version: self.connector_version };
         for finding in &self.findings {
             let key = AccountRef { connector, user_id: &finding.user_id };
@@ -235,7 +237,7 @@ impl State {
         let account = self.stored_account(key)?;
         let login_us = current_address(account).map_or(0, |address| address.seen_us);
         let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
-        if login_us.max(removed_us) > asked.0 { None } else { Some(account) }
+        if login_us.max(removed_us) > asked.as_micros() { None } else { Some(account) }
     }
 }
 

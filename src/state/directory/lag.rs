@@ -8,28 +8,30 @@
 //! Without any switch, a login at another replica may have used another server than the leader does. A
 //! finding that contradicts such a login waits until the leader's server has caught up with it.
 
+use std::time::Duration;
+
 use muster_log::{Absence, Account, DirectoryServer, DirectoryStatus, Finding};
 
 use super::findings::{ends_access, is_absent, is_certain};
 use crate::LogTime;
 
 /// Twice the time after which Active Directory replicates between sites by default.
-pub const LAG_SECONDS_MAX: u64 = 6 * 60 * 60;
+pub const LAG_MAX: Duration = Duration::from_hours(6);
 
 /// After its return, the first server gets this time to fetch what it has missed.
-const CATCH_UP_SECONDS: u64 = 10 * 60;
+const CATCH_UP_TIME: Duration = Duration::from_mins(10);
 
 /// LDAP has whole seconds, and another clock.
-const CLOCK_SLACK_SECONDS: u64 = 2;
+const CLOCK_SLACK: Duration = Duration::from_secs(2);
 
 /// Records the server that has answered.
 pub(super) fn note_server(status: &mut DirectoryStatus, server: &DirectoryServer, now: LogTime) {
     let previous = status.server.replace(server.clone());
     let Some(previous) = previous.filter(|previous| previous.name != server.name) else { return };
 
-    status.switched_us = now.0;
+    status.switched_us = now.as_micros();
     if previous.is_first {
-        status.left_first_us = if server.is_first { 0 } else { now.0 };
+        status.left_first_us = if server.is_first { 0 } else { now.as_micros() };
     }
 }
 
@@ -39,8 +41,8 @@ pub fn may_predate_gain(
     finding: &Finding,
     entry_changed: Option<LogTime>,
 ) -> bool {
-    let gained = LogTime(account.gained_us);
-    let is_newer = entry_changed.is_none_or(|it| it.plus_seconds(CLOCK_SLACK_SECONDS) >= gained);
+    let gained = account.gained();
+    let is_newer = entry_changed.is_none_or(|it| it + CLOCK_SLACK >= gained);
     if is_certain(finding) && is_newer {
         return false;
     }
@@ -69,17 +71,17 @@ impl LagGuard {
         entry_changed: Option<LogTime>,
     ) -> bool {
         if is_absent(account) {
-            let removed = LogTime(account.last_removal.as_ref().map_or(0, |it| it.removed_us));
+            let removed =
+                LogTime::from_micros(account.last_removal.as_ref().map_or(0, |it| it.removed_us));
             return finding.absence() == Absence::None && self.may_lack(removed);
         }
 
-        may_predate_gain(account, finding, entry_changed)
-            && self.may_lack(LogTime(account.gained_us))
+        may_predate_gain(account, finding, entry_changed) && self.may_lack(account.gained())
     }
 
     /// Whether another server has reported the account's last gain, which this one has not shown yet.
     pub fn awaits_replication(&self, account: &Account) -> bool {
-        let is_recent = self.now <= LogTime(account.gained_us).plus_seconds(LAG_SECONDS_MAX);
+        let is_recent = self.now <= account.gained() + LAG_MAX;
         let source = &account.gained_at_server;
         let is_other_server = self.status.server.as_ref().is_some_and(|it| it.name != *source);
         is_recent && !source.is_empty() && is_other_server
@@ -87,16 +89,16 @@ impl LagGuard {
 
     /// Whether the server may not know yet what Muster has learned at the time `fact`.
     pub fn may_lack(&self, fact: LogTime) -> bool {
-        let switched = LogTime(self.status.switched_us);
-        if fact > switched || fact.plus_seconds(LAG_SECONDS_MAX) < self.now {
+        let switched = self.status.switched();
+        if fact > switched || fact + LAG_MAX < self.now {
             return false;
         }
         if !self.is_first {
             return true;
         }
 
-        let left_first = LogTime(self.status.left_first_us);
+        let left_first = self.status.left_first();
         let was_away = left_first != LogTime::NEVER && fact > left_first;
-        was_away && self.now < switched.plus_seconds(CATCH_UP_SECONDS)
+        was_away && self.now < switched + CATCH_UP_TIME
     }
 }

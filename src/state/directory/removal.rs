@@ -52,7 +52,7 @@ impl ReplicatedCommand for RemoveAccess {
             let past_removal = PastRemoval {
                 counts_for_brake: !waiting_reasons(removal, &due).is_empty(),
                 finding: Some(due.clone()),
-                removed_us: state.time.0,
+                removed_us: state.time.as_micros(),
             };
 
             let pending = &mut state.directory_mut(key.connector).pending;
@@ -117,10 +117,10 @@ impl State {
             self.keep_lost_groups(key, LogTime::NEVER);
             // If the group returns, the next login must ask the identity provider for it.
             self.expire_sessions_of(&account);
-            account.groups_removed_us = self.time.0;
+            account.groups_removed_us = self.time.as_micros();
         }
         // Sessions and refresh tokens with older claims then take the groups of the account.
-        account.claimed_us = self.time.0;
+        account.claimed_us = self.time.as_micros();
         self.identity.sign_ins.accounts.set(account);
         let revision = self.management.revision();
         self.derive_groups(key, &groups.iter().cloned().collect());
@@ -136,7 +136,7 @@ impl State {
             let mut account = account.clone();
             account.last_removal = None;
             if self.has(Feature::DirectoryCoverage) {
-                account.gained_us = self.time.0;
+                account.gained_us = self.time.as_micros();
                 account.gained_at_server.clear();
             }
             self.note_repair(key.connector);

@@ -219,7 +219,7 @@ impl Cluster {
             status: self.health.status,
             in_maintenance: self.health.in_maintenance,
             muted: self.is_muted(),
-            condition: self.health.timeline().unplanned_condition(),
+            liveness: self.health.timeline().unplanned_liveness(),
         }
     }
 }

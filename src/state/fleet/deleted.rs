@@ -64,7 +64,7 @@ impl DeletedClusters {
 
     pub(crate) fn trim(&mut self, now: LogTime) {
         while let Some(oldest) = self.clusters.front() {
-            let has_expired = oldest.deleted_at.plus_seconds(limits::DELETED_CLUSTER_SECONDS) < now;
+            let has_expired = oldest.deleted_at + limits::DELETED_CLUSTER_RETENTION < now;
             if !has_expired && self.clusters.len() <= limits::DELETED_CLUSTERS_MAX {
                 return;
             }

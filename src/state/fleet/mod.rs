@@ -320,7 +320,7 @@ mod tests {
     fn pages_are_limited_by_prefix_and_start_after_the_page_token() {
         let mut fleet = Fleet::default();
         for id in ["a", "b", "b-1", "b-2", "c"] {
-            let cluster = Cluster::new(&AddCluster::default(), [0; 32], LogTime(1));
+            let cluster = Cluster::new(&AddCluster::default(), [0; 32], LogTime::from_micros(1));
             fleet.insert(Arc::from(id), cluster);
         }
         let ids = |after, prefix| -> Vec<&str> {

@@ -1,5 +1,7 @@
 //! The secrets with which heartbeats of a cluster are accepted.
 
+use std::time::Duration;
+
 use muster_hooks::mutant;
 
 use super::Cluster;
@@ -32,7 +34,7 @@ pub(crate) struct PreviousSecret {
 impl PreviousSecret {
     /// Whether an unfinished rotation keeps this secret valid. Nothing else sets so late an end.
     fn is_held(&self, now: LogTime) -> bool {
-        self.valid_until > now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX)
+        self.valid_until > now + limits::PREVIOUS_SECRET_LIFETIME_MAX
     }
 }
 
@@ -78,7 +80,7 @@ impl Cluster {
         }
         let previous = PreviousSecret {
             secret: std::mem::replace(&mut self.secret, secret),
-            valid_until: now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX),
+            valid_until: now + limits::PREVIOUS_SECRET_LIFETIME_MAX,
         };
         self.change_other_secrets(|other| {
             // An agent that shares the secret of pachd must not keep it valid. If pachd still has
@@ -111,14 +113,14 @@ impl Cluster {
     /// tries a secret before it stores it.
     pub(crate) fn hold_previous_secret(&mut self, now: LogTime) {
         if let Some(previous) = self.previous_secret_mut() {
-            previous.valid_until = now.plus_seconds(limits::ROTATION_SECONDS_MAX);
+            previous.valid_until = now + limits::ROTATION_TIME_MAX;
         }
     }
 
     /// Lets the secret that a rotation has kept end after these seconds.
     pub(crate) fn release_previous_secret(&mut self, now: LogTime, seconds: u64) {
         if let Some(previous) = self.previous_secret_mut().filter(|it| it.is_held(now)) {
-            previous.valid_until = now.plus_seconds(seconds);
+            previous.valid_until = now + Duration::from_secs(seconds);
         }
     }
 

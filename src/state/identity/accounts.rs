@@ -27,6 +27,7 @@ use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::directory::findings::is_absent;
 use crate::level::Feature;
+use crate::time::TICK;
 use crate::{LogTime, State, limits};
 
 impl Row for Account {
@@ -36,8 +37,8 @@ impl Row for Account {
         &self.id
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us)
+    fn kept_until(&self) -> LogTime {
+        self.ends()
     }
 
     fn names(&self) -> Vec<String> {
@@ -128,7 +129,7 @@ impl State {
     pub(crate) fn account_or_new(&self, key: AccountRef<'_>) -> Account {
         let id = key.text();
         let known = self.identity.sign_ins.accounts.get(&id, self.time).cloned();
-        let ends_us = self.time.plus_seconds(limits::ACCOUNT_SECONDS).0;
+        let ends_us = (self.time + limits::ACCOUNT_RETENTION).as_micros();
         Account { id, key: Some(key.to_id()), ends_us, ..known.unwrap_or_default() }
     }
 
@@ -190,7 +191,7 @@ impl State {
         let connector = self.identity.connectors.get(&grant.connector_id);
         let version = connector.map_or(0, |connector| connector.version);
         let Some(person) = &mut grant.person else { return };
-        let requested = LogTime(person.claimed_us);
+        let requested = person.claimed();
 
         if has_groups && account.claimed_us > person.claimed_us {
             source = reconcile_groups(person, source, &account, version);
@@ -198,7 +199,7 @@ impl State {
 
         let is_from_provider = source == ClaimsSource::Provider;
         if is_from_provider {
-            person.claimed_us = self.time.0;
+            person.claimed_us = self.time.as_micros();
             account.is_refused = false;
             account.refusal_reason.clear();
         }
@@ -208,7 +209,7 @@ impl State {
             }
             account.groups.clone_from(&person.groups);
             account.asserted_us = person.asserted_us;
-            account.claimed_us = self.time.0;
+            account.claimed_us = self.time.as_micros();
             account.connector_version = version;
         }
         if is_from_provider || account.addresses.is_empty() {
@@ -231,7 +232,7 @@ impl State {
             account.last_removal = None;
         }
         if is_for_cluster && has_groups {
-            account.cluster_login_us = self.time.0;
+            account.cluster_login_us = self.time.as_micros();
         }
         self.store_account(account, &person.directory_server);
     }
@@ -248,7 +249,7 @@ impl State {
         let mut displaced = Vec::new();
         if self.has(Feature::DirectoryCoverage) {
             if before.is_none_or(|before| has_gained(before, &account)) {
-                account.gained_us = self.time.0;
+                account.gained_us = self.time.as_micros();
                 if self.has(Feature::ExactIdentities) {
                     account.gained_at_server = sanitized(directory_server, limits::NOTE_BYTES_MAX);
                 }
@@ -411,7 +412,7 @@ fn expire_sessions<'a>(
         let sessions = table.of_owner(&user).filter_map(|id| table.get(id, now));
         for session in sessions.filter(|session| AccountRef::of_session(session) == account) {
             // A session is still valid at `ends_us`, so that time must be before now.
-            let ends_us = session.ends_us.min(now.0.saturating_sub(1));
+            let ends_us = session.ends().min(now - TICK).as_micros();
             state.identity.sign_ins.sessions.set(BrowserSession { ends_us, ..session.clone() });
         }
     }

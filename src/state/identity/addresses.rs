@@ -29,7 +29,7 @@ pub(crate) fn add_address(account: &mut Account, email: &str, is_verified: bool,
     let mut address = AccountAddress {
         email: email.to_owned(),
         is_verified,
-        seen_us: now.0,
+        seen_us: now.as_micros(),
         ..AccountAddress::default()
     };
     if let Some(known) = account.addresses.iter_mut().find(|known| known.email == email) {
@@ -133,14 +133,14 @@ impl State {
     /// would end them.
     pub(crate) fn hand_over_address(&mut self, email: &str) {
         let Some(last_use) = self.take_from_earlier_holders(email) else { return };
-        let tokens_expire = LogTime(last_use.seen_us).plus_seconds(limits::CLUSTER_SESSION_SECONDS);
+        let tokens_expire = last_use.seen() + limits::CLUSTER_SESSION_LIFETIME;
         if self.time > tokens_expire {
             return;
         }
 
         let name = UserName::of_address(&last_use.email).into_principal();
         self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
-        self.sign_out_of_clusters(&name, LogTime(last_use.seen_us), "the address has a new owner");
+        self.sign_out_of_clusters(&name, last_use.seen(), "the address has a new owner");
     }
 
     /// Takes an address from the accounts of one person. The address no longer shows that these

@@ -24,8 +24,8 @@ impl Row for AssertionRecord {
         &self.id
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us)
+    fn kept_until(&self) -> LogTime {
+        self.ends()
     }
 
     fn owner(&self) -> Option<String> {
@@ -49,7 +49,7 @@ impl ReplicatedCommand for AcceptAssertion {
         state.require(Feature::SignInRecords)?;
         // The SAML connector accepts an assertion for less than this time, so an assertion cannot
         // be replayed after its record has expired.
-        let ends_us = state.time.plus_seconds(limits::CODE_RETENTION_SECONDS).0;
+        let ends_us = (state.time + limits::CODE_RETENTION).as_micros();
         let assertion = AssertionRecord { ends_us, ..self.assertion.clone().unwrap_or_default() };
         // The user becomes part of a grant later, so the limits of a grant apply.
         codes::check(&Grant { person: assertion.person.clone(), ..Grant::default() })?;

@@ -9,6 +9,8 @@
 //! Pachyderm) that requested the client, and the last cluster whose heartbeat named the client.
 //! `unused_until_us` is the deadline for repeating the creation, and the first use sets it to 0.
 
+use std::time::Duration;
+
 use muster_log::{ClientOwner, OidcClient};
 
 use super::clients::OidcClients;
@@ -26,7 +28,7 @@ const CHOSEN_ID_RETRY_SECONDS: u64 = 24 * 60 * 60;
 pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
     // Any other cluster may ask for the default ID too, so its time is short.
     let seconds = if requested.id == DEFAULT_ID {
-        limits::ACTIVATION_RETRY_SECONDS
+        limits::ACTIVATION_RETRY_TIME.as_secs()
     } else {
         CHOSEN_ID_RETRY_SECONDS
     };
@@ -34,7 +36,7 @@ pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
         deployment_id: deployment_id(requested).to_owned(),
         cluster_id: String::new(),
         named_us: 0,
-        unused_until_us: now.plus_seconds(seconds).0,
+        unused_until_us: (now + Duration::from_secs(seconds)).as_micros(),
     }
 }
 
@@ -76,10 +78,10 @@ impl State {
             && known.settings == requested.settings
             && known.redirect_uris == requested.redirect_uris
             && known.trusted_peers.starts_with(&requested.trusted_peers);
-        let is_unused = owner.deployment_id.is_empty() && self.time.0 < owner.unused_until_us;
+        let is_unused = owner.deployment_id.is_empty() && self.time < owner.unused_until();
         let is_released = cluster.is_some_and(|cluster| {
             // A new registration has named no client yet, but may still use the stored client.
-            let was_registered_again = cluster.created_at.0 > owner.named_us;
+            let was_registered_again = cluster.created_at > owner.named();
             !was_registered_again && cluster.client_id() != known.id
         });
 
@@ -112,7 +114,7 @@ impl OidcClients {
         if self.get(id).is_some_and(changes_cluster) {
             self.change_owner(id, |owner| {
                 cluster_id.clone_into(&mut owner.cluster_id);
-                owner.named_us = now.0;
+                owner.named_us = now.as_micros();
                 owner.unused_until_us = 0;
             });
         }

@@ -7,6 +7,7 @@
 //! decides who may repeat the creation, and so get the secret again (see `client_owners`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
@@ -266,14 +267,14 @@ fn update_secrets(command: &UpdateClient, client: &mut OidcClient, now: LogTime)
     } else {
         let Some(seconds) = command.previous_secret_seconds else { return };
         // An expired secret never becomes valid again.
-        if client.previous_secret_until_us < now.0 { 0 } else { seconds }
+        if client.previous_secret_until() < now { 0 } else { seconds }
     };
 
     if overlap_seconds == 0 {
         client.previous_secret_sealed.clear();
         client.previous_secret_until_us = 0;
     } else {
-        client.previous_secret_until_us = now.plus_seconds(overlap_seconds).0;
+        client.previous_secret_until_us = (now + Duration::from_secs(overlap_seconds)).as_micros();
     }
 }
 

@@ -65,7 +65,7 @@ impl AuthorizationCodes {
 
     pub(super) fn remove(&mut self, digest: &Digest) {
         if let Some(code) = self.by_digest.remove(digest) {
-            self.by_issue_time.remove(&(LogTime(code.issued_us), *digest));
+            self.by_issue_time.remove(&(code.issued(), *digest));
             self.index.remove(code.grant.as_ref(), digest);
         }
     }
@@ -88,7 +88,7 @@ impl AuthorizationCodes {
     pub(super) fn set(&mut self, digest: Digest, code: CodeRecord) {
         self.remove(&digest);
         self.index.insert(code.grant.as_ref(), &digest);
-        self.by_issue_time.insert((LogTime(code.issued_us), digest));
+        self.by_issue_time.insert((code.issued(), digest));
         self.by_digest.insert(digest, Arc::new(code));
     }
 
@@ -106,14 +106,14 @@ impl AuthorizationCodes {
 }
 
 fn deletion_time(issued: LogTime) -> LogTime {
-    issued.plus_seconds(limits::CODE_RETENTION_SECONDS)
+    issued + limits::CODE_RETENTION
 }
 
 /// Whether the code is unused and has not expired.
 pub(super) fn is_redeemable(code: &CodeRecord, now: LogTime) -> bool {
     // `attempt` is the ID of the request that has redeemed the code.
     let is_unused = code.attempt.is_empty();
-    is_unused && now <= LogTime(code.issued_us).plus_seconds(limits::CODE_VALID_SECONDS)
+    is_unused && now <= code.issued() + limits::CODE_LIFETIME
 }
 
 /// Checks that a grant has a user, and is within the limits of size.
@@ -204,7 +204,7 @@ impl ReplicatedCommand for IssueCode {
             grant: Some(grant.clone()),
             redirect_uri: self.redirect_uri.clone(),
             challenge: self.challenge.clone(),
-            issued_us: now.0,
+            issued_us: now.as_micros(),
             ..CodeRecord::default()
         };
         state.identity.codes.set(digest, code);

@@ -3,6 +3,8 @@
 //!
 //! A *link* is a row of the same table that can only be exchanged for a session, and only once.
 
+use std::time::Duration;
+
 use muster_log::{
     ConsoleSession, EndConsoleSession, Rejection, RejectionKind, StartConsoleSession, reply,
 };
@@ -24,8 +26,8 @@ impl Row for ConsoleSession {
         &self.id
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us)
+    fn kept_until(&self) -> LogTime {
+        self.ends()
     }
 
     fn owner(&self) -> Option<String> {
@@ -69,7 +71,9 @@ impl ReplicatedCommand for StartConsoleSession {
         sessions.remove(&self.link_id);
         sessions.set(ConsoleSession {
             principal: caller.name().to_owned(),
-            ends_us: state.time.plus_seconds(self.seconds.min(limits::CONSOLE_SESSION_SECONDS)).0,
+            ends_us: (state.time
+                + Duration::from_secs(self.seconds.min(limits::CONSOLE_SESSION_SECONDS)))
+            .as_micros(),
             ..session
         });
         Ok(DONE)

@@ -24,8 +24,8 @@ impl Row for DeviceLogin {
         &self.user_code
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us)
+    fn kept_until(&self) -> LogTime {
+        self.ends()
     }
 
     /// The user is not known yet, so the limit applies to the network of the device.
@@ -46,7 +46,7 @@ impl ReplicatedCommand for StartDeviceLogin {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::SignInRecords)?;
-        let ends_us = state.time.plus_seconds(limits::DEVICE_LOGIN_SECONDS).0;
+        let ends_us = (state.time + limits::DEVICE_LOGIN_LIFETIME).as_micros();
         let login = DeviceLogin { ends_us, ..self.login.clone().unwrap_or_default() };
         limits::check_size("request", login.encoded_len(), limits::TEXT_BYTES_MAX)?;
 

@@ -7,6 +7,8 @@
 //! - A reuse is answered with the reply `GrantEnded` instead of a rejection, because a rejected
 //!   command must not change the state.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use muster_log::{
     CodeRecord, EndGrant, ForgetGrants, Grant, GrantEnded, Granted, LeaseRefresh, Person,
@@ -21,7 +23,6 @@ use crate::auth::user_name::UserName;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::secret::Digest;
-use crate::time::LogTime;
 use crate::{State, limits, rejection, secret};
 
 /// Bytes of a code's digest that form the grant ID.
@@ -93,8 +94,12 @@ impl ReplicatedCommand for RedeemCode {
             state.reconcile_claims(grant, ClaimsSource::Stored);
         }
         let has_refresh = issue_refresh_token(state, &code, &id, self.refresh_seconds);
-        let code =
-            CodeRecord { attempt: self.attempt.clone(), redeemed_us: now.0, has_refresh, ..code };
+        let code = CodeRecord {
+            attempt: self.attempt.clone(),
+            redeemed_us: now.as_micros(),
+            has_refresh,
+            ..code
+        };
         let reply = record_token_and_reply(state, &code, id);
         state.identity.codes.set(digest, code);
         Ok(reply)
@@ -106,7 +111,7 @@ fn is_user_locked_or_revoked(state: &State, code: &CodeRecord) -> bool {
     let locks = state.management.locks();
     let grant = code.grant.as_ref();
     let user = grant.map(user_of).unwrap_or_default();
-    let issued = LogTime(code.issued_us);
+    let issued = code.issued();
 
     grant.is_some_and(|grant| locks.is_account_locked(AccountRef::of_grant(grant)))
         || state.identity.revoked_grants.covers(&user, issued)
@@ -162,9 +167,9 @@ fn issue_refresh_token(state: &mut State, code: &CodeRecord, grant_id: &str, sec
             grant_id: grant_id.to_owned(),
             grant: code.grant.clone(),
             generation: 1,
-            rotated_us: now.0,
-            created_us: now.0,
-            ends_us: now.plus_seconds(seconds).0,
+            rotated_us: now.as_micros(),
+            created_us: now.as_micros(),
+            ends_us: (now + Duration::from_secs(seconds)).as_micros(),
             ..RefreshRecord::default()
         });
     }
@@ -222,7 +227,7 @@ impl ReplicatedCommand for RefreshGrant {
 
         // The refresh may have brought a new address, under which the user is revoked or locked.
         let user = user_of(&grant);
-        let created = LogTime(family.created_us);
+        let created = family.created();
         if identity.revoked_grants.covers(&user, created)
             || state.management.locks().covers(&user, created)
             || state.management.locks().is_account_locked(AccountRef::of_grant(&grant))
@@ -231,8 +236,7 @@ impl ReplicatedCommand for RefreshGrant {
         }
 
         let is_previous_token = self.generation.checked_add(1) == Some(family.generation);
-        let grace_ends =
-            LogTime(family.rotated_us).plus_seconds(limits::REFRESH_REUSE_GRACE_SECONDS);
+        let grace_ends = family.rotated() + limits::REFRESH_REUSE_GRACE;
         let is_retry = is_previous_token && now <= grace_ends;
         let is_token_used = self.generation < family.generation;
         if is_token_used && !is_retry {
@@ -253,7 +257,7 @@ impl ReplicatedCommand for RefreshGrant {
             family.lease_ends_us = 0;
             // The count continues from the token, which can be ahead of the state after a restore.
             family.generation = self.generation.saturating_add(1);
-            family.rotated_us = now.0;
+            family.rotated_us = now.as_micros();
         }
         family.grant = Some(grant.clone());
         let generation = family.generation;
@@ -287,7 +291,7 @@ impl ReplicatedCommand for LeaseRefresh {
         let family =
             families.get(&self.grant_id, now).ok_or_else(|| grant_invalid("refresh_token"))?;
         let is_token_used = self.generation < family.generation;
-        let is_leased_to_other = family.lease != self.attempt && now.0 < family.lease_ends_us;
+        let is_leased_to_other = family.lease != self.attempt && now < family.lease_ends();
         if is_token_used || is_leased_to_other {
             return Err(grant_invalid("refresh_token"));
         }
@@ -298,7 +302,7 @@ impl ReplicatedCommand for LeaseRefresh {
             family.lease_ends_us = 0;
         } else {
             family.lease.clone_from(&self.attempt);
-            family.lease_ends_us = now.plus_seconds(limits::REFRESH_LEASE_SECONDS).0;
+            family.lease_ends_us = (now + limits::REFRESH_LEASE).as_micros();
         }
         families.set(family);
         Ok(DONE)

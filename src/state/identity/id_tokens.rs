@@ -48,7 +48,7 @@ impl State {
         }
         let mut account = self.account_or_new(AccountRef::of_grant(grant));
         match self.key_use(grant) {
-            KeyUse::Clusters => account.cluster_key_token_us = self.time.0,
+            KeyUse::Clusters => account.cluster_key_token_us = self.time.as_micros(),
             KeyUse::Applications => self.record_application_token(&mut account, grant),
         }
         self.identity.sign_ins.accounts.set(account);
@@ -57,9 +57,9 @@ impl State {
     /// Records an ID token that the applications' key signs, for each client in its audience.
     fn record_application_token(&self, account: &mut Account, grant: &Grant) {
         let tokens = &mut account.other_tokens_us;
-        tokens.retain(|_, issued| self.may_cluster_accept(LogTime(*issued)));
+        tokens.retain(|_, issued| self.may_cluster_accept(LogTime::from_micros(*issued)));
         let clients = audience(&grant.client_id, &grant.scopes);
-        tokens.extend(clients.map(|client| (client.to_owned(), self.time.0)));
+        tokens.extend(clients.map(|client| (client.to_owned(), self.time.as_micros())));
 
         if self.has(Feature::ClusterKeys) {
             // Beyond the limit, only the clients with the newest tokens are kept.
@@ -73,7 +73,7 @@ impl State {
             // clients to list, the token is recorded as if it were for a cluster. A lock then
             // withdraws the key anyway, so the times of earlier tokens are not needed.
             tokens.clear();
-            account.cluster_token_us = self.time.0;
+            account.cluster_token_us = self.time.as_micros();
         }
     }
 
@@ -112,17 +112,17 @@ impl State {
     /// adopted the client.
     fn last_cluster_token(&self, account: &Account, key_use: KeyUse) -> LogTime {
         if key_use == KeyUse::Clusters {
-            return LogTime(account.cluster_key_token_us);
+            return account.cluster_key_token();
         }
         let adopted =
             account.other_tokens_us.iter().filter(|(client, _)| self.is_for_cluster(client, &[]));
         let last_adopted_us = adopted.map(|(_, issued)| *issued).max().unwrap_or(0);
-        LogTime(last_adopted_us.max(account.cluster_token_us))
+        LogTime::from_micros(last_adopted_us.max(account.cluster_token_us))
     }
 
     /// Whether an ID token issued at this time may still be valid at a cluster whose clock is
     /// behind.
     fn may_cluster_accept(&self, issued: LogTime) -> bool {
-        self.time <= self.id_token_expiry(issued).plus_seconds(limits::CLUSTER_CLOCK_MARGIN_SECONDS)
+        self.time <= self.id_token_expiry(issued) + limits::CLUSTER_CLOCK_MARGIN
     }
 }

@@ -11,6 +11,7 @@
 //! A `kid` is the ID of a key, as in the header of a JSON Web Token.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{
     PublishSigningKey, Rejection, RejectionKind, RetiredKey, SigningKey, SigningKeysRecord,
@@ -111,15 +112,16 @@ impl SigningKeys {
         if let Some(next) = &self.next {
             // The applications' next key is published just in time for the rotation. The clusters'
             // next key is published early, and must wait until the current key is old enough.
-            let rotation_time = current.since.plus_seconds(limits::KEY_ROTATION_SECONDS);
+            let rotation_time = current.since + limits::KEY_ROTATION_INTERVAL;
             let may_retire = key_use == KeyUse::Applications || now >= rotation_time;
             return (may_retire && now >= signing_start(next)).then_some(KeyRotationStep::Rotate);
         }
 
         // A lock can withdraw the clusters' key at any time, so its successor is always published.
-        let publish_after = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
-        let needs_successor =
-            key_use == KeyUse::Clusters || now >= current.since.plus_seconds(publish_after);
+        let publish_after =
+            limits::KEY_ROTATION_INTERVAL.as_secs() - limits::KEY_PREPUBLISH_TIME.as_secs();
+        let needs_successor = key_use == KeyUse::Clusters
+            || now >= current.since + Duration::from_secs(publish_after);
         needs_successor.then_some(KeyRotationStep::Publish)
     }
 
@@ -148,7 +150,7 @@ impl SigningKeys {
     fn retire_current(&mut self, now: LogTime) {
         self.delete_expired(now);
         if let Some(PublishedKey { key, .. }) = self.current.take() {
-            let until = now.plus_seconds(limits::KEY_RETIRED_SECONDS);
+            let until = now + limits::RETIRED_KEY_RETENTION;
             self.retired.push(RetiredSigningKey { key, until, is_withdrawn: false });
         }
         let excess = self.retired.len().saturating_sub(limits::KEYS_RETIRED_MAX);
@@ -204,37 +206,40 @@ impl SigningKeys {
         }
         let retired = self.retired.iter().map(|it| RetiredKey {
             key: Some(it.key.as_ref().clone()),
-            until_us: it.until.0,
+            until_us: it.until.as_micros(),
             is_withdrawn: it.is_withdrawn,
         });
         Some(SigningKeysRecord {
             for_clusters: key_use == KeyUse::Clusters,
             current: self.current().cloned(),
-            current_since_us: self.current.as_ref().map_or(0, |it| it.since.0),
-            withdrawn_us: self.withdrawn.0,
-            unrecorded_until_us: self.unrecorded_until.0,
+            current_since_us: self.current.as_ref().map_or(0, |it| it.since.as_micros()),
+            withdrawn_us: self.withdrawn.as_micros(),
+            unrecorded_until_us: self.unrecorded_until.as_micros(),
             next: self.next().cloned(),
-            next_since_us: self.next.as_ref().map_or(0, |it| it.since.0),
+            next_since_us: self.next.as_ref().map_or(0, |it| it.since.as_micros()),
             retired: retired.collect(),
         })
     }
 
     pub(super) fn from_record(record: SigningKeysRecord) -> SigningKeys {
         let published = |key: Option<SigningKey>, since_us| {
-            key.map(|key| PublishedKey { key: Arc::new(key), since: LogTime(since_us) })
+            key.map(|key| PublishedKey {
+                key: Arc::new(key),
+                since: LogTime::from_micros(since_us),
+            })
         };
         let retired = record.retired.into_iter().filter_map(|it| {
             it.key.map(|key| RetiredSigningKey {
                 key: Arc::new(key),
-                until: LogTime(it.until_us),
+                until: LogTime::from_micros(it.until_us),
                 is_withdrawn: it.is_withdrawn,
             })
         });
         SigningKeys {
             current: published(record.current, record.current_since_us),
             next: published(record.next, record.next_since_us),
-            withdrawn: LogTime(record.withdrawn_us),
-            unrecorded_until: LogTime(record.unrecorded_until_us),
+            withdrawn: LogTime::from_micros(record.withdrawn_us),
+            unrecorded_until: LogTime::from_micros(record.unrecorded_until_us),
             retired: retired.collect(),
         }
     }
@@ -242,7 +247,7 @@ impl SigningKeys {
 
 /// When a published key may sign: by then, the caches of all clients have expired.
 fn signing_start(next: &PublishedKey) -> LogTime {
-    next.since.plus_seconds(limits::KEY_PREPUBLISH_SECONDS)
+    next.since + limits::KEY_PREPUBLISH_TIME
 }
 
 fn describe(kid: &str) -> String {

@@ -68,7 +68,7 @@ impl IdentityState {
     /// Ends a session, revokes its grants and queues its logout notices. Returns whether the
     /// session existed and had not expired.
     pub(super) fn end_session(&mut self, id: &str, now: LogTime) -> bool {
-        let session = self.sign_ins.sessions.remove(id).filter(|it| now <= it.ends());
+        let session = self.sign_ins.sessions.remove(id).filter(|it| now <= it.kept_until());
         let Some(session) = session else { return false };
         for grant_id in &session.grant_ids {
             self.revoke_grant(grant_id, now);

@@ -131,7 +131,12 @@ impl State {
             let mut account = self.account_or_new(used.account);
             let is_missing = account.addresses.iter().all(|address| address.email != used.email);
             if is_missing && account.addresses.len() < limits::ACCOUNT_ADDRESSES_MAX {
-                add_address(&mut account, used.email, used.is_verified, LogTime(used.seen_us));
+                add_address(
+                    &mut account,
+                    used.email,
+                    used.is_verified,
+                    LogTime::from_micros(used.seen_us),
+                );
                 self.identity.sign_ins.accounts.set(account);
             }
         }

@@ -91,7 +91,9 @@ impl IdentityState {
     pub fn id_token_seconds(&self) -> u64 {
         let configured = self.config().and_then(|it| go_duration::parse(&it.id_token_expiry).ok());
         let seconds = configured.map(|it| it.as_secs()).filter(|seconds| *seconds > 0);
-        seconds.unwrap_or(limits::ID_TOKEN_SECONDS_DEFAULT).min(limits::ID_TOKEN_SECONDS_MAX)
+        seconds
+            .unwrap_or(limits::ID_TOKEN_SECONDS_DEFAULT)
+            .min(limits::ID_TOKEN_LIFETIME_MAX.as_secs())
     }
 
     pub fn connectors(&self) -> &ConnectorConfigs {
@@ -130,8 +132,7 @@ impl IdentityState {
     /// records of logins, and the key is too new for any such record to have been deleted.
     pub(super) fn has_unused_key(&self, now: LogTime) -> bool {
         let since = self.keys.only_key_since();
-        let is_new =
-            since.is_some_and(|since| now <= since.plus_seconds(limits::CODE_VALID_SECONDS));
+        let is_new = since.is_some_and(|since| now <= since + limits::CODE_LIFETIME);
         is_new && self.codes.is_empty() && self.refresh_tokens.is_empty()
     }
 
@@ -179,7 +180,7 @@ impl IdentityState {
     /// Revokes a grant: its refresh tokens, and its access tokens for requests to this server.
     fn revoke_grant(&mut self, grant_id: &str, now: LogTime) {
         self.refresh_tokens.remove(grant_id);
-        self.revoked_grants.insert(grant_id, now.plus_seconds(limits::ACCESS_TOKEN_SECONDS));
+        self.revoked_grants.insert(grant_id, now + limits::ACCESS_TOKEN_LIFETIME);
     }
 
     /// Deletes codes, refresh tokens and all records of logins except accounts. A restore with

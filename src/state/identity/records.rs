@@ -14,7 +14,6 @@ use muster_log::{
 use super::IdentityState;
 use super::keys::{KeyUse, SigningKeys};
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
-use crate::time::LogTime;
 
 impl IdentityState {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
@@ -105,14 +104,14 @@ impl IdentityState {
 
     pub(crate) fn load_revoked_grants(&mut self, records: &EndedGrants) {
         for ended in &records.ended {
-            self.revoked_grants.insert(&ended.grant_id, LogTime(ended.until_us));
+            self.revoked_grants.insert(&ended.grant_id, ended.until());
         }
         // Sessions are stored in the same message as grants, so `grant_id` is a session ID here.
         for ended in &records.sessions {
-            self.revoked_grants.insert_session(&ended.grant_id, LogTime(ended.until_us));
+            self.revoked_grants.insert_session(&ended.grant_id, ended.until());
         }
         for user in &records.users {
-            self.revoked_grants.insert_user(&user.subject, LogTime(user.revoked_us));
+            self.revoked_grants.insert_user(&user.subject, user.revoked());
         }
     }
 }

@@ -36,7 +36,7 @@ struct Owner {
 impl RefreshTokens {
     /// The family of a grant, unless it has expired.
     pub fn get(&self, id: &str, now: LogTime) -> Option<&RefreshRecord> {
-        self.families.get(id).map(Arc::as_ref).filter(|it| now.0 <= it.ends_us)
+        self.families.get(id).map(Arc::as_ref).filter(|it| now <= it.ends())
     }
 
     /// All families, ordered by grant ID.
@@ -110,8 +110,8 @@ impl RefreshTokens {
         self.remove(&family.grant_id);
         let id: Arc<str> = Arc::from(family.grant_id.as_str());
         let (owner, user) = index_keys(&family);
-        self.by_expiry.insert((LogTime(family.ends_us), Arc::clone(&id)));
-        self.by_owner.insert((owner, LogTime(family.created_us), Arc::clone(&id)));
+        self.by_expiry.insert((family.ends(), Arc::clone(&id)));
+        self.by_owner.insert((owner, family.created(), Arc::clone(&id)));
         self.by_user.insert((user, Arc::clone(&id)));
         self.index.insert(family.grant.as_ref(), &id);
         self.families.insert(id, Arc::new(family));
@@ -122,8 +122,8 @@ impl RefreshTokens {
         let (owner, user) = index_keys(&family);
         self.index.remove(family.grant.as_ref(), &id);
         self.by_user.remove(&(user, Arc::clone(&id)));
-        self.by_expiry.remove(&(LogTime(family.ends_us), Arc::clone(&id)));
-        self.by_owner.remove(&(owner, LogTime(family.created_us), id));
+        self.by_expiry.remove(&(family.ends(), Arc::clone(&id)));
+        self.by_owner.remove(&(owner, family.created(), id));
         Some(family)
     }
 

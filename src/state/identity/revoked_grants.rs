@@ -95,7 +95,7 @@ impl RevokedGrants {
     /// The revocation of a user expires after the longest lifetime of an ID token.
     fn has_expired_user(&self, now: LogTime) -> bool {
         let Some(revoked) = self.users.oldest_time() else { return false };
-        revoked.plus_seconds(limits::ID_TOKEN_SECONDS_MAX) < now
+        revoked + limits::ID_TOKEN_LIFETIME_MAX < now
     }
 
     /// Deletes all expired revocations of grants and sessions, but only one batch of users. All
@@ -115,11 +115,10 @@ impl RevokedGrants {
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = EndedGrants> {
-        let users = self
-            .users
-            .by_name
-            .iter()
-            .map(|(user, time)| RevokedUser { subject: user.to_string(), revoked_us: time.0 });
+        let users = self.users.by_name.iter().map(|(user, time)| RevokedUser {
+            subject: user.to_string(),
+            revoked_us: time.as_micros(),
+        });
         let users =
             RecordChunks::of(users).map(|users| EndedGrants { users, ..EndedGrants::default() });
         let grants =
@@ -169,11 +168,10 @@ impl TimedNames {
     /// The snapshot records of grants or sessions. Sessions use the message `EndedGrant` too, with
     /// the session ID in `grant_id`.
     fn chunks(&self) -> impl Iterator<Item = Vec<EndedGrant>> {
-        RecordChunks::of(
-            self.by_name
-                .iter()
-                .map(|(id, until)| EndedGrant { grant_id: id.to_string(), until_us: until.0 }),
-        )
+        RecordChunks::of(self.by_name.iter().map(|(id, until)| EndedGrant {
+            grant_id: id.to_string(),
+            until_us: until.as_micros(),
+        }))
     }
 
     fn remove_oldest(&mut self) {
@@ -195,7 +193,7 @@ mod tests {
     fn oldest_name_is_deleted_beyond_the_limit() {
         let mut names = TimedNames::default();
         for (name, time) in [("a", 1), ("b", 2), ("a", 3), ("c", 4)] {
-            names.insert(name, LogTime(time), 2);
+            names.insert(name, LogTime::from_micros(time), 2);
         }
         assert_eq!(names.by_name.keys().map(AsRef::as_ref).collect::<Vec<&str>>(), ["a", "c"]);
         assert!(names.is_consistent(2));

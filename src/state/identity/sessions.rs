@@ -32,8 +32,8 @@ impl Row for BrowserSession {
         &self.id
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us.max(self.kept_us))
+    fn kept_until(&self) -> LogTime {
+        LogTime::from_micros(self.ends_us.max(self.kept_us))
     }
 
     fn owner(&self) -> Option<String> {
@@ -56,8 +56,8 @@ impl Row for LogoutNotice {
         &self.id
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us)
+    fn kept_until(&self) -> LogTime {
+        self.ends()
     }
 }
 
@@ -89,13 +89,13 @@ impl IdentityState {
 
         let mut session = match renewed {
             None => {
-                let usable = known.filter(|it| now.0 <= it.ends_us);
+                let usable = known.filter(|it| now <= it.ends());
                 usable.ok_or_else(|| grant_invalid("session"))?.clone()
             }
             Some(renewed) => BrowserSession {
                 id: grant.session_id.clone(),
-                confirmed_us: now.0,
-                created_us: known.map_or(now.0, |it| it.created_us),
+                confirmed_us: now.as_micros(),
+                created_us: known.map_or(now.as_micros(), |it| it.created_us),
                 client_ids: known.map(|it| it.client_ids.clone()).unwrap_or_default(),
                 grant_ids: known.map(|it| it.grant_ids.clone()).unwrap_or_default(),
                 earlier_ids: known.unwrap_or(renewed).earlier_ids.clone(),
@@ -142,7 +142,7 @@ impl IdentityState {
                     client_id: client_id.clone(),
                     connector_id: session.connector_id.clone(),
                     user_id: session.person.clone().unwrap_or_default().user_id,
-                    ends_us: now.plus_seconds(limits::LOGOUT_NOTICE_SECONDS).0,
+                    ends_us: (now + limits::LOGOUT_NOTICE_LIFETIME).as_micros(),
                 });
             }
         }
@@ -172,7 +172,8 @@ impl State {
         // Expired and unverified sessions go first. Anybody can claim an unverified address, and
         // could otherwise displace all sessions of its real owner.
         let is_live_and_verified = |other: &&BrowserSession| {
-            now <= other.ends() && other.person.as_ref().is_some_and(|person| person.email_verified)
+            now <= other.kept_until()
+                && other.person.as_ref().is_some_and(|person| person.email_verified)
         };
         // `false` is less than `true`, and among equals the session that expires first is chosen.
         let first = table.displaceable(session).into_iter().min_by_key(is_live_and_verified);

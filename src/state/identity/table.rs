@@ -20,7 +20,7 @@ pub trait Row: Clone {
     fn id(&self) -> &str;
 
     /// The row expires after this time.
-    fn ends(&self) -> LogTime;
+    fn kept_until(&self) -> LogTime;
 
     /// Rows with the same owner count together towards `PER_OWNER_MAX`.
     fn owner(&self) -> Option<String> {
@@ -58,7 +58,7 @@ pub struct Table<R> {
 impl<R: Row> Table<R> {
     /// The row, unless it has expired.
     pub fn get(&self, id: &str, now: LogTime) -> Option<&R> {
-        self.rows.get(id).map(Arc::as_ref).filter(|row| now <= row.ends())
+        self.rows.get(id).map(Arc::as_ref).filter(|row| now <= row.kept_until())
     }
 
     /// All rows, ordered by ID, including expired ones that are not deleted yet.
@@ -151,9 +151,9 @@ impl<R: Row> Table<R> {
         }
 
         let id: Arc<str> = Arc::from(row.id());
-        self.by_expiry.insert((row.ends(), Arc::clone(&id)));
+        self.by_expiry.insert((row.kept_until(), Arc::clone(&id)));
         if let Some(owner) = owner {
-            self.by_owner.insert((Arc::from(owner), row.ends(), Arc::clone(&id)));
+            self.by_owner.insert((Arc::from(owner), row.kept_until(), Arc::clone(&id)));
         }
         self.by_name.extend(row.names().into_iter().map(|name| (name, Arc::clone(&id))));
         if let Some(connector) = row.connector() {
@@ -166,7 +166,7 @@ impl<R: Row> Table<R> {
     pub(super) fn remove(&mut self, id: &str) -> Option<Arc<R>> {
         let (id, row) = self.rows.remove_with_key(id)?;
         if let Some(owner) = row.owner() {
-            self.by_owner.remove(&(Arc::from(owner), row.ends(), Arc::clone(&id)));
+            self.by_owner.remove(&(Arc::from(owner), row.kept_until(), Arc::clone(&id)));
         }
         for name in row.names() {
             self.by_name.remove(&(name, Arc::clone(&id)));
@@ -175,7 +175,7 @@ impl<R: Row> Table<R> {
             self.by_connector.remove(connector, &id);
         }
         self.bytes = self.bytes.saturating_sub(row.bytes());
-        self.by_expiry.remove(&(row.ends(), id));
+        self.by_expiry.remove(&(row.kept_until(), id));
         Some(row)
     }
 
@@ -207,8 +207,8 @@ mod tests {
             self.0
         }
 
-        fn ends(&self) -> LogTime {
-            LogTime(self.2)
+        fn kept_until(&self) -> LogTime {
+            LogTime::from_micros(self.2)
         }
 
         fn owner(&self) -> Option<String> {
@@ -249,8 +249,11 @@ mod tests {
         assert_eq!(ids(&table), "abd");
         table.set(Item("e", "eve", 5));
         assert_eq!(ids(&table), "bde");
-        assert!(table.get("b", LogTime(3)).is_some() && table.get("b", LogTime(4)).is_none());
-        table.delete_expired(LogTime(4));
+        assert!(
+            table.get("b", LogTime::from_micros(3)).is_some()
+                && table.get("b", LogTime::from_micros(4)).is_none()
+        );
+        table.delete_expired(LogTime::from_micros(4));
         assert_eq!((ids(&table), table.of_owner("bob").count()), ("de".to_owned(), 1));
     }
 }

@@ -8,6 +8,8 @@
 //! - `unlocked_us` is when an administrator last ended the lockout.
 //! - `ends_us` is when the row expires. After an unlock, this can be later than `forgotten_us`.
 
+use std::time::Duration;
+
 use muster_log::{CountWrongPassword, Rejection, UnlockPassword, WrongPasswords, reply};
 use muster_pachyderm::auth_v2::Permission;
 
@@ -21,7 +23,7 @@ use crate::{State, limits, rejection};
 
 /// Seconds for which the record of an unlock is kept. Each replica also counts attempts in memory,
 /// and resets that count when it sees a new `unlocked_us`.
-const UNLOCK_RETENTION_SECONDS: u64 = 24 * 60 * 60;
+const UNLOCK_RETENTION: Duration = Duration::from_hours(24);
 
 impl Row for WrongPasswords {
     const MAX: usize = limits::WRONG_PASSWORDS_MAX;
@@ -30,8 +32,8 @@ impl Row for WrongPasswords {
         &self.id
     }
 
-    fn ends(&self) -> LogTime {
-        LogTime(self.ends_us)
+    fn kept_until(&self) -> LogTime {
+        self.ends()
     }
 }
 
@@ -52,7 +54,8 @@ impl ReplicatedCommand for CountWrongPassword {
 
         let table = &mut state.identity.sign_ins.wrong_passwords;
         let known = table.get(&self.id, state.time).cloned().unwrap_or_default();
-        let forgotten_us = known.forgotten_us.max(state.time.0).saturating_add(self.interval_us);
+        let forgotten_us =
+            known.forgotten_us.max(state.time.as_micros()).saturating_add(self.interval_us);
         let ends_us = known.ends_us.max(forgotten_us);
         table.set(WrongPasswords { id: self.id.clone(), forgotten_us, ends_us, ..known });
         Ok(DONE)
@@ -82,8 +85,8 @@ impl ReplicatedCommand for UnlockPassword {
             state.identity.sign_ins.wrong_passwords.set(WrongPasswords {
                 id: id.clone(),
                 forgotten_us: 0,
-                unlocked_us: state.time.0,
-                ends_us: state.time.plus_seconds(UNLOCK_RETENTION_SECONDS).0,
+                unlocked_us: state.time.as_micros(),
+                ends_us: (state.time + UNLOCK_RETENTION).as_micros(),
             });
         }
         Ok(DONE)

@@ -21,6 +21,7 @@ use crate::monitoring::Monitoring;
 use crate::monitoring::events::{event_id, kind_name};
 use crate::monitoring::sentences::format_seconds;
 use crate::names::NoteRule;
+use crate::time::DurationExt as _;
 use crate::{LogTime, State, limits, rejection};
 
 impl Monitoring {
@@ -109,7 +110,7 @@ impl Monitoring {
         let previous = self.incidents.of_subject(kind, &problem.subject).next_back()?;
         let is_still_unheard = kind == IncidentKind::ClusterUnheard
             && !previous.is_open()
-            && previous.last_seen_us == cluster.last_seen().0
+            && previous.last_seen() == cluster.last_seen().known()
             && previous.opened() >= cluster.created_at
             && previous.severity() >= problem.severity()
             && has_trouble(previous, &problem.reason);
@@ -134,7 +135,7 @@ impl Monitoring {
     pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
         if end.duration_us == 0 {
-            end.duration_us = self.now().0.saturating_sub(incident.opened().0);
+            end.duration_us = (self.now() - incident.opened()).to_micros();
         }
         end.set_severity(Severity::Info);
         self.add_update(incident.id, update_of(IncidentChange::Resolved), end);
@@ -143,7 +144,7 @@ impl Monitoring {
     /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
     pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
         let now = self.now();
-        let time_left = |end: LogTime| match end.0.saturating_sub(now.0).div_ceil(1_000_000) {
+        let time_left = |end: LogTime| match (end - now).started_seconds() {
             0 => String::new(),
             seconds => format!(" for {}", format_seconds(seconds)),
         };
@@ -230,8 +231,8 @@ impl Monitoring {
         let of_region = self.incidents.find_open(IncidentKind::RegionDisrupted, &incident.region);
         let disruption = of_region.or(of_fleet)?;
         // A cluster that stays down while most others are back has a cause of its own.
-        let is_over = disruption.calm_since_us != 0;
-        if is_over || !(1..=disruption.opened().0).contains(&incident.last_seen_us) {
+        let is_over = disruption.calm_since().is_some();
+        if is_over || incident.last_seen().is_none_or(|seen| seen > disruption.opened()) {
             return None;
         }
 
@@ -276,7 +277,7 @@ pub(crate) fn new_incident(
     let mut incident = Incident {
         kind: kind.into(),
         subject: subject.to_owned(),
-        last_seen_us: cluster.map_or(0, |it| it.last_seen().0),
+        last_seen_us: cluster.map_or(0, |it| it.last_seen().as_micros()),
         ..Incident::default()
     };
     if let Some(cluster) = cluster {

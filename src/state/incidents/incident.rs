@@ -96,7 +96,7 @@ impl IncidentExt for Incident {
     }
 
     fn opened(&self) -> LogTime {
-        LogTime(self.updates.first().map_or(0, |it| it.event().time_us))
+        self.updates.first().map_or(LogTime::NEVER, |it| it.event().time())
     }
 
     fn acknowledgement(&self) -> Option<&FleetEvent> {

@@ -18,6 +18,7 @@ mod pages;
 mod progress;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet, Vector};
 use muster_log::record::Kind;
@@ -139,22 +140,27 @@ impl Incidents {
     }
 
     /// Notes that an incident is *calm*: its problem is absent, but the incident is still open.
-    /// Returns for how many microseconds the incident has been calm, or 0 if none is open.
-    pub(crate) fn mark_calm(&mut self, kind: IncidentKind, subject: &str, now: LogTime) -> u64 {
-        let Some(incident) = self.find_open(kind, subject) else { return 0 };
-        if incident.calm_since_us != 0 {
-            return now.0.saturating_sub(incident.calm_since_us);
+    /// Returns for how long the incident has been calm, or 0 if none is open.
+    pub(crate) fn mark_calm(
+        &mut self,
+        kind: IncidentKind,
+        subject: &str,
+        now: LogTime,
+    ) -> Duration {
+        let Some(incident) = self.find_open(kind, subject) else { return Duration::ZERO };
+        if let Some(since) = incident.calm_since() {
+            return now - since;
         }
 
         let id = incident.id;
-        self.change(id, |incident| incident.calm_since_us = now.0);
-        0
+        self.change(id, |incident| incident.calm_since_us = now.as_micros());
+        Duration::ZERO
     }
 
     /// Notes that the problem of an open incident is present.
     pub(crate) fn end_calm(&mut self, kind: IncidentKind, subject: &str) {
         let Some(incident) = self.find_open(kind, subject) else { return };
-        if incident.calm_since_us != 0 {
+        if incident.calm_since().is_some() {
             let id = incident.id;
             self.change(id, |incident| incident.calm_since_us = 0);
         }
@@ -249,7 +255,7 @@ impl Incidents {
         for _ in 0..limits::INCIDENTS_PER_COMMAND_MAX {
             let Some((end, id)) = self.finished.get_min().copied() else { return };
             let is_full = self.finished.len() > limits::RESOLVED_INCIDENTS_MAX;
-            if !is_full && end.plus_seconds(limits::EVENT_SECONDS_MAX) >= now {
+            if !is_full && end + limits::EVENT_AGE_MAX >= now {
                 return;
             }
             self.remove(id);
@@ -294,7 +300,7 @@ impl Incidents {
         if incident.pending() != 0 {
             indexing.apply(&mut self.undelivered, incident.id);
         } else if let Some(end) = incident.resolution() {
-            indexing.apply(&mut self.finished, (LogTime(end.time_us), incident.id));
+            indexing.apply(&mut self.finished, (end.time(), incident.id));
         }
 
         for update in &incident.updates {

@@ -9,18 +9,21 @@
 //! - A shared page *gathers* incidents for a few seconds, and is sent after that. An incident that
 //!   joined later would notify nobody if the page is already acknowledged.
 
+use std::time::Duration;
+
 use muster_log::{FleetEvent, IncidentBurst};
 
 use super::progress::progress_mut;
 use super::{Incidents, UpdateExt as _, bits};
 use crate::LogTime;
 use crate::monitoring::events::event_id;
+use crate::time::DurationExt as _;
 
 /// How many incidents of a burst get their own page.
 const OWN_PAGES_MAX: u32 = 10;
 
 /// The longest time for which a shared page gathers incidents.
-const GROUPING_WINDOW_US_MAX: u64 = 5_000_000;
+const GROUPING_WINDOW_MAX: Duration = Duration::from_secs(5);
 /// A shared page gathers for at most the period of its burst divided by this number.
 const GROUPING_WINDOWS_PER_BURST: u64 = 12;
 /// The key of a shared page ends with this text.
@@ -37,15 +40,15 @@ pub(super) enum GroupingWindow {
 
 impl Incidents {
     /// The page of a cluster's incident that reaches the severity of this event. The first incidents
-    /// of a burst get their own pages, and the others share pages. A burst lasts for `period_us`.
+    /// of a burst get their own pages, and the others share pages. A burst lasts for `period`.
     pub(super) fn cluster_page(
         &mut self,
         event: &FleetEvent,
-        period_us: u64,
+        period: Duration,
         grouping_window: GroupingWindow,
     ) -> String {
         let Some(burst) = self.burst_mut(event.severity) else { return event_id(event) };
-        restart_if_over(burst, event, period_us, grouping_window);
+        restart_if_over(burst, event, period, grouping_window);
         burst.count = burst.count.saturating_add(1);
 
         // A continued burst directly follows a large one, and shares a page from its first
@@ -53,7 +56,7 @@ impl Incidents {
         if burst.count <= OWN_PAGES_MAX && !burst.is_continued {
             return event_id(event);
         }
-        shared_page(burst, event, period_us, grouping_window)
+        shared_page(burst, event, period, grouping_window)
     }
 
     /// Finds or adds the burst of a severity, so the result is never `None`. The bursts stay sorted
@@ -71,7 +74,7 @@ impl Incidents {
 
     /// Whether further incidents can join the page.
     pub fn is_grouping(&self, page: &str, now: LogTime) -> bool {
-        self.bursts.iter().any(|burst| burst.page == page && now.0 < burst.page_until_us)
+        self.bursts.iter().any(|burst| burst.page == page && now < burst.page_until())
     }
 
     /// Gives `receivers` a new page for an incident on a shared page, when they are addressed only
@@ -99,15 +102,15 @@ impl Incidents {
 fn restart_if_over(
     burst: &mut IncidentBurst,
     event: &FleetEvent,
-    period_us: u64,
+    period: Duration,
     grouping_window: GroupingWindow,
 ) {
-    let age_us = event.time_us.saturating_sub(burst.start_us);
-    if age_us < period_us {
+    let age = event.time() - burst.start();
+    if age < period {
         return;
     }
 
-    let follows_large_burst = burst.count > OWN_PAGES_MAX && age_us < period_us.saturating_mul(2);
+    let follows_large_burst = burst.count > OWN_PAGES_MAX && age < period.saturating_mul(2);
     *burst = IncidentBurst {
         severity: event.severity,
         start_us: event.time_us,
@@ -120,17 +123,15 @@ fn restart_if_over(
 fn shared_page(
     burst: &mut IncidentBurst,
     event: &FleetEvent,
-    period_us: u64,
+    period: Duration,
     grouping_window: GroupingWindow,
 ) -> String {
-    let is_closed =
-        grouping_window == GroupingWindow::Brief && event.time_us >= burst.page_until_us;
+    let is_closed = grouping_window == GroupingWindow::Brief && event.time() >= burst.page_until();
     if burst.page.is_empty() || is_closed {
         burst.page = format!("{}{SHARED_SUFFIX}", event_id(event));
         if grouping_window == GroupingWindow::Brief {
-            burst.page_until_us = event
-                .time_us
-                .saturating_add(GROUPING_WINDOW_US_MAX.min(period_us / GROUPING_WINDOWS_PER_BURST));
+            let window = GROUPING_WINDOW_MAX.min(period.divided_by(GROUPING_WINDOWS_PER_BURST));
+            burst.page_until_us = (event.time() + window).as_micros();
         }
     }
     burst.page.clone()

@@ -20,6 +20,7 @@ use super::reports::stored_form;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::license::effective_expiry;
+use crate::time::DurationExt as _;
 use crate::{LogTime, State};
 
 /// After this many grace periods without the hourly heartbeat of pachd, the agent asks pachd for
@@ -364,9 +365,9 @@ impl<'a> Checks<'a> {
             .flatten();
         let has_same_license = expiries.any(|expiry| expiry.seconds == observation.license_expires);
 
-        let silence_us = self.now.0.saturating_sub(self.row.pachd_seen_us);
-        let silence_max_us = self.state.fleet.monitoring.grace().saturating_mul(grace_periods);
-        !has_same_license || silence_us > silence_max_us
+        let absence = self.now - self.row.pachd_seen();
+        let absence_max = self.state.fleet.monitoring.grace().times(grace_periods);
+        !has_same_license || absence > absence_max
     }
 
     pub(super) fn wants_heartbeat(&self) -> bool {

@@ -9,6 +9,7 @@ use muster_types::v1::IssuerChange;
 
 use super::reports::stored_form;
 use super::rotation::agent_name;
+use crate::time::DurationExt as _;
 use crate::{LogTime, State};
 
 /// How many reporters are stored for a cluster. More copies than this could report in turn
@@ -60,7 +61,7 @@ impl State {
         let now = self.time;
         self.management.clusters.modify(id, |row| {
             if row.reporters.contains(reporter) {
-                row.second_agent_seen_us = now.0;
+                row.second_agent_seen_us = now.as_micros();
                 row.reporters.retain(|earlier| earlier != reporter);
             }
             if row.reporters.len() >= REPORTERS_MAX {
@@ -71,9 +72,8 @@ impl State {
     }
 
     pub(super) fn has_second_agent(&self, row: &ManagedCluster, now: LogTime) -> bool {
-        let age = now.0.saturating_sub(row.second_agent_seen_us);
-        row.second_agent_seen_us != 0
-            && age <= self.report_period().saturating_mul(SECOND_AGENT_PERIODS)
+        let age = now - row.second_agent_seen();
+        row.second_agent_seen_us != 0 && age <= self.report_period().times(SECOND_AGENT_PERIODS)
     }
 
     /// Registers the deployment ID that the agent has observed, because Pachyderm's chart by

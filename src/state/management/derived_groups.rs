@@ -30,7 +30,7 @@ impl State {
                 .management
                 .users
                 .get_or_new(&UserName::of_address(&current.email).into_principal());
-            self.management.users.set(KnownUser { seen_us: self.time.0, ..known });
+            self.management.users.set(KnownUser { seen_us: self.time.as_micros(), ..known });
         }
     }
 
@@ -126,7 +126,7 @@ impl State {
     pub(crate) fn publish_cluster_groups(&mut self, name: &str, groups: &[String]) {
         let user = KnownUser {
             groups: sorted_distinct(groups),
-            groups_seen_us: self.time.0,
+            groups_seen_us: self.time.as_micros(),
             revision: self.management.next_revision(self.time),
             is_first_login: false,
             ..self.management.users.get_or_new(name)

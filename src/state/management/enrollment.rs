@@ -9,6 +9,7 @@
 //! time of its agent's last report, which is *superseded* if it is from before the last enrollment.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{
     AddCluster, CreateClient, EnrollCluster, EnrolledAttributes, EnrollmentToken, OidcClient,
@@ -28,7 +29,7 @@ use crate::monitoring::attributes::{AttributeChange, describe_change, invalid};
 use crate::monitoring::protection;
 use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
-use crate::{LogTime, State, limits, rejection, secret};
+use crate::{State, limits, rejection, secret};
 
 /// How long the replaced secret of a client stays valid, so that logins work until pachd has the
 /// new secret.
@@ -300,9 +301,9 @@ impl Enrollment<'_> {
         // The caller has tried to enroll for `waiting_seconds`. A report in that time, apart from
         // the handover at its start, shows that both agents have run together.
         let waited_seconds = self.command.waiting_seconds.saturating_sub(HANDOVER_SECONDS);
-        let last_report = LogTime(protection.renewed_us);
+        let last_report = protection.renewed();
         let has_reported_meanwhile =
-            waited_seconds > 0 && last_report.plus_seconds(waited_seconds) > state.time;
+            waited_seconds > 0 && last_report + Duration::from_secs(waited_seconds) > state.time;
         if has_reported_meanwhile {
             return refuse("the agent of another deployment has run at the same time");
         }
@@ -336,7 +337,7 @@ impl Enrollment<'_> {
                 sign_outs.done.clear();
             }
             if cluster.enrolled_us == 0 {
-                cluster.enrolled_us = now.0;
+                cluster.enrolled_us = now.as_micros();
             }
         });
         Ok(())

@@ -5,6 +5,7 @@
 //! cluster, whose agent can enroll with it again for years.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::{
@@ -43,7 +44,7 @@ pub(super) fn token_name(id: &str) -> String {
 }
 
 fn is_usable(token: &EnrollmentToken, now: LogTime) -> bool {
-    now.0 <= token.expires_us && !token.is_suspended
+    now <= token.expires() && !token.is_suspended
 }
 
 impl EnrollmentTokens {
@@ -113,9 +114,7 @@ impl State {
     pub fn reusable_tokens_of(&self, name: &str) -> Vec<&EnrollmentToken> {
         let Ok(person) = self.find_person(name) else { return Vec::new() };
         let is_own = |token: &&EnrollmentToken| {
-            token.is_reusable
-                && self.time.0 <= token.expires_us
-                && person.has_name(&token.created_by)
+            token.is_reusable && self.time <= token.expires() && person.has_name(&token.created_by)
         };
         self.management.enrollment_tokens.iter().filter(is_own).collect()
     }
@@ -171,7 +170,7 @@ impl ReplicatedCommand for CreateEnrollmentToken {
         // Expired tokens are deleted from a copy, because a rejected command must change nothing.
         let now = state.time;
         let mut tokens = state.management.enrollment_tokens.clone();
-        tokens.retain(|other| now.0 <= other.expires_us);
+        tokens.retain(|other| now <= other.expires());
         if tokens.by_id.contains_key(&id_of(&token.digest)) {
             return Err(rejection::new(RejectionKind::TokenTaken));
         }
@@ -188,8 +187,8 @@ impl ReplicatedCommand for CreateEnrollmentToken {
             uses: 0,
             is_suspended: false,
             created_by: caller.name().to_owned(),
-            created_us: now.0,
-            expires_us: now.plus_seconds(self.seconds).0,
+            created_us: now.as_micros(),
+            expires_us: (now + Duration::from_secs(self.seconds)).as_micros(),
             ..token
         });
         state.management.enrollment_tokens = tokens;

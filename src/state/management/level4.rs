@@ -61,7 +61,7 @@ impl State {
 
         let management = &mut self.management;
         let mut user = management.users.get_or_new(&user_of(grant));
-        user.seen_us = self.time.0;
+        user.seen_us = self.time.as_micros();
         if has_trusted_groups {
             let groups = sorted_distinct(&person.groups);
             let were_groups_known = user.groups_seen_us > 0;
@@ -70,7 +70,7 @@ impl State {
             }
             management.reduce_groups_of_other_spellings(&user.user, &groups, self.time);
             user.groups = groups;
-            user.groups_seen_us = self.time.0;
+            user.groups_seen_us = self.time.as_micros();
         }
         management.users.set(user);
     }
@@ -94,7 +94,7 @@ impl State {
         person.names.retain(|name| *name != lock.user && !lock.spellings.contains(name));
         lock.spellings.extend(person.names);
         lock.spellings.truncate(limits::LOCK_SPELLINGS_MAX);
-        lock.id_tokens_ended_us = self.time.0;
+        lock.id_tokens_ended_us = self.time.as_micros();
         lock.revision = self.management.next_revision(self.time);
         self.management.locks.set(lock);
     }
@@ -169,7 +169,7 @@ pub(super) fn lock(
     }
     if locks_cover_accounts {
         lock.folds_case = true;
-        lock.id_tokens_ended_us = state.time.0;
+        lock.id_tokens_ended_us = state.time.as_micros();
     }
     lock.accounts = person.accounts;
     lock.spellings = person.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
@@ -210,8 +210,8 @@ fn start_lock(state: &mut State, user: String, caller: &Principal) -> UserLock {
     UserLock {
         user,
         locked_by: caller.name().to_owned(),
-        locked_us: state.time.0,
-        id_tokens_until_us: state.id_token_expiry(state.time).0,
+        locked_us: state.time.as_micros(),
+        id_tokens_until_us: state.id_token_expiry(state.time).as_micros(),
         ..UserLock::default()
     }
 }

@@ -18,7 +18,7 @@ impl State {
         let terms = |license: &License| (license.expires, license.grace_days, license.max_clusters);
         if terms(before) != terms(after) || before.customer != after.customer {
             self.management.counters.license_revision = self.management.next_revision(self.time);
-            self.management.counters.license_changed_us = self.time.0;
+            self.management.counters.license_changed_us = self.time.as_micros();
         }
     }
 }
@@ -26,7 +26,7 @@ impl State {
 impl Management {
     /// When the license was last replaced.
     pub fn license_changed(&self) -> LogTime {
-        LogTime(self.counters.license_changed_us)
+        self.counters.license_changed()
     }
 
     /// Whether the pachd of a cluster has yet to fetch the current license.
@@ -71,7 +71,7 @@ impl Management {
         let revision = self.counters.license_revision;
         self.clusters.modify(&heartbeat.id, |row| {
             row.fetched_license = revision;
-            row.pachd_seen_us = time.map_or(0, |time| time.0);
+            row.pachd_seen_us = time.map_or(0, LogTime::as_micros);
         });
     }
 }

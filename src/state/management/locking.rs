@@ -138,8 +138,8 @@ impl State {
         Ok(UserLock {
             user: lock_name,
             locked_by: caller.name().to_owned(),
-            locked_us: self.time.0,
-            id_tokens_until_us: self.id_token_expiry(self.time).0,
+            locked_us: self.time.as_micros(),
+            id_tokens_until_us: self.id_token_expiry(self.time).as_micros(),
             // `enforce_lock` clears this flag if a login of the person is known.
             has_no_match: true,
             ..UserLock::default()
@@ -186,7 +186,7 @@ impl State {
         if person.is_known {
             lock.has_no_match = false;
         }
-        lock.id_tokens_ended_us = self.time.0;
+        lock.id_tokens_ended_us = self.time.as_micros();
 
         LockApplied {
             is_known: !lock.has_no_match,
@@ -261,10 +261,10 @@ impl State {
             spellings: vec![name.to_owned()],
             reason: format!("signed out, because {reason}"),
             // Agents tell a new lock from a repeated one by this time, so it must increase.
-            locked_us: until.0.max(earlier_lock.locked_us.saturating_add(1)),
+            locked_us: until.as_micros().max(earlier_lock.locked_us.saturating_add(1)),
             is_unlocked: true,
-            unlocked_us: self.time.0,
-            id_tokens_until_us: self.time.0,
+            unlocked_us: self.time.as_micros(),
+            id_tokens_until_us: self.time.as_micros(),
             folds_case: true,
             ..UserLock::default()
         });

@@ -10,6 +10,7 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{Rejection, RejectionKind, UserLock};
@@ -99,7 +100,7 @@ impl Locks {
     /// Whether a lock invalidates a code or token of this user that was issued at this time. What
     /// was issued before a lock stays invalid after the unlock.
     pub fn covers(&self, user: &str, issued: LogTime) -> bool {
-        self.is_locked(user) || self.get(user).is_some_and(|lock| issued.0 <= lock.locked_us)
+        self.is_locked(user) || self.get(user).is_some_and(|lock| issued <= lock.locked())
     }
 
     /// All active and ended locks, ordered by name.
@@ -131,7 +132,7 @@ impl Locks {
 
     /// Whether some active lock is so old that all ID tokens from before it have expired.
     pub(super) fn has_lock_older_than_id_tokens(&self, now: LogTime) -> bool {
-        self.by_expiry.get_min().is_some_and(|(expiry, _)| *expiry < now.0)
+        self.by_expiry.get_min().is_some_and(|(expiry, _)| *expiry < now.as_micros())
     }
 
     /// The revision of the last lock or unlock, or 0 if the table is empty.
@@ -218,7 +219,7 @@ impl State {
         self.management.repeat_sign_outs();
         for lock in self.management.locks.clone().active() {
             let revision = self.management.next_revision(self.time);
-            let id_tokens_until_us = self.id_token_expiry(self.time).0;
+            let id_tokens_until_us = self.id_token_expiry(self.time).as_micros();
             self.management.locks.set(UserLock {
                 id_tokens_until_us,
                 // 0 means that clusters may still accept ID tokens of the user.
@@ -232,7 +233,7 @@ impl State {
     /// The time by which all ID tokens have expired that were issued up to `issued`. This includes
     /// tokens that were issued before their lifetime was shortened.
     pub(crate) fn id_token_expiry(&self, issued: LogTime) -> LogTime {
-        let by_settings = issued.plus_seconds(self.identity.id_token_seconds());
-        by_settings.max(LogTime(self.management.counters.id_tokens_until_us))
+        let by_settings = issued + Duration::from_secs(self.identity.id_token_seconds());
+        by_settings.max(self.management.counters.id_tokens_until())
     }
 }

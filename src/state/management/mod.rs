@@ -35,6 +35,7 @@ pub mod users;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{
     AnnouncedCa, FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection,
@@ -108,7 +109,7 @@ impl Management {
     }
 
     pub(super) fn next_revision(&mut self, now: LogTime) -> u64 {
-        self.counters.revision = now.0.max(self.counters.revision.saturating_add(1));
+        self.counters.revision = now.as_micros().max(self.counters.revision.saturating_add(1));
         self.counters.revision
     }
 }
@@ -145,9 +146,9 @@ impl State {
         if let Some(old_seconds) = before.id_token_seconds
             && old_seconds > new_seconds
         {
-            let last_expiry = self.time.plus_seconds(old_seconds);
+            let last_expiry = self.time + Duration::from_secs(old_seconds);
             let counters = &mut self.management.counters;
-            counters.id_tokens_until_us = counters.id_tokens_until_us.max(last_expiry.0);
+            counters.id_tokens_until_us = counters.id_tokens_until_us.max(last_expiry.as_micros());
         }
     }
 

@@ -93,12 +93,12 @@ impl Policy {
             take_over,
             end_us,
         } = self.definition.clone();
-        let end = LogTime(end_us).to_proto();
+        let end = LogTime::from_micros(end_us).to_proto();
         v1::AccessPolicy { name, selector, principals, roles, project, description, take_over, end }
     }
 
     fn has_ended(&self, now: LogTime) -> bool {
-        let end = LogTime(self.definition.end_us);
+        let end = self.definition.end();
         end != LogTime::NEVER && end <= now
     }
 
@@ -306,8 +306,9 @@ impl ReplicatedCommand for SetAccessPolicy {
         let scope =
             if project.is_empty() { String::new() } else { format!(" on project {project}") };
         // The end comes before the principals, because a long record is cut.
-        let end =
-            LogTime(*end_us).to_proto().and_then(|end| muster_text::format_time(end.seconds, 0));
+        let end = LogTime::from_micros(*end_us)
+            .to_proto()
+            .and_then(|end| muster_text::format_time(end.seconds, 0));
         let until = end.map(|end| format!(" until {end}")).unwrap_or_default();
         Some(format!(
             "[{}]{scope}{until} in {clusters} for {}",
@@ -329,7 +330,7 @@ impl ReplicatedCommand for SetAccessPolicy {
         let record = PolicyRecord {
             policy: self.policy.clone(),
             updated_by: caller.name().to_owned(),
-            updated_us: state.time.0,
+            updated_us: state.time.as_micros(),
         };
         let policy = Policy::new(record, NoteRule::of(state))?;
         selector::check_level(&policy.definition.selector, state)?;

@@ -10,6 +10,7 @@
 //! lists *orphaned* locks, which only the agent still has after a restore.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use muster_log::{
     AccessReading, BoundRole, ClusterObservation, ConditionKind, PolicyDrift, Protection,
@@ -32,14 +33,15 @@ use crate::level::Feature;
 use crate::monitoring::protection;
 use crate::monitoring::silence::GRACE_DEFAULT;
 use crate::secret::cluster_secret_digest;
+use crate::time::DurationExt as _;
 use crate::{LogTime, State, limits, secret};
 
 /// The shortest report period, which is longer than an agent waits before it repeats a failed call.
-const PERIOD_MIN_US: u64 = 4_000_000;
+const PERIOD_MIN: Duration = Duration::from_secs(4);
 
 /// The report period grows with a very large fleet. Each agent renews its report twice in a period,
 /// so this value limits the fleet to 1,000 renewals in a second.
-const PERIOD_PER_CLUSTER_US: u64 = 2_000;
+const PERIOD_PER_CLUSTER: Duration = Duration::from_millis(2);
 
 /// Whether pachd has a valid secret of its OIDC client. Only the holder of the data key can tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,14 +52,10 @@ pub enum ClientSecret {
 }
 
 impl State {
-    /// The time within which each agent must renew its report, in microseconds.
-    pub fn report_period(&self) -> u64 {
+    /// The time within which each agent must renew its report.
+    pub fn report_period(&self) -> Duration {
         let clusters = u64::try_from(self.management.clusters.count()).unwrap_or(u64::MAX);
-        self.fleet
-            .monitoring
-            .grace()
-            .max(PERIOD_MIN_US)
-            .max(clusters.saturating_mul(PERIOD_PER_CLUSTER_US))
+        self.fleet.monitoring.grace().max(PERIOD_MIN).max(PERIOD_PER_CLUSTER.times(clusters))
     }
 
     fn protection(&self, id: &str) -> Option<&Protection> {
@@ -66,9 +64,9 @@ impl State {
 
     /// How long the server may hold an agent's call while nothing is new: half a report period, so
     /// that the next call renews the report in time.
-    pub fn sync_wait_us(&self, id: &str) -> u64 {
-        let stored_period = self.protection(id).map_or(u64::MAX, |protection| protection.period_us);
-        stored_period.min(self.report_period()) / 2
+    pub fn sync_wait(&self, id: &str) -> Duration {
+        let stored_period = self.protection(id).map_or(Duration::MAX, Protection::period);
+        stored_period.min(self.report_period()).divided_by(2)
     }
 
     /// The log record for the request of an agent. Returns none unless the report has changed,
@@ -88,8 +86,7 @@ impl State {
         let finishes_rotation =
             rotation.is_some_and(|rotation| rotation.revision == sent_report.rotation);
         let is_renewal_due = self.protection(id).is_some_and(|protection| {
-            protection.is_superseded
-                || now.0.saturating_sub(protection.renewed_us) >= self.sync_wait_us(id)
+            protection.is_superseded || now - protection.renewed() >= self.sync_wait(id)
         });
 
         let stores_report = is_new || finishes_rotation;
@@ -229,8 +226,8 @@ impl State {
 
     fn fresh_protection(&self) -> Protection {
         Protection {
-            renewed_us: self.time.0,
-            period_us: self.report_period(),
+            renewed_us: self.time.as_micros(),
+            period_us: self.report_period().to_micros(),
             ..Protection::default()
         }
     }
@@ -240,10 +237,10 @@ impl State {
     /// grace.
     pub(crate) fn expect_reports(&mut self) {
         for row in self.management.clusters.clone().iter() {
-            let now_us = self.time.0;
+            let now_us = self.time.as_micros();
             self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = now_us);
             if row.report.is_some() {
-                let period_us = self.report_period().max(GRACE_DEFAULT);
+                let period_us = self.report_period().max(GRACE_DEFAULT).to_micros();
                 let protection = Protection { period_us, ..self.fresh_protection() };
                 self.fleet.set_protection(&row.id, protection);
             }
@@ -283,7 +280,7 @@ impl State {
         }
         self.modify_managed(id, |row| {
             row.report = Some(report);
-            row.reported_us = now.0;
+            row.reported_us = now.as_micros();
         });
         progress
     }
@@ -310,7 +307,7 @@ impl State {
         let after = Protection { failures, cause: before.cause, ..fresh.clone() };
         // The watchers of the fleet are notified unless only the time of the renewal has changed.
         let must_notify = protection::is_expired(before, now)
-            || after != Protection { renewed_us: now.0, ..before.clone() };
+            || after != Protection { renewed_us: now.as_micros(), ..before.clone() };
         if must_notify {
             self.fleet.set_protection(id, after);
         } else {

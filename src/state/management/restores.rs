@@ -137,8 +137,9 @@ impl State {
         }
 
         // A revision can be ahead of the log time, and no revision in the backup is discarded.
-        let after_us = backup.0.max(self.management.revision());
-        let span = LostTime { after_us, until_us: self.time.0, has_deferred_changes: false };
+        let after_us = backup.as_micros().max(self.management.revision());
+        let span =
+            LostTime { after_us, until_us: self.time.as_micros(), has_deferred_changes: false };
         self.management.discard(span);
     }
 

@@ -14,6 +14,8 @@
 //! A false witness gains little: no other agent has a time from that gap, and a quarantine refuses
 //! nothing that would otherwise succeed.
 
+use std::time::Duration;
+
 use muster_hooks::mutant;
 use muster_log::{LostTime, RecordRollback, Rejection, reply};
 use muster_types::v1::SyncRequest;
@@ -26,7 +28,7 @@ use crate::{LogTime, State, limits};
 
 /// No group is restored and restarted faster. Revisions can be slightly ahead of the log time, and so
 /// could lie within a shorter gap.
-const GAP_MIN_US: u64 = 100_000;
+const GAP_MIN: Duration = Duration::from_millis(100);
 
 fn contains(span: &LostTime, time: u64) -> bool {
     span.after_us < time && time < span.until_us
@@ -41,15 +43,23 @@ impl State {
         if !follows_election || is_first_command || !self.has(Feature::Rollbacks) {
             return;
         }
-        if time.0 < self.time.0.saturating_add(GAP_MIN_US) {
+        if time < self.time + GAP_MIN {
             return;
         }
 
         // After a reset of the clock, the revisions stay far in the future.
         let revision = self.management.revision();
-        let after_us = if revision < time.0 { self.time.0.max(revision) } else { self.time.0 };
+        let after_us = if revision < time.as_micros() {
+            self.time.as_micros().max(revision)
+        } else {
+            self.time.as_micros()
+        };
         let gaps = &mut self.management.gaps;
-        gaps.push_back(LostTime { after_us, until_us: time.0, has_deferred_changes: false });
+        gaps.push_back(LostTime {
+            after_us,
+            until_us: time.as_micros(),
+            has_deferred_changes: false,
+        });
         if gaps.len() > limits::LOG_GAPS_MAX {
             gaps.pop_front();
         }
@@ -72,7 +82,7 @@ impl State {
     pub fn rollback_seen_in_backup(&self, name: &str, time: LogTime) -> Option<RecordRollback> {
         let command = RecordRollback {
             backup: name.to_owned(),
-            seen_us: vec![time.0],
+            seen_us: vec![time.as_micros()],
             ..RecordRollback::default()
         };
         self.is_shown_by(&command).then_some(command)
@@ -90,7 +100,7 @@ impl State {
     /// A witness is ahead until the first command after the restart, and for as long as the group's
     /// time waits for an operator after a downtime of more than a week.
     fn is_ahead(&self, time: u64) -> bool {
-        time > self.time.0.max(self.management.revision())
+        time > self.time.as_micros().max(self.management.revision())
     }
 
     fn has_unknown_policies_ahead(&self, witness: &RecordRollback) -> bool {
@@ -157,7 +167,11 @@ impl ReplicatedCommand for RecordRollback {
         }
         if management.discarded.is_empty() {
             // The empty span only says that the policies are not confirmed.
-            let span = LostTime { after_us: now.0, until_us: now.0, has_deferred_changes: false };
+            let span = LostTime {
+                after_us: now.as_micros(),
+                until_us: now.as_micros(),
+                has_deferred_changes: false,
+            };
             management.discard(span);
         }
 

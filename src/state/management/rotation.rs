@@ -51,7 +51,8 @@ impl ReplicatedCommand for RequestRotation {
 
             let revision =
                 *shared_revision.get_or_insert_with(|| state.management.next_revision(now));
-            let rotation = Rotation { revision, requested_us: now.0, clients: Vec::new() };
+            let rotation =
+                Rotation { revision, requested_us: now.as_micros(), clients: Vec::new() };
             state.modify_managed(id, |cluster| cluster.rotation = Some(rotation));
         }
         Ok(DONE)
@@ -142,7 +143,7 @@ fn client_update(command: &SubmitSecrets, state: &State) -> Result<UpdateClient,
     Ok(UpdateClient {
         id: command.client_id.clone(),
         secret_sealed: command.client_secret_sealed.clone(),
-        previous_secret_seconds: has_new_secret.then_some(limits::ROTATION_SECONDS_MAX),
+        previous_secret_seconds: has_new_secret.then_some(limits::ROTATION_TIME_MAX.as_secs()),
         ..UpdateClient::default()
     })
 }
@@ -172,7 +173,7 @@ impl State {
         self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, OVERLAP_SECONDS));
         self.modify_managed(id, |cluster| {
             cluster.rotation = None;
-            cluster.rotated_us = now.0;
+            cluster.rotated_us = now.as_micros();
         });
         self.fleet.record_update(id, &agent_name(id), "secrets rotated");
     }

@@ -137,7 +137,7 @@ impl State {
         let mut users = sign_outs.batch.clone();
         users
             .retain(|name| UserName::of_principal(name).is_some_and(|it| !self.has_logged_in(&it)));
-        let time = LogTime(sign_outs.revision).to_proto();
+        let time = LogTime::from_micros(sign_outs.revision).to_proto();
         Some(LockChange {
             user: BATCH_LOCK.to_owned(),
             spellings: users,

@@ -99,10 +99,11 @@ impl State {
             license: management.counters.license_revision,
             rotation: rotation_revision.unwrap_or(received.rotation),
         };
-        let unlocks =
-            locks.changes.iter().filter(|lock| lock.is_unlocked).filter_map(|lock| {
-                Some((lock.user.clone(), LogTime(lock.unlocked_us).to_proto()?))
-            });
+        let unlocks = locks
+            .changes
+            .iter()
+            .filter(|lock| lock.is_unlocked)
+            .filter_map(|lock| Some((lock.user.clone(), lock.unlocked().to_proto()?)));
 
         Some(SyncResponse {
             revisions: Some(revisions),
@@ -119,7 +120,7 @@ impl State {
             bound_roles: update.inherited.map(bound_roles).unwrap_or_default(),
             left_roles: update.inherited.map(left_roles).unwrap_or_default(),
             issuer_change: self.issuer_change(id),
-            state_time: self.time.0,
+            state_time: self.time.as_micros(),
             announced_ca: management.ca_to_follow(id),
             access: self.access_request(id),
         })
@@ -168,13 +169,13 @@ impl State {
         if is_current && is_discarded {
             // The restore has not changed these policies. With a time outside the discarded span,
             // the agent gets later changes again.
-            update.time = self.time.0;
+            update.time = self.time.as_micros();
         } else if !is_current && !is_discarded && !predecessor_had_newer {
             update.policies = Some(ClusterPolicies {
                 policies: cluster_policies.iter().map(|policy| policy.for_agents()).collect(),
             });
             update.version = version;
-            update.time = self.time.0;
+            update.time = self.time.as_micros();
         }
         update
     }
@@ -267,8 +268,8 @@ fn lock_change(lock: &UserLock, provider: LoginProvider) -> LockChange {
     LockChange {
         user: lock.user.clone(),
         spellings: lock.spellings.clone(),
-        locked_at: LogTime(lock.locked_us).to_proto(),
-        id_tokens_expire_at: LogTime(until).to_proto(),
+        locked_at: lock.locked().to_proto(),
+        id_tokens_expire_at: LogTime::from_micros(until).to_proto(),
         unlocked: lock.is_unlocked,
     }
 }
@@ -277,7 +278,7 @@ fn group_change(state: &State, user: &KnownUser) -> GroupChange {
     let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
     // A revision is the log time of its change. Before a first login, there is no ID token that
     // could bring other groups back.
-    let changed = LogTime(user.revision);
+    let changed = LogTime::from_micros(user.revision);
     let expiry = if user.is_first_login { changed } else { state.id_token_expiry(changed) };
     GroupChange {
         user: user.user.clone(),

@@ -59,7 +59,11 @@ impl ReplicatedCommand for UnlockUser {
 impl State {
     pub(super) fn end_lock(&mut self, lock: UserLock) {
         self.management.enrollment_tokens.resume_after(&lock);
-        self.publish_lock(UserLock { is_unlocked: true, unlocked_us: self.time.0, ..lock });
+        self.publish_lock(UserLock {
+            is_unlocked: true,
+            unlocked_us: self.time.as_micros(),
+            ..lock
+        });
     }
 
     /// The active locks that an unlock of `name` ends:
@@ -128,8 +132,8 @@ impl State {
         if is_reported_by_agent {
             // With these times, agents treat the record like any other ended lock: they revoke the
             // user's tokens a last time, and confirm the unlock.
-            lock.locked_us = self.time.0;
-            lock.id_tokens_until_us = self.time.0;
+            lock.locked_us = self.time.as_micros();
+            lock.id_tokens_until_us = self.time.as_micros();
         }
         Some(lock)
     }
@@ -157,7 +161,11 @@ impl State {
             self.remove_address_from_lock(lock, name, locked_us);
         }
         // An agent that was offline for the whole lock must still revoke the former owner's tokens.
-        self.sign_out_of_clusters(name, LogTime(locked_us), "the address has a new owner");
+        self.sign_out_of_clusters(
+            name,
+            LogTime::from_micros(locked_us),
+            "the address has a new owner",
+        );
         Ok(())
     }
 

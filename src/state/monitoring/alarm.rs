@@ -3,10 +3,12 @@
 //! 1. Reported failures raise an alarm once they are *confirmed*: they add up to about three minutes
 //!    within a quarter of an hour, and cannot be one restart. That alarm is urgent at once, and lasts
 //!    until the cluster is *stable*.
-//! 2. Silence and a deliberate pause are less alarming. They raise a warning when the cluster becomes
+//! 2. Absence and a deliberate pause are less alarming. They raise a warning when the cluster becomes
 //!    MISSING, which is urgent from LOST on, and ends with the first good heartbeat.
 //!
 //! All times here are in grace periods, which last a minute by default.
+
+use std::time::Duration;
 
 use muster_log as log;
 use muster_log::{FleetEventKind, IncidentKind, Severity};
@@ -18,8 +20,8 @@ use crate::monitoring::Monitoring;
 use crate::monitoring::evaluation::{Earliest, Evaluation, loss_severity};
 use crate::monitoring::health::ClusterHealth;
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::Condition;
-use crate::time::LogTime;
+use crate::monitoring::timeline::Liveness;
+use crate::time::{DurationExt as _, LogTime};
 
 /// Failures in this time add up.
 const WINDOW_PERIODS: u64 = 15;
@@ -31,28 +33,29 @@ const CONFIRMATION_HALF_PERIODS: u64 = 5;
 /// A cluster is stable after this time without a failure. A pod in a crash loop may run for a few minutes.
 const STABLE_PERIODS: u64 = 5;
 
-const SILENCE: &str = "silence";
+/// The name of [`Trouble::Absence`] in stored alarms and incidents.
+const ABSENCE: &str = "silence";
 
 /// What an alarm is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
-    Silence,
+    Absence,
     Down(Component),
 }
 
 impl Trouble {
-    /// Without a reported problem, the trouble is the silence.
+    /// Without a reported problem, the trouble is the absence.
     pub(super) fn of_problem(problem: &str) -> Trouble {
-        Component::of_problem(problem).map_or(Trouble::Silence, Trouble::Down)
+        Component::of_problem(problem).map_or(Trouble::Absence, Trouble::Down)
     }
 
     pub(super) fn named(name: &str) -> Trouble {
-        Component::named(name).map_or(Trouble::Silence, Trouble::Down)
+        Component::named(name).map_or(Trouble::Absence, Trouble::Down)
     }
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Trouble::Silence => SILENCE,
+            Trouble::Absence => ABSENCE,
             Trouble::Down(component) => component.name(),
         }
     }
@@ -62,49 +65,60 @@ impl Trouble {
     }
 }
 
-/// `muster_log::Alarm` explains the fields.
+/// How far an alarm has come. It never returns to an earlier stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Warning,
+    /// The incident has the severity of the cluster's tier.
+    Urgent,
+    /// The agent has confirmed an outage, so the alarm lasts until the cluster is stable.
+    Confirmed,
+    /// The cluster has also recovered and failed again.
+    Intermittent,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(super) struct Alarm {
     /// The last trouble that has lasted long enough.
     pub(super) trouble: Trouble,
-    pub(super) is_urgent: bool,
-    pub(super) is_confirmed: bool,
-    pub(super) is_intermittent: bool,
+    pub(super) stage: Stage,
+    /// The cluster is not silenced.
     pub(super) is_watched: bool,
 }
 
 impl Alarm {
-    pub(super) fn new(trouble: Trouble) -> Alarm {
-        Alarm {
-            trouble,
-            is_urgent: false,
-            is_confirmed: false,
-            is_intermittent: false,
-            is_watched: false,
+    /// An alarm about this trouble, which has at least this stage.
+    pub(super) fn raise(known: Option<Alarm>, trouble: Trouble, stage: Stage) -> Alarm {
+        match known {
+            Some(known) => Alarm { trouble, stage: known.stage.max(stage), ..known },
+            None => Alarm { trouble, stage, is_watched: false },
         }
+    }
+
+    pub(super) fn is_confirmed(self) -> bool {
+        self.stage >= Stage::Confirmed
     }
 
     pub(super) fn severity(self, tier: &str) -> Severity {
-        if self.is_urgent { loss_severity(tier) } else { Severity::Warning }
+        if self.stage >= Stage::Urgent { loss_severity(tier) } else { Severity::Warning }
     }
 
     pub(super) fn load(record: &log::Alarm) -> Alarm {
-        Alarm {
-            trouble: Trouble::named(&record.trouble),
-            is_urgent: record.is_urgent,
-            is_confirmed: record.is_confirmed,
-            is_intermittent: record.is_intermittent,
-            is_watched: record.is_watched,
-        }
+        let stage = match record {
+            log::Alarm { is_intermittent: true, .. } => Stage::Intermittent,
+            log::Alarm { is_confirmed: true, .. } => Stage::Confirmed,
+            log::Alarm { is_urgent: true, .. } => Stage::Urgent,
+            log::Alarm { .. } => Stage::Warning,
+        };
+        Alarm { trouble: Trouble::named(&record.trouble), stage, is_watched: record.is_watched }
     }
 
     pub(super) fn to_proto(self) -> log::Alarm {
         log::Alarm {
             trouble: self.trouble.name().to_owned(),
-            is_urgent: self.is_urgent,
-            is_confirmed: self.is_confirmed,
-            is_intermittent: self.is_intermittent,
+            is_urgent: self.stage >= Stage::Urgent,
+            is_confirmed: self.stage >= Stage::Confirmed,
+            is_intermittent: self.stage >= Stage::Intermittent,
             is_watched: self.is_watched,
         }
     }
@@ -125,7 +139,7 @@ impl ClusterHealth {
 
     /// Whether the agent has confirmed an outage, and the cluster is not stable yet.
     pub fn has_confirmed_outage(&self) -> bool {
-        self.alarm().is_some_and(|alarm| alarm.is_confirmed)
+        self.alarm().is_some_and(Alarm::is_confirmed)
     }
 }
 
@@ -150,19 +164,19 @@ impl Monitoring {
         next: &mut Earliest,
     ) -> Option<Alarm> {
         let stored = cluster.health.alarm();
-        if new.condition == Condition::Up && !new.overdue {
+        if new.liveness == Liveness::Up && !new.overdue {
             // Without an open incident, there is nothing to keep open.
-            let alarm = stored.filter(|it| it.is_confirmed && it.is_watched && is_watched)?;
+            let alarm = stored.filter(|it| it.is_confirmed() && it.is_watched && is_watched)?;
             return if self.is_stable(cluster, alarm, now, next) { None } else { Some(alarm) };
         }
 
         let mut alarm = stored;
         if let Some(trouble) = self.lasting_trouble(cluster, new, now, next) {
-            let known = alarm.unwrap_or(Alarm::new(trouble));
-            let is_urgent = known.is_urgent || new.status == Status::Lost || new.overdue;
-            alarm = Some(Alarm { trouble, is_urgent, ..known });
+            let is_urgent = new.status == Status::Lost || new.overdue;
+            let stage = if is_urgent { Stage::Urgent } else { Stage::Warning };
+            alarm = Some(Alarm::raise(alarm, trouble, stage));
         }
-        if let Some(component) = new.condition.failure() {
+        if let Some(component) = new.liveness.failure() {
             alarm = self.with_failure(cluster, alarm, component, new.status);
         }
         Some(Alarm { is_watched, ..alarm? })
@@ -176,7 +190,7 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) -> Option<Trouble> {
-        if let Condition::Down(component) = new.condition {
+        if let Liveness::Down(component) = new.liveness {
             // A cluster without an agent cannot confirm that its secret is rejected.
             let needs_no_confirmation =
                 component == Component::Paused || cluster.health.is_locked_out();
@@ -185,25 +199,25 @@ impl Monitoring {
         }
 
         if new.overdue {
-            return Some(Trouble::Silence);
+            return Some(Trouble::Absence);
         }
         if new.status < Status::Missing {
             return None;
         }
         let stored = cluster.health.alarm();
-        if stored.is_some_and(|alarm| alarm.trouble == Trouble::Silence) {
-            return Some(Trouble::Silence);
+        if stored.is_some_and(|alarm| alarm.trouble == Trouble::Absence) {
+            return Some(Trouble::Absence);
         }
 
         // The incident about flapping stands for the short absences of a pachd without an agent.
         if new.flapping && !cluster.has_agent() && new.status == Status::Missing {
             return None;
         }
-        // After reported failures, the state is worse than the silence alone. One late heartbeat is no news.
+        // After reported failures, the state is worse than the absence alone. One late heartbeat is no news.
         let follows_failures = !cluster.problem().is_empty();
-        let missing = self.report_silence(cluster).next_status(Status::Late, LogTime::NEVER);
+        let missing = self.report_absence(cluster).next_status(Status::Late, LogTime::NEVER);
         let has_lasted = !follows_failures || missing.is_some_and(|(_, at)| next.has_come(at, now));
-        has_lasted.then_some(Trouble::Silence)
+        has_lasted.then_some(Trouble::Absence)
     }
 
     /// Rule 1: the alarm of a cluster whose last report blames this component.
@@ -218,7 +232,7 @@ impl Monitoring {
         let has_relapsed = failures.iter().any(|failure| failure.has_recovered);
 
         let mut alarm = alarm;
-        let was_confirmed = alarm.is_some_and(|alarm| alarm.is_confirmed);
+        let was_confirmed = alarm.is_some_and(Alarm::is_confirmed);
         if was_confirmed {
             // A further component needs its own confirmation, because a repair often restarts pachd.
             failures.retain(|failure| failure.component.may_be(component));
@@ -226,51 +240,51 @@ impl Monitoring {
         // An unbroken outage waits for MISSING, which is due about now, so that receivers get that event.
         let is_due = status >= Status::Missing || has_relapsed || was_confirmed;
         if is_due && self.are_confirmed(&failures, self.last_report(cluster)) {
-            let trouble = Trouble::Down(component);
-            let known = alarm.unwrap_or(Alarm::new(trouble));
-            alarm = Some(Alarm { trouble, is_urgent: true, is_confirmed: true, ..known });
+            alarm = Some(Alarm::raise(alarm, Trouble::Down(component), Stage::Confirmed));
         }
 
         let mut alarm = alarm?;
-        alarm.is_intermittent |= alarm.is_confirmed && has_relapsed;
+        if alarm.is_confirmed() && has_relapsed {
+            alarm.stage = Stage::Intermittent;
+        }
         Some(alarm)
     }
 
     /// The failures must add up to the time for a confirmation, and must also have been reported over
     /// that time, so that a single restart is never enough.
     fn are_confirmed(&self, failures: &[Failure], last_report: LogTime) -> bool {
-        let needed = self.grace().saturating_mul(CONFIRMATION_HALF_PERIODS) / 2;
-        let total: u64 = failures.iter().map(|it| it.end.0.saturating_sub(it.start.0)).sum();
+        let needed = self.grace().times(CONFIRMATION_HALF_PERIODS).divided_by(2);
+        let total: Duration = failures.iter().map(|it| it.end - it.start).sum();
         let first = failures.last().map_or(last_report, |oldest| oldest.start);
-        total >= needed && last_report.0.saturating_sub(first.0) >= needed
+        total >= needed && last_report - first >= needed
     }
 
     /// The failures that count towards a confirmation, newest first. The last report counts until the
     /// next one is due.
     pub(super) fn recent_failures(&self, cluster: &Cluster) -> Vec<Failure> {
         let last_report = self.last_report(cluster);
-        let window_start = LogTime(last_report.0.saturating_sub(self.window()));
-        let next_report = LogTime(last_report.0.saturating_add(self.interval(cluster)));
+        let window_start = last_report - self.window();
+        let next_report = last_report + self.interval(cluster);
 
         let mut failures = Vec::new();
         let mut has_recovered = false;
         let mut later_start = None;
         for period in cluster.health.timeline().periods.iter().rev() {
-            let condition = Condition::of(period);
-            let end = if period.end_us == 0 { next_report } else { LogTime(period.end_us) };
+            let liveness = Liveness::of(period);
+            let end = period.end().unwrap_or(next_report);
             // Pausing and resuming each restart pachd, and those two restarts must not add up.
-            if end <= window_start || condition == Condition::Down(Component::Paused) {
+            if end <= window_start || liveness == Liveness::Down(Component::Paused) {
                 break;
             }
-            has_recovered |= later_start.is_some_and(|start| start != period.end_us);
-            later_start = Some(period.start_us);
+            has_recovered |= later_start.is_some_and(|start| Some(start) != period.end());
+            later_start = Some(period.start());
 
-            let Some(component) = condition.failure() else { continue };
+            let Some(component) = liveness.failure() else { continue };
             // Planned downtime counts only if the cluster has not come back from it.
             if period.is_planned && has_recovered {
                 continue;
             }
-            let mut start = LogTime(period.start_us).max(window_start);
+            let mut start = period.start().max(window_start);
             if component == Component::License {
                 start = start.max(self.license_expired_until());
             }
@@ -286,7 +300,7 @@ impl Monitoring {
         let mut incidents = self.incidents.of_subject(IncidentKind::License, "");
         let expired = incidents.rfind(|it| it.problem().kind() == FleetEventKind::LicenseExpired);
         let Some(incident) = expired else { return LogTime::NEVER };
-        LogTime(incident.resolution().map_or(u64::MAX, |end| end.time_us))
+        incident.resolution().map_or(LogTime::MAX, log::FleetEvent::time)
     }
 
     /// A cluster that has failed again after a recovery must work for the whole window.
@@ -297,17 +311,18 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) -> bool {
-        let recovered = cluster.health.timeline().last_failure().map_or(0, |it| it.end_us);
-        let needed = if alarm.is_intermittent {
+        let recovered = cluster.health.timeline().last_failure().and_then(log::Downtime::end);
+        let needed = if alarm.stage == Stage::Intermittent {
             self.window()
         } else {
-            self.grace().saturating_mul(STABLE_PERIODS)
+            self.grace().times(STABLE_PERIODS)
         };
         // After an outage of Muster, the next heartbeat decides.
-        next.has_come(LogTime(recovered.saturating_add(needed)), now) && !self.has_gap(cluster, now)
+        next.has_come(recovered.unwrap_or(LogTime::NEVER) + needed, now)
+            && !self.has_gap(cluster, now)
     }
 
-    fn window(&self) -> u64 {
-        self.grace().saturating_mul(WINDOW_PERIODS)
+    fn window(&self) -> Duration {
+        self.grace().times(WINDOW_PERIODS)
     }
 }

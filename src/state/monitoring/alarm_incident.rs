@@ -11,8 +11,9 @@ use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
 use crate::monitoring::alarm::{Alarm, Trouble};
 use crate::monitoring::cluster_incidents::take;
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::Condition;
+use crate::monitoring::timeline::Liveness;
 use crate::monitoring::{Monitoring, cluster_event};
+use crate::time::DurationExt as _;
 
 const INCIDENT: IncidentKind = IncidentKind::ClusterUnheard;
 
@@ -45,8 +46,7 @@ impl Monitoring {
         let notifies =
             open.as_ref().is_none_or(|it| is_new_trouble || is_worse(it, &problem, alarm));
 
-        let is_up =
-            cluster.health.timeline().condition() == Condition::Up && !cluster.health.overdue;
+        let is_up = cluster.health.timeline().liveness() == Liveness::Up && !cluster.health.overdue;
         if notifies {
             let fact = take(facts, &[problem.kind()]).unwrap_or(problem);
             let event = FleetEvent { severity: alarm.severity(cluster.tier()).into(), ..fact };
@@ -73,7 +73,7 @@ impl Monitoring {
     /// `ClusterLost` whatever the cause is.
     fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> FleetEvent {
         let health = &cluster.health;
-        let is_down = matches!(health.timeline().condition(), Condition::Down(_));
+        let is_down = matches!(health.timeline().liveness(), Liveness::Down(_));
         let kind = match health.status {
             Status::Lost => Kind::ClusterLost,
             Status::Pending => Kind::ClusterSilent,
@@ -97,7 +97,7 @@ impl Monitoring {
     fn note_troubles(&mut self, id: &str, cluster: &Cluster, alarm: Alarm) {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let mut names = vec![alarm.trouble.name()];
-        if incident.troubles.is_empty() && alarm.is_confirmed {
+        if incident.troubles.is_empty() && alarm.is_confirmed() {
             names.extend(self.recent_failures(cluster).iter().map(|it| it.component.name()));
         }
         self.incidents.add_troubles(incident.id, names);
@@ -108,7 +108,7 @@ impl Monitoring {
         let end = match take(facts, &[Kind::ClusterRecovered, Kind::ClusterFirstHeartbeat]) {
             Some(fact) => fact,
             None if cluster.health.alarm().is_some() => self.silencing(incident, cluster),
-            None if incident.calm_since_us != 0 => recovery(incident, cluster),
+            None if incident.calm_since().is_some() => recovery(incident, cluster),
             None => resolution(incident, "no heartbeat is missing"),
         };
         self.resolve(INCIDENT, id, end);
@@ -121,7 +121,7 @@ fn is_new(incident: &Incident, trouble: Trouble) -> bool {
     match trouble {
         Trouble::Down(Component::Paused) => false,
         Trouble::Down(component) => !known.any(|known| known.may_be(component)),
-        Trouble::Silence => !known.any(|known| known == Trouble::Silence),
+        Trouble::Absence => !known.any(|known| known == Trouble::Absence),
     }
 }
 
@@ -132,7 +132,7 @@ fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
         return true;
     }
     // Somebody is working on this outage, and knows that it lasts.
-    if alarm.is_confirmed && incident.acknowledgement().is_some() {
+    if alarm.is_confirmed() && incident.acknowledgement().is_some() {
         return false;
     }
 
@@ -143,12 +143,12 @@ fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
 
 /// The end of an incident that has stayed open until the cluster was stable.
 fn recovery(incident: &Incident, cluster: &Cluster) -> FleetEvent {
-    let last_seen_us =
-        if incident.last_seen_us == 0 { incident.opened().0 } else { incident.last_seen_us };
+    let last_seen = incident.last_seen().unwrap_or(incident.opened());
+    let recovered = incident.calm_since().unwrap_or(last_seen);
     FleetEvent {
         previous: incident.problem().current.clone(),
         current: cluster.health.status.name().to_owned(),
-        duration_us: incident.calm_since_us.saturating_sub(last_seen_us),
+        duration_us: (recovered - last_seen).to_micros(),
         ..cluster_event(Kind::ClusterRecovered, &incident.subject, cluster)
     }
 }

@@ -18,7 +18,7 @@ use crate::monitoring::maintenance::check_texts;
 use crate::monitoring::sentences::format_seconds;
 use crate::monitoring::{Monitoring, selector};
 use crate::names::{NoteRule, check_visible};
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, rejection};
 
 /// The attributes of a cluster that operators set. Clusters with the same ones may share them.
@@ -69,13 +69,13 @@ impl Attributes {
             tier: Arc::from(record.tier.as_str()),
             labels: load_labels(&record.labels),
             interval_ms: record.interval_ms,
-            maintenance_since: LogTime(record.maintenance_since_us),
-            maintenance_until: LogTime(record.maintenance_until_us),
+            maintenance_since: record.maintenance_since(),
+            maintenance_until: record.maintenance_until(),
             maintenance_name: record.maintenance_name.clone(),
             maintenance_reason: record.maintenance_reason.clone(),
             maintenance_windows: record.maintenance_windows.iter().cloned().collect(),
             muted: record.muted,
-            muted_until: LogTime(record.muted_until_us),
+            muted_until: record.muted_until(),
             mute_reason: record.mute_reason.clone(),
         }
     }
@@ -86,13 +86,13 @@ impl Attributes {
             tier: self.tier.as_ref().to_owned(),
             labels: label_records(&self.labels),
             interval_ms: self.interval_ms,
-            maintenance_since_us: self.maintenance_since.0,
-            maintenance_until_us: self.maintenance_until.0,
+            maintenance_since_us: self.maintenance_since.as_micros(),
+            maintenance_until_us: self.maintenance_until.as_micros(),
             maintenance_name: self.maintenance_name.clone(),
             maintenance_reason: self.maintenance_reason.clone(),
             maintenance_windows: self.maintenance_windows.iter().cloned().collect(),
             muted: self.muted,
-            muted_until_us: self.muted_until.0,
+            muted_until_us: self.muted_until.as_micros(),
             mute_reason: self.mute_reason.clone(),
         }
     }
@@ -143,7 +143,7 @@ impl AttributeChange<'_> {
         match change.muted {
             Some(true) => {
                 new.muted = true;
-                new.muted_until = LogTime(change.muted_until_us);
+                new.muted_until = change.muted_until();
                 new.mute_reason.clone_from(&change.mute_reason);
             }
             Some(false) => new = new.unmuted(),
@@ -159,7 +159,9 @@ impl AttributeChange<'_> {
 
     /// Starts, extends or ends the maintenance by ID. An extension keeps the original start.
     fn apply_maintenance(&self, attributes: &mut Attributes, monitoring: &Monitoring) {
-        let Some(until) = self.command.maintenance_until_us.map(LogTime) else { return };
+        let Some(until) = self.command.maintenance_until_us.map(LogTime::from_micros) else {
+            return;
+        };
         let now = monitoring.now();
 
         if until <= now {
@@ -179,7 +181,7 @@ fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) 
     if until <= now {
         return "no maintenance".to_owned();
     }
-    let duration = format_seconds((until.0 - now.0).div_ceil(1_000_000));
+    let duration = format_seconds((until - now).started_seconds());
     let name = if name.is_empty() { String::new() } else { format!(" {name}") };
     let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
     format!("maintenance{name} for {duration}{reason}")
@@ -195,7 +197,12 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
     }
     if let Some(until) = change.maintenance_until_us {
         let name = &change.maintenance_name;
-        parts.push(describe_maintenance(LogTime(until), name, &change.maintenance_reason, now));
+        parts.push(describe_maintenance(
+            LogTime::from_micros(until),
+            name,
+            &change.maintenance_reason,
+            now,
+        ));
     }
 
     match change.interval_ms {
@@ -223,9 +230,9 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
 }
 
 fn describe_muting(change: &SetClusterAttributes, now: LogTime) -> String {
-    let duration = match change.muted_until_us.saturating_sub(now.0) {
+    let duration = match (change.muted_until() - now).started_seconds() {
         0 => String::new(),
-        micros => format!(" for {}", format_seconds(micros.div_ceil(1_000_000))),
+        seconds => format!(" for {}", format_seconds(seconds)),
     };
     match change.mute_reason.as_str() {
         "" => format!("muted{duration}"),

@@ -19,16 +19,16 @@ pub(super) struct Cause {
 
 impl Monitoring {
     /// Whether heartbeats have stopped, so that the last report of the agent is outdated.
-    pub fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
+    pub fn is_absent(&self, cluster: &Cluster, now: LogTime) -> bool {
         if self.has(Feature::Timelines) && !cluster.health.is_locked_out() {
-            return self.condition(cluster, now).is_unknown();
+            return self.liveness(cluster, now).is_unknown();
         }
-        self.report_silence(cluster).status(now) >= Status::Late
+        self.report_absence(cluster).status(now) >= Status::Late
     }
 
     /// The last problem of an agent that has fallen silent may be over.
     pub(super) fn has_current_problem(&self, cluster: &Cluster, now: LogTime) -> bool {
-        let is_reported = !cluster.problem().is_empty() && !self.is_silent(cluster, now);
+        let is_reported = !cluster.problem().is_empty() && !self.is_absent(cluster, now);
         is_reported || cluster.health.is_locked_out()
     }
 

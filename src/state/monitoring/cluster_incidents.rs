@@ -16,7 +16,7 @@ use crate::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::status::Status;
 use crate::monitoring::{Monitoring, cluster_event};
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now.
@@ -40,7 +40,7 @@ impl Fleet {
         let old = cluster.health.evaluation();
         // The alarm follows from the timeline, so that comes first.
         if has_timelines {
-            self.record_condition(id, self.monitoring.condition(cluster, now), now);
+            self.record_liveness(id, self.monitoring.liveness(cluster, now), now);
         }
 
         let Some(cluster) = self.get(id) else { return };
@@ -55,7 +55,7 @@ impl Fleet {
 
         // A disruption opens first, so that the incidents of its clusters share its page.
         let is_confirmed =
-            |it: Evaluation| it.alarm.is_some_and(|alarm| alarm.is_confirmed && alarm.is_watched);
+            |it: Evaluation| it.alarm.is_some_and(|alarm| alarm.is_confirmed() && alarm.is_watched);
         if is_confirmed(new) && !is_confirmed(old) {
             self.update_disruptions(Some(id));
         }
@@ -158,8 +158,8 @@ impl Monitoring {
             current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
             reason: reason.to_owned(),
             cause: cause.kind.into(),
-            missed: self.silence_since(cluster, last_seen).missed(self.now()),
-            duration_us: self.now().0.saturating_sub(last_seen.0),
+            missed: self.absence_since(cluster, last_seen).missed(self.now()),
+            duration_us: (self.now() - last_seen).to_micros(),
             unreachable: unreachable.collect::<Vec<_>>().join(", "),
             ..event
         }

@@ -3,6 +3,8 @@
 //! The leader sends `EvaluateFleet` regularly, so the command is also its *report* that the group
 //! is available.
 
+use std::time::Duration;
+
 use muster_log::{
     ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
     RejectionKind, Severity, reply,
@@ -19,7 +21,7 @@ use crate::monitoring::outages::Outage;
 use crate::monitoring::sentences::format_seconds;
 use crate::monitoring::status::Status;
 use crate::monitoring::{Monitoring, selector};
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, rejection};
 
 impl ReplicatedCommand for EvaluateFleet {
@@ -104,15 +106,15 @@ impl Monitoring {
         }
 
         self.record_own_downtime(Outage { start, end });
-        let duration_us = end.0.saturating_sub(start.0);
-        let (kind, severity) = if duration_us >= self.grace() {
+        let duration = end - start;
+        let (kind, severity) = if duration >= self.grace() {
             (FleetEventKind::ServerUnavailable, Severity::Info)
         } else {
             (FleetEventKind::LeaderChanged, Severity::None)
         };
         self.record_event(FleetEvent {
             kind: kind.into(),
-            duration_us,
+            duration_us: duration.to_micros(),
             severity: severity.into(),
             ..FleetEvent::default()
         });
@@ -129,7 +131,7 @@ impl ReplicatedCommand for ConfigureMonitoring {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let grace = self.grace_ms.saturating_mul(1000);
+        let grace = Duration::from_millis(self.grace_ms);
         if state.fleet.monitoring.grace != grace {
             state.fleet.monitoring.grace = grace;
             state.fleet.all_changed();
@@ -148,15 +150,15 @@ impl ReplicatedCommand for DeclareOutage {
 
     fn audited_change(&self, state: &State) -> Option<String> {
         let outage = self.outage.as_ref()?;
-        let ago = |time: u64| format_seconds(state.time.0.saturating_sub(time) / 1_000_000);
-        Some(format!("from {} ago until {} ago", ago(outage.start_us), ago(outage.end_us)))
+        let ago = |time: LogTime| format_seconds((state.time - time).as_secs());
+        Some(format!("from {} ago until {} ago", ago(outage.start()), ago(outage.end())))
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         let missing = || rejection::with_subject(RejectionKind::CommandIncomplete, "outage");
         let declared = self.outage.as_ref().ok_or_else(missing)?;
-        let start = LogTime(declared.start_us);
-        let end = LogTime(declared.end_us);
+        let start = declared.start();
+        let end = declared.end();
         if !selector::is_label_value(&declared.region) {
             return Err(invalid("region", "it must be like a label value in Kubernetes"));
         }
@@ -176,7 +178,7 @@ impl ReplicatedCommand for DeclareOutage {
         outages.insert(&declared.region, Outage { start, end });
         state.fleet.monitoring.outages = outages;
         if state.has(Feature::Timelines) {
-            state.fleet.excuse_silences(&declared.region, Outage { start, end });
+            state.fleet.excuse_absences(&declared.region, Outage { start, end });
         } else if state.has(Feature::ExactDowntimes) {
             state.fleet.excuse_downtimes(&declared.region, Outage { start, end });
         }
@@ -184,7 +186,7 @@ impl ReplicatedCommand for DeclareOutage {
             kind: FleetEventKind::ServerUnavailable.into(),
             subject: declared.region.clone(),
             region: declared.region.clone(),
-            duration_us: end.0 - start.0,
+            duration_us: (end - start).to_micros(),
             reason: "declared".to_owned(),
             principal: caller.name().to_owned(),
             ..FleetEvent::default()

@@ -6,7 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use muster_log::Rejection;
 
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::Condition;
+use crate::monitoring::timeline::Liveness;
 use crate::{limits, rejection};
 
 /// The properties of a cluster that decide where it is counted.
@@ -18,7 +18,7 @@ pub(crate) struct CountedBy {
     pub(crate) in_maintenance: bool,
     pub(crate) muted: bool,
     /// `Up` during planned downtime.
-    pub(crate) condition: Condition,
+    pub(crate) liveness: Liveness,
 }
 
 impl CountedBy {
@@ -41,7 +41,7 @@ pub struct GroupCounts {
     /// The watched clusters that are LATE or worse.
     pub watched_problems: u64,
     /// The watched clusters whose heartbeats are missing.
-    pub watched_silent: u64,
+    pub watched_absent: u64,
     /// The watched clusters that report a failure.
     pub watched_failing: u64,
 }
@@ -124,7 +124,7 @@ impl ClusterCounts {
 
     fn change(&mut self, id: &Arc<str>, cluster: CountedBy, counting: Counting) {
         let is_watched = cluster.is_watched();
-        let CountedBy { region, tier, status, in_maintenance, condition, .. } = cluster;
+        let CountedBy { region, tier, status, in_maintenance, liveness, .. } = cluster;
 
         let key = (region, tier);
         let group = self.groups.entry(key.clone()).or_default();
@@ -139,10 +139,10 @@ impl ClusterCounts {
             if status >= Status::Late {
                 counting.apply(&mut group.watched_problems);
             }
-            if condition == Condition::Silent {
-                counting.apply(&mut group.watched_silent);
+            if liveness == Liveness::Absent {
+                counting.apply(&mut group.watched_absent);
             }
-            if condition.failure().is_some() {
+            if liveness.failure().is_some() {
                 counting.apply(&mut group.watched_failing);
             }
         }

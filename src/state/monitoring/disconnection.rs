@@ -2,6 +2,7 @@
 //! heartbeats either, so that time is an outage of the region, until a heartbeat from there arrives.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use muster_log::{Disruption, FleetEvent, FleetEventKind, GroupMemberState, Severity};
 
@@ -9,8 +10,8 @@ use crate::monitoring::Monitoring;
 use crate::monitoring::outages::Outage;
 use crate::time::LogTime;
 
-/// The longest time between the failure of a region and its report by the leader, in microseconds.
-const DETECTION_TIME: u64 = 15_000_000;
+/// The longest time between the failure of a region and its report by the leader.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
 
 /// The regions all of whose replicas are unreachable.
 pub(super) fn disconnected(members: &[GroupMemberState]) -> BTreeSet<&str> {
@@ -22,13 +23,13 @@ pub(super) fn disconnected(members: &[GroupMemberState]) -> BTreeSet<&str> {
 impl Monitoring {
     /// The disconnected regions, each with the time of its disconnection.
     pub fn disconnected_regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
-        self.disconnected_regions.iter().map(|it| (it.region.as_str(), LogTime(it.since_us)))
+        self.disconnected_regions.iter().map(|it| (it.region.as_str(), it.since()))
     }
 
     /// Extends the outages of the disconnected regions up to `now`.
     pub(super) fn excuse_disconnected_regions(&mut self, now: LogTime) {
         for it in self.disconnected_regions.iter().filter(|it| !it.is_heard) {
-            let start = LogTime(it.since_us.saturating_sub(DETECTION_TIME));
+            let start = it.since() - DETECTION_TIME;
             self.outages.insert(&it.region, Outage { start, end: now });
         }
     }
@@ -48,7 +49,7 @@ impl Monitoring {
             let known = self.disconnected_regions.iter().find(|old| old.region == region);
             known.cloned().unwrap_or_else(|| Disruption {
                 region: region.to_owned(),
-                since_us: now.0,
+                since_us: now.as_micros(),
                 ..Disruption::default()
             })
         });

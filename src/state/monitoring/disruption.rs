@@ -2,7 +2,7 @@
 //! one cause, such as the network to this server or their common issuer. The clusters still get their own
 //! incidents, which share the page of the disruption.
 //!
-//! Silence starts a disruption at once. Reported failures start one only when the outage of one of the
+//! Absence starts a disruption at once. Reported failures start one only when the outage of one of the
 //! clusters is confirmed, so that restarting all of them, as in an upgrade, notifies nobody.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,8 @@ use crate::fleet::{Cluster, Fleet, OWN_ID};
 use crate::level::Feature;
 use crate::monitoring::counts::{CountedBy, GroupCounts};
 use crate::monitoring::disconnection::region_event;
-use crate::monitoring::timeline::Condition;
+use crate::monitoring::timeline::Liveness;
+use crate::time::DurationExt as _;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;
@@ -27,7 +28,7 @@ const SEARCHED_MAX: usize = 10_000;
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     clusters: u64,
-    silent: u64,
+    absent: u64,
     failing: u64,
     /// The outage of one of them has just been confirmed.
     has_confirmation: bool,
@@ -37,10 +38,10 @@ impl Share {
     fn add(&mut self, group: &GroupCounts, has_timelines: bool) {
         self.clusters += group.watched;
         if has_timelines {
-            self.silent += group.watched_silent;
+            self.absent += group.watched_absent;
             self.failing += group.watched_failing;
         } else {
-            self.silent += group.watched_problems;
+            self.absent += group.watched_problems;
         }
     }
 
@@ -48,13 +49,13 @@ impl Share {
     fn remove(&mut self, cluster: &CountedBy) {
         if cluster.is_watched() {
             self.clusters -= 1;
-            self.silent -= u64::from(cluster.condition == Condition::Silent);
-            self.failing -= u64::from(cluster.condition.failure().is_some());
+            self.absent -= u64::from(cluster.liveness == Liveness::Absent);
+            self.failing -= u64::from(cluster.liveness.failure().is_some());
         }
     }
 
     fn problems(self) -> u64 {
-        self.silent + self.failing
+        self.absent + self.failing
     }
 
     fn is_majority(self) -> bool {
@@ -63,7 +64,7 @@ impl Share {
 
     /// Only the start needs a minimum size, so the maintenance of a few clusters ends no disruption.
     fn starts_disruption(self) -> bool {
-        let counted = if self.has_confirmation { self.problems() } else { self.silent };
+        let counted = if self.has_confirmation { self.problems() } else { self.absent };
         self.clusters >= CLUSTERS_MIN && counted > self.clusters / 2
     }
 }
@@ -102,7 +103,7 @@ impl Fleet {
         // One large region does not disrupt the fleet while the other regions work.
         let others = Share {
             clusters: all.clusters - worst_region.clusters,
-            silent: all.silent - worst_region.silent,
+            absent: all.absent - worst_region.absent,
             failing: all.failing - worst_region.failing,
             has_confirmation: false,
         };
@@ -151,8 +152,8 @@ impl Fleet {
 
         if !is_disrupted {
             let monitoring = &mut self.monitoring;
-            let calm_us = monitoring.incidents.mark_calm(kind, region, monitoring.now());
-            if calm_us >= monitoring.grace().saturating_mul(RECOVERY_PERIODS) {
+            let calm_time = monitoring.incidents.mark_calm(kind, region, monitoring.now());
+            if calm_time >= monitoring.grace().times(RECOVERY_PERIODS) {
                 monitoring.resolve(kind, region, event(end));
             }
             return;
@@ -160,7 +161,7 @@ impl Fleet {
 
         let mut opening = event(start);
         let is_new = self.monitoring.incidents.find_open(kind, region).is_none();
-        if is_new && share.failing > share.silent {
+        if is_new && share.failing > share.absent {
             let region = (kind == IncidentKind::RegionDisrupted).then_some(region);
             opening.reason = self.most_common_problem(region);
         }
@@ -176,7 +177,7 @@ impl Fleet {
             if cluster.is_muted() || region.is_some_and(|region| region != cluster.region()) {
                 continue;
             }
-            if let Some(component) = cluster.health.timeline().unplanned_condition().failure() {
+            if let Some(component) = cluster.health.timeline().unplanned_liveness().failure() {
                 by_component.entry(component).or_insert((0, cluster.problem())).0 += 1;
             }
         }

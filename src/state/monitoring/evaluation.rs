@@ -4,7 +4,9 @@
 //! at which that result may change. The leader uses that time to schedule the next evaluation.
 //!
 //! A cluster is *overdue* if it was not heard for too long although it is not LOST. Either it has
-//! never sent a heartbeat, or it is *unobserved*, because outages keep excusing its silence.
+//! never sent a heartbeat, or it is *unobserved*, because outages keep excusing its absence.
+
+use std::time::Duration;
 
 use muster_hooks::mutant;
 use muster_log::{ConditionKind, FleetEventKind, Severity};
@@ -13,12 +15,12 @@ use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::alarm::Alarm;
-use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceSilence};
+use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence};
 use crate::monitoring::outages::Outage;
-use crate::monitoring::silence::Silence;
+use crate::monitoring::silence::Absence;
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::Condition;
-use crate::time::LogTime;
+use crate::monitoring::timeline::{CurrentDowntime, Liveness};
+use crate::time::{DurationExt as _, LogTime, TICK};
 
 /// The tier whose lost clusters are critical.
 pub const PRODUCTION: &str = "production";
@@ -44,7 +46,7 @@ const RESTART_FACTOR: u64 = 6;
 pub struct Evaluation {
     pub status: Status,
     pub in_maintenance: bool,
-    pub maintenance_silence: MaintenanceSilence,
+    pub maintenance_absence: MaintenanceAbsence,
     pub flapping: bool,
     pub alerted: bool,
     pub overdue: bool,
@@ -53,11 +55,8 @@ pub struct Evaluation {
     pub has_probe_warning: bool,
     pub unprotected: Option<ConditionKind>,
     pub has_incidents: bool,
-    /// The cluster has a downtime without an end.
-    pub is_down: bool,
-    /// The current part of the timeline, and whether it is planned.
-    pub condition: Condition,
-    pub is_planned: bool,
+    pub liveness: Liveness,
+    pub downtime: CurrentDowntime,
     pub(super) alarm: Option<Alarm>,
     /// The time for which the cluster was muted is over.
     pub ends_muting: bool,
@@ -111,12 +110,11 @@ impl Monitoring {
             status,
             in_maintenance,
             flapping,
-            condition: health.timeline().condition(),
-            is_planned: health.timeline().is_planned(),
+            liveness: health.timeline().liveness(),
             ..Evaluation::default()
         };
         if in_maintenance {
-            new.maintenance_silence = self.evaluate_maintenance_silence(cluster, now);
+            new.maintenance_absence = self.evaluate_maintenance_absence(cluster, now);
             next.add(maintenance_end);
         }
 
@@ -140,9 +138,10 @@ impl Monitoring {
             self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
             new.alarm = self.evaluate_alarm(cluster, &new, is_watched, now, &mut next);
             // The incident about a confirmed outage covers its changes.
-            new.flapping &= !new.alarm.is_some_and(|alarm| alarm.is_confirmed);
+            new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
             needs_incident = new.alarm.is_some();
         } else {
+            new.downtime = health.downtime_at_level_7(new.status);
             needs_incident = self.is_unheard(cluster, &new);
         }
 
@@ -164,12 +163,15 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) {
-        new.condition = self.evaluate_condition(cluster, now, next);
-        new.is_down = new.condition != Condition::Up;
-
-        let can_be_planned = new.is_down && new.condition != Condition::Excused;
-        new.is_planned = can_be_planned && maintenance_end.is_some();
-        if new.is_planned {
+        new.liveness = self.evaluate_liveness(cluster, now, next);
+        new.downtime = match new.liveness {
+            Liveness::Up => CurrentDowntime::None,
+            Liveness::Down(_) | Liveness::Absent if maintenance_end.is_some() => {
+                CurrentDowntime::Planned
+            }
+            Liveness::Down(_) | Liveness::Absent | Liveness::Excused => CurrentDowntime::Unplanned,
+        };
+        if new.downtime == CurrentDowntime::Planned {
             next.add(maintenance_end);
         }
     }
@@ -182,7 +184,6 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) {
-        new.is_down = new.status >= Status::Missing;
         new.overdue = new.status != Status::Lost
             && (cluster.health.overdue || next.has_come(self.overdue_at(cluster), now));
         new.restarting = self.restarts_until(cluster).is_some_and(|end| !next.has_come(end, now));
@@ -192,27 +193,27 @@ impl Monitoring {
     }
 
     /// Evaluates a cluster that is in maintenance and is LATE or worse at `now`.
-    fn evaluate_maintenance_silence(&self, cluster: &Cluster, now: LogTime) -> MaintenanceSilence {
+    fn evaluate_maintenance_absence(&self, cluster: &Cluster, now: LogTime) -> MaintenanceAbsence {
         if !self.has(Feature::ExactDowntimes) || mutant!(MaintenanceEndAlerts) {
-            return MaintenanceSilence::None;
+            return MaintenanceAbsence::None;
         }
         let was_healthy = cluster.health.status < Status::Late;
         if was_healthy {
-            return MaintenanceSilence::Running;
+            return MaintenanceAbsence::Running;
         }
 
-        let stored = cluster.health.maintenance_silence();
+        let stored = cluster.health.maintenance_absence();
         let has_just_ended =
-            stored == MaintenanceSilence::Running && self.planned_end(cluster, now).is_none();
-        if has_just_ended { MaintenanceSilence::Ended(now) } else { stored }
+            stored == MaintenanceAbsence::Running && self.planned_end(cluster, now).is_none();
+        if has_just_ended { MaintenanceAbsence::Ended(now) } else { stored }
     }
 
     /// When a cluster becomes overdue. Without any heartbeat, that is when it would be LOST if its
     /// registration had been a heartbeat.
     fn overdue_at(&self, cluster: &Cluster) -> LogTime {
         if cluster.last_heartbeat == LogTime::NEVER {
-            let silence = self.silence_since(cluster, cluster.created_at);
-            let lost = silence.next_status(Status::Missing, LogTime::NEVER);
+            let absence = self.absence_since(cluster, cluster.created_at);
+            let lost = absence.next_status(Status::Missing, LogTime::NEVER);
             return lost.map_or(LogTime::NEVER, |(_, at)| at);
         }
         self.unobserved_at(cluster, cluster.last_seen())
@@ -221,20 +222,19 @@ impl Monitoring {
     /// When a silent cluster becomes unobserved. Only long outages of the whole group delay that.
     fn unobserved_at(&self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
         let grace = self.grace();
-        let silence = Silence::new(last_seen, self.interval(cluster), grace, Vec::new());
-        let intervals_end =
-            silence.expected_at(UNOBSERVED_INTERVALS).0.saturating_add(silence.slack() + 1);
-        let periods_end = last_seen.0.saturating_add(grace.saturating_mul(UNOBSERVED_PERIODS));
+        let absence = Absence::new(last_seen, self.interval(cluster), grace, Vec::new());
+        let intervals_end = absence.expected_at(UNOBSERVED_INTERVALS) + absence.slack() + TICK;
+        let periods_end = last_seen + grace.times(UNOBSERVED_PERIODS);
 
         let mut deadline = intervals_end.max(periods_end);
         for outage in self.outages.since("", last_seen) {
-            if outage.start.0 <= deadline && outage.duration() >= grace {
-                deadline = deadline.saturating_add(outage.end.0 - outage.start.max(last_seen).0);
+            if outage.start <= deadline && outage.duration() >= grace {
+                deadline += outage.end - outage.start.max(last_seen);
                 // The cluster needs time to notice that the group is back.
-                deadline = deadline.max(outage.end.0.saturating_add(grace));
+                deadline = deadline.max(outage.end + grace);
             }
         }
-        LogTime(deadline)
+        deadline
     }
 
     /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
@@ -243,12 +243,12 @@ impl Monitoring {
             return None;
         }
 
-        let longest = self.interval(cluster) / RESTART_FACTOR;
+        let longest = self.interval(cluster).divided_by(RESTART_FACTOR);
         // Shorter gaps are retries, or come from several pods.
-        let restarts = self.grace() / 12..longest;
-        let gaps = cluster.health.gaps_ms().map(|gap| u64::from(gap) * 1000);
+        let restarts = self.grace().divided_by(12)..longest;
+        let gaps = cluster.health.gaps_ms().map(|gap| Duration::from_millis(gap.into()));
         let is_restarting = gaps.take_while(|gap| restarts.contains(gap)).count() == GAPS;
-        is_restarting.then(|| LogTime(cluster.last_heartbeat.0.saturating_add(longest)))
+        is_restarting.then(|| cluster.last_heartbeat + longest)
     }
 
     /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
@@ -259,8 +259,8 @@ impl Monitoring {
             return None;
         }
 
-        let interval = self.interval(cluster).max(INTERVAL_DEFAULT_MS * 1000);
-        Some(LogTime(rejected.0.saturating_add(interval + interval / 4)))
+        let interval = self.interval(cluster).max(Duration::from_millis(INTERVAL_DEFAULT_MS));
+        Some(rejected + interval + interval.divided_by(4))
     }
 
     /// Whether a heartbeat with a wrong secret has arrived recently.
@@ -273,16 +273,16 @@ impl Monitoring {
             return Status::Pending;
         }
 
-        let silence = self.silence(cluster);
+        let absence = self.absence(cluster);
         let current = cluster.health.status;
         let least = if cluster.health.is_locked_out() { Status::Missing } else { Status::Healthy };
-        let status = silence.status(now).max(least);
+        let status = absence.status(now).max(least);
         // Only a heartbeat ends a problem, not an outage.
         let status = if current >= Status::Late { status.max(current) } else { status };
-        next.add(silence.next_status(status, now).map(|(_, at)| at));
+        next.add(absence.next_status(status, now).map(|(_, at)| at));
 
         if status == Status::Healthy && cluster.health.status == Status::Recovering {
-            let end = LogTime(cluster.health.since.0.saturating_add(silence.interval / 2));
+            let end = cluster.health.since + absence.interval.divided_by(2);
             if now < end {
                 next.add(Some(end));
                 return Status::Recovering;
@@ -306,11 +306,11 @@ impl Monitoring {
             return Some(end);
         }
 
-        let ended = match cluster.health.maintenance_silence() {
-            MaintenanceSilence::None => return None,
+        let ended = match cluster.health.maintenance_absence() {
+            MaintenanceAbsence::None => return None,
             // No evaluation has stored the end yet.
-            MaintenanceSilence::Running => now,
-            MaintenanceSilence::Ended(time) => time,
+            MaintenanceAbsence::Running => now,
+            MaintenanceAbsence::Ended(time) => time,
         };
         let end = self.return_deadline(cluster, ended)?;
         (end > now).then_some(end)
@@ -318,16 +318,14 @@ impl Monitoring {
 
     /// When the first heartbeat after a maintenance that has `ended` counts as missing.
     fn return_deadline(&self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
-        let interval = self.interval(cluster).max(1);
-        let silent_us = ended.0.saturating_sub(cluster.last_seen().0);
-        let last_due = LogTime(ended.0 - silent_us % interval);
+        let last_due = ended - (ended - cluster.last_seen()).remainder(self.interval(cluster));
 
-        let silence = self.silence_since(cluster, last_due);
-        let (_, late_at) = silence.next_status(Status::Healthy, LogTime::NEVER)?;
+        let absence = self.absence_since(cluster, last_due);
+        let (_, late_at) = absence.next_status(Status::Healthy, LogTime::NEVER)?;
         let deadline = late_at.min(self.unobserved_at(cluster, last_due));
 
         // An agent that retries does not send at its regular times, so it gets a grace period.
-        let earliest = LogTime(ended.0.saturating_add(self.grace()));
+        let earliest = ended + self.grace();
         Some(deadline.max(earliest))
     }
 
@@ -336,17 +334,17 @@ impl Monitoring {
     }
 
     /// The time since the last heartbeat of a cluster that is available.
-    pub fn silence(&self, cluster: &Cluster) -> Silence {
-        self.silence_since(cluster, cluster.last_seen())
+    pub fn absence(&self, cluster: &Cluster) -> Absence {
+        self.absence_since(cluster, cluster.last_seen())
     }
 
-    pub(super) fn silence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Silence {
+    pub(super) fn absence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
         let outages = self.excusing_outages(cluster, last_heartbeat);
         let interval = self.interval(cluster);
         if self.has_incidents {
-            Silence::new(last_heartbeat, interval, self.grace(), outages)
+            Absence::new(last_heartbeat, interval, self.grace(), outages)
         } else {
-            Silence::at_level_2(last_heartbeat, interval, self.grace(), outages)
+            Absence::at_level_2(last_heartbeat, interval, self.grace(), outages)
         }
     }
 
@@ -363,14 +361,14 @@ impl Monitoring {
         outages
     }
 
-    /// The time in which flapping clusters change their state often, in microseconds.
-    fn flapping_span(&self, cluster: &Cluster) -> u64 {
-        self.interval(cluster).saturating_mul(10).max(self.grace().saturating_mul(60))
+    /// The time in which flapping clusters change their state often.
+    fn flapping_span(&self, cluster: &Cluster) -> Duration {
+        self.interval(cluster).times(10).max(self.grace().times(60))
     }
 
-    /// The expected time between two heartbeats, in microseconds.
-    pub(super) fn interval(&self, cluster: &Cluster) -> u64 {
-        self.interval_ms(cluster).0.saturating_mul(1000)
+    /// The expected time between two heartbeats.
+    pub(super) fn interval(&self, cluster: &Cluster) -> Duration {
+        Duration::from_millis(self.interval_ms(cluster).0)
     }
 
     /// The expected time between two heartbeats in milliseconds, and where it comes from.

@@ -7,7 +7,6 @@ use muster_log::{FleetEvent, FleetEventKind, Severity};
 
 use crate::limits;
 use crate::snapshot::StateLoadError;
-use crate::time::LogTime;
 
 /// Crockford's Base32.
 const ULID_DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
@@ -40,9 +39,7 @@ impl EventLog {
         let event = Arc::new(FleetEvent { sequence: self.last, ..event });
         self.insert(Arc::clone(&event));
 
-        let is_expired = |old: &FleetEvent| {
-            LogTime(old.time_us).plus_seconds(limits::EVENT_SECONDS_MAX).0 < event.time_us
-        };
+        let is_expired = |old: &FleetEvent| old.time() + limits::EVENT_AGE_MAX < event.time();
         // At most two events are removed, so that applying an entry takes limited time.
         for _ in 0..2 {
             if let Some((first, old)) = self.events.get_min()

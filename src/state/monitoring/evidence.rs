@@ -1,6 +1,6 @@
 //! What heartbeats and their absence prove about a cluster, and how that enters its timeline.
 //!
-//! A reported problem proves that the cluster is down. Silence proves nothing, because the agent or the
+//! A reported problem proves that the cluster is down. Absence proves nothing, because the agent or the
 //! network may have failed. If a cluster has an agent, only the agent's reports count, because pachd
 //! sends its hourly heartbeat even while users cannot work.
 
@@ -14,12 +14,12 @@ use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::evaluation::Earliest;
 use crate::monitoring::health::INTERVAL_DEFAULT_MS;
-use crate::monitoring::heartbeats::REPORT_SECONDS;
+use crate::monitoring::heartbeats::REPORT_LIFETIME;
 use crate::monitoring::outages::Outage;
-use crate::monitoring::silence::Silence;
+use crate::monitoring::silence::Absence;
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::{Condition, excused_period};
-use crate::time::LogTime;
+use crate::monitoring::timeline::{Liveness, excused_period};
+use crate::time::{LogTime, TICK};
 
 const ISSUER_WAS_DOWN: &str = "it ran during an outage of Muster";
 
@@ -44,16 +44,16 @@ impl Monitoring {
     /// Whether the agent is silent, so that a heartbeat of pachd changes nothing. An agent that only
     /// monitors its cluster counts as removed after a day.
     pub(super) fn waits_for_agent(&self, cluster: &Cluster, now: LogTime) -> bool {
-        if !self.is_pachd_ignored(cluster) || !cluster.health.timeline().condition().is_unknown() {
+        if !self.is_pachd_ignored(cluster) || !cluster.health.timeline().liveness().is_unknown() {
             return false;
         }
         let is_managed = cluster.health.protection().is_some();
-        is_managed || now <= cluster.health.agent_seen().plus_seconds(REPORT_SECONDS)
+        is_managed || now <= cluster.health.agent_seen() + REPORT_LIFETIME
     }
 
     /// The time since the last report.
-    pub(super) fn report_silence(&self, cluster: &Cluster) -> Silence {
-        self.silence_since(cluster, self.last_report(cluster))
+    pub(super) fn report_absence(&self, cluster: &Cluster) -> Absence {
+        self.absence_since(cluster, self.last_report(cluster))
     }
 
     /// Whether a heartbeat has not arrived, even if an outage of Muster excuses that.
@@ -64,78 +64,73 @@ impl Monitoring {
         let last = self.last_report(cluster).max(cluster.created_at);
         let interval = self.interval(cluster);
         // This check is quick, and enough for a punctual heartbeat.
-        if now.0 <= last.0.saturating_add(interval) {
+        if now <= last + interval {
             return false;
         }
-        Silence::new(last, interval, self.grace(), Vec::new()).status(now) >= Status::Late
+        Absence::new(last, interval, self.grace(), Vec::new()).status(now) >= Status::Late
     }
 
-    /// The condition of a cluster at `now`. An excused gap is noticed only when it ends, so that an
+    /// The liveness of a cluster at `now`. An excused gap is noticed only when it ends, so that an
     /// outage of Muster does not cause a log entry for each cluster.
-    pub fn condition(&self, cluster: &Cluster, now: LogTime) -> Condition {
-        self.evaluate_condition(cluster, now, &mut Earliest::default())
+    pub fn liveness(&self, cluster: &Cluster, now: LogTime) -> Liveness {
+        self.evaluate_liveness(cluster, now, &mut Earliest::default())
     }
 
-    pub(super) fn evaluate_condition(
+    pub(super) fn evaluate_liveness(
         &self,
         cluster: &Cluster,
         now: LogTime,
         next: &mut Earliest,
-    ) -> Condition {
+    ) -> Liveness {
         if cluster.health.is_locked_out() {
-            return Condition::Down(Component::Registration);
+            return Liveness::Down(Component::Registration);
         }
         if cluster.last_heartbeat == LogTime::NEVER {
-            return cluster.health.timeline().condition();
+            return cluster.health.timeline().liveness();
         }
 
-        let silence = self.report_silence(cluster);
-        let late = silence.next_status(Status::Healthy, LogTime::NEVER);
+        let absence = self.report_absence(cluster);
+        let late = absence.next_status(Status::Healthy, LogTime::NEVER);
         if late.is_some_and(|(_, at)| next.has_come(at, now)) {
-            return Condition::Silent;
+            return Liveness::Absent;
         }
 
         // Only a heartbeat ends the unknown time, not a later outage of Muster.
         if let Some(current) = cluster.health.timeline().current()
-            && Condition::of(current).is_unknown()
-            && current.start_us > self.last_report(cluster).0
+            && Liveness::of(current).is_unknown()
+            && current.start() > self.last_report(cluster)
         {
-            return Condition::of(current);
+            return Liveness::of(current);
         }
         if cluster.health.overdue && self.has_gap(cluster, now) {
-            return Condition::Excused;
+            return Liveness::Excused;
         }
-        Component::of_problem(cluster.problem()).map_or(Condition::Up, Condition::Down)
+        Component::of_problem(cluster.problem()).map_or(Liveness::Up, Liveness::Down)
     }
 
-    /// The periods that bring the timeline of a cluster to this condition, oldest first.
-    fn periods_until(
-        &self,
-        cluster: &Cluster,
-        condition: Condition,
-        now: LogTime,
-    ) -> Vec<Downtime> {
-        let stored = cluster.health.timeline().condition();
+    /// The periods that bring the timeline of a cluster to this liveness, oldest first.
+    fn periods_until(&self, cluster: &Cluster, liveness: Liveness, now: LogTime) -> Vec<Downtime> {
+        let stored = cluster.health.timeline().liveness();
         let last_report = self.last_report(cluster).max(cluster.created_at);
-        let due = LogTime(last_report.0.saturating_add(self.interval(cluster))).min(now);
+        let due = (last_report + self.interval(cluster)).min(now);
         let cause = self.cause(cluster, now);
         let is_planned = self.maintenance_end(cluster, now).is_some();
         let period = |start: LogTime, is_planned| Downtime {
-            start_us: start.0,
+            start_us: start.as_micros(),
             end_us: 0,
             is_planned,
             cause: cause.kind.into(),
             problem: cause.problem.clone(),
         };
 
-        match condition {
-            Condition::Up => Vec::new(),
-            Condition::Excused if cluster.last_heartbeat == LogTime::NEVER => {
+        match liveness {
+            Liveness::Up => Vec::new(),
+            Liveness::Excused if cluster.last_heartbeat == LogTime::NEVER => {
                 vec![excused_period(DowntimeCause::NotStarted, last_report)]
             }
-            Condition::Excused => vec![excused_period(DowntimeCause::Excused, due)],
-            Condition::Silent if stored != Condition::Silent => {
-                let start = self.report_silence(cluster).unexcused_at(1).min(now);
+            Liveness::Excused => vec![excused_period(DowntimeCause::Excused, due)],
+            Liveness::Absent if stored != Liveness::Absent => {
+                let start = self.report_absence(cluster).unexcused_at(1).min(now);
                 // An excused period without any duration is dropped.
                 let mut periods = vec![excused_period(DowntimeCause::Excused, due)];
                 // The time before the start of a maintenance stays unplanned.
@@ -147,7 +142,7 @@ impl Monitoring {
                 }
                 periods
             }
-            Condition::Down(_) | Condition::Silent => vec![period(now, is_planned)],
+            Liveness::Down(_) | Liveness::Absent => vec![period(now, is_planned)],
         }
     }
 
@@ -193,7 +188,7 @@ impl Monitoring {
 
         let is_known = cluster.health.alarm().is_some_and(|it| it.trouble.may_be(component));
         let was_ignored = cluster.health.irregular.as_ref().is_some_and(|it| it.has_ignored_report);
-        let since = LogTime(self.last_report(cluster).max(cluster.created_at).0 + 1);
+        let since = self.last_report(cluster).max(cluster.created_at) + TICK;
         let had_outage = !self.outages.is_available(cluster.region(), since, now)
             || self.outages.has_unreported_gap(since);
         !is_known && !was_ignored && had_outage
@@ -201,17 +196,17 @@ impl Monitoring {
 }
 
 impl Fleet {
-    /// Brings the timeline of a cluster to this condition.
-    pub(super) fn record_condition(&mut self, id: &str, condition: Condition, now: LogTime) {
+    /// Brings the timeline of a cluster to this liveness.
+    pub(super) fn record_liveness(&mut self, id: &str, liveness: Liveness, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
-        if condition == Condition::Up && cluster.health.timeline().current().is_none() {
+        if liveness == Liveness::Up && cluster.health.timeline().current().is_none() {
             return;
         }
 
-        let periods = self.monitoring.periods_until(cluster, condition, now);
+        let periods = self.monitoring.periods_until(cluster, liveness, now);
         self.modify(id, |cluster| {
             let timeline = cluster.health.timeline_mut();
-            if condition == Condition::Up {
+            if liveness == Liveness::Up {
                 timeline.end(now);
             }
             for period in periods {
@@ -223,19 +218,19 @@ impl Fleet {
     /// Records the time since the previous heartbeat as unknown, before the next one is stored.
     pub(crate) fn record_gap(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
-        let condition = match self.monitoring.condition(cluster, now) {
+        let liveness = match self.monitoring.liveness(cluster, now) {
             // The rejected heartbeats have filled the gap.
             _ if cluster.health.is_locked_out() => return,
-            Condition::Silent => Condition::Silent,
-            Condition::Up | Condition::Down(_) | Condition::Excused => Condition::Excused,
+            Liveness::Absent => Liveness::Absent,
+            Liveness::Up | Liveness::Down(_) | Liveness::Excused => Liveness::Excused,
         };
-        self.record_condition(id, condition, now);
+        self.record_liveness(id, liveness, now);
     }
 
-    /// A silence that began in a declared outage is excused afterwards.
-    pub(super) fn excuse_silences(&mut self, region: &str, outage: Outage) {
+    /// An absence that began in a declared outage is excused afterwards.
+    pub(super) fn excuse_absences(&mut self, region: &str, outage: Outage) {
         let affected = self.iter().filter(|(_, cluster)| {
-            cluster.health.timeline().has_silence_in(outage)
+            cluster.health.timeline().has_absence_in(outage)
                 && (region.is_empty() || cluster.region() == region)
         });
         let affected: Vec<_> = affected

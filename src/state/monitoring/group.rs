@@ -1,5 +1,7 @@
 //! Events and incidents that are not about clusters: replicas, the license, a restore, receivers.
 
+use std::time::Duration;
+
 use muster_log::{
     FleetEvent, FleetEventKind, GroupMemberState, Incident, IncidentKind, RecordServerEvent,
     Rejection, RejectionKind, Severity, reply,
@@ -17,7 +19,6 @@ use crate::monitoring::disconnection::{disconnected, region_event};
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
-const DAY: u64 = 24 * 60 * 60;
 /// Days before the end of the license at which there is an event, and how urgent it is.
 const LICENSE_NOTICES: [(u64, Severity); 4] = [
     (30, Severity::Info),
@@ -296,7 +297,7 @@ fn license_problem(state: &State) -> Option<FleetEvent> {
 pub(super) fn license_notices(state: &State) -> Vec<FleetEvent> {
     let end = state.licensing.record().and_then(|it| effective_expiry(it));
     let is_due = |days: u64| {
-        end.as_ref().is_some_and(|end| state.time.plus_seconds(days * DAY).is_after(end))
+        end.as_ref().is_some_and(|end| (state.time + Duration::from_hours(days * 24)).is_after(end))
     };
     let due = LICENSE_NOTICES.into_iter().filter(|(days, _)| is_due(*days));
 

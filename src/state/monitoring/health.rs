@@ -1,5 +1,7 @@
 //! The stored health of a cluster.
 
+use std::time::Duration;
+
 use muster_log as log;
 
 use crate::monitoring::alarm::Alarm;
@@ -23,7 +25,7 @@ pub struct ClusterHealth {
     pub status: Status,
     /// When the cluster got this state.
     pub since: LogTime,
-    /// The silence of the cluster is a problem that receivers get.
+    /// The absence of the cluster is a problem that receivers get.
     pub alerted: bool,
     /// There was a notification about the problem, so the recovery needs one too.
     pub(crate) notified: bool,
@@ -78,7 +80,7 @@ pub(super) struct Irregularities {
     pub(super) locked_out: LogTime,
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(super) agent_seen: LogTime,
-    pub(super) maintenance_silence: MaintenanceSilence,
+    pub(super) maintenance_absence: MaintenanceAbsence,
     pub(super) timeline: Timeline,
     pub(super) alarm: Option<Alarm>,
     /// The failure in the last report was ignored, because it came from an outage of Muster.
@@ -89,8 +91,8 @@ pub(super) struct Irregularities {
 /// Whether a cluster fell silent during a maintenance. Such a cluster gets time for one heartbeat
 /// after the end of the maintenance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MaintenanceSilence {
-    /// No maintenance explains a silence of the cluster.
+pub enum MaintenanceAbsence {
+    /// No maintenance explains an absence of the cluster.
     #[default]
     None,
     /// The maintenance was still running at the last evaluation.
@@ -99,20 +101,20 @@ pub enum MaintenanceSilence {
     Ended(LogTime),
 }
 
-impl MaintenanceSilence {
-    fn load(ended_us: Option<u64>) -> MaintenanceSilence {
+impl MaintenanceAbsence {
+    fn load(ended_us: Option<u64>) -> MaintenanceAbsence {
         match ended_us {
-            None => MaintenanceSilence::None,
-            Some(0) => MaintenanceSilence::Running,
-            Some(time) => MaintenanceSilence::Ended(LogTime(time)),
+            None => MaintenanceAbsence::None,
+            Some(0) => MaintenanceAbsence::Running,
+            Some(time) => MaintenanceAbsence::Ended(LogTime::from_micros(time)),
         }
     }
 
     fn to_proto(self) -> Option<u64> {
         match self {
-            MaintenanceSilence::None => None,
-            MaintenanceSilence::Running => Some(0),
-            MaintenanceSilence::Ended(time) => Some(time.0),
+            MaintenanceAbsence::None => None,
+            MaintenanceAbsence::Running => Some(0),
+            MaintenanceAbsence::Ended(time) => Some(time.as_micros()),
         }
     }
 }
@@ -149,9 +151,9 @@ impl ClusterHealth {
     }
 
     /// Stores the time between two heartbeats. Returns whether that changes the learned interval.
-    pub(super) fn add_gap(&mut self, gap_us: u64, kind: GapKind) -> bool {
+    pub(super) fn add_gap(&mut self, gap: Duration, kind: GapKind) -> bool {
         let is_regular = kind == GapKind::Regular;
-        let gap = u32::try_from(gap_us / 1000).unwrap_or(u32::MAX).max(1);
+        let gap = u32::try_from(gap.as_millis()).unwrap_or(u32::MAX).max(1);
         self.gaps.rotate_right(1);
         self.gaps[0] = ShortGap::new(gap);
         self.regular_gaps = if is_regular { (self.regular_gaps + 1).min(8) } else { 0 };
@@ -203,20 +205,19 @@ impl ClusterHealth {
             has_probe_warning: self.has_probe_warning,
             has_incidents: self.has_incidents,
             unprotected: self.unprotected(),
-            is_down: self.timeline().current().is_some(),
-            condition: self.timeline().condition(),
-            is_planned: self.timeline().is_planned(),
+            liveness: self.timeline().liveness(),
+            downtime: self.timeline().current_downtime(),
             alarm: self.alarm(),
             ends_muting: false,
             ends_maintenance: false,
-            maintenance_silence: self.maintenance_silence(),
+            maintenance_absence: self.maintenance_absence(),
         }
     }
 
     pub(super) fn apply(&mut self, evaluation: Evaluation, now: LogTime) {
         self.set_status(evaluation.status, now);
         self.in_maintenance = evaluation.in_maintenance;
-        self.change_irregular(|stored| stored.maintenance_silence = evaluation.maintenance_silence);
+        self.change_irregular(|stored| stored.maintenance_absence = evaluation.maintenance_absence);
         self.set_unprotected(evaluation.unprotected);
         self.set_alarm(evaluation.alarm);
         if self.has_confirmed_outage() {
@@ -244,9 +245,9 @@ impl ClusterHealth {
         self.since = now;
 
         if has_changed {
-            let Irregularities { changes, maintenance_silence, .. } =
+            let Irregularities { changes, maintenance_absence, .. } =
                 &mut **self.irregular.get_or_insert_default();
-            *maintenance_silence = MaintenanceSilence::None;
+            *maintenance_absence = MaintenanceAbsence::None;
             if changes.len() >= CHANGES_MAX {
                 changes.remove(0);
             }
@@ -255,16 +256,20 @@ impl ClusterHealth {
     }
 
     /// Whether problems start and end too often, and when that must be evaluated again. Flapping
-    /// starts with six changes within `span` microseconds, and ends with two.
-    pub(super) fn evaluate_flapping(&self, span: u64, now: LogTime) -> (bool, Option<LogTime>) {
+    /// starts with six changes within `span`, and ends with two.
+    pub(super) fn evaluate_flapping(
+        &self,
+        span: Duration,
+        now: LogTime,
+    ) -> (bool, Option<LogTime>) {
         let changes = self.irregular.as_deref().map_or(&[][..], |it| it.changes.as_slice());
-        let recent = changes.iter().rev().take_while(|at| at.0.saturating_add(span) > now.0);
+        let recent = changes.iter().rev().take_while(|at| **at + span > now);
         let recent: Vec<LogTime> = recent.copied().collect();
 
         let changes_min = if self.flapping { 3 } else { 6 };
         let is_flapping = recent.len() >= changes_min;
         let ends = if is_flapping { recent.get(2) } else { None };
-        (is_flapping, ends.map(|third| LogTime(third.0.saturating_add(span))))
+        (is_flapping, ends.map(|third| *third + span))
     }
 
     /// The last heartbeat before the cluster had a problem; `NEVER` without a problem.
@@ -290,8 +295,8 @@ impl ClusterHealth {
         self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
-    pub(super) fn maintenance_silence(&self) -> MaintenanceSilence {
-        self.irregular.as_ref().map_or(MaintenanceSilence::None, |it| it.maintenance_silence)
+    pub(super) fn maintenance_absence(&self) -> MaintenanceAbsence {
+        self.irregular.as_ref().map_or(MaintenanceAbsence::None, |it| it.maintenance_absence)
     }
 
     pub(super) fn forget_gaps(&mut self) {
@@ -320,20 +325,20 @@ impl ClusterHealth {
         }
 
         let irregular = Irregularities {
-            changes: record.changes_us.iter().copied().map(LogTime).collect(),
-            secret_rejected: LogTime(record.secret_rejected_us),
-            available_until: LogTime(record.available_until_us),
-            locked_out: LogTime(record.locked_out_us),
-            agent_seen: LogTime(record.agent_seen_us),
+            changes: record.changes_us.iter().copied().map(LogTime::from_micros).collect(),
+            secret_rejected: record.secret_rejected(),
+            available_until: record.available_until(),
+            locked_out: record.locked_out(),
+            agent_seen: record.agent_seen(),
             timeline: Timeline::load(record),
             alarm: record.alarm.as_ref().map(Alarm::load),
             has_ignored_report: record.has_ignored_report,
-            maintenance_silence: MaintenanceSilence::load(record.maintenance_ended_us),
+            maintenance_absence: MaintenanceAbsence::load(record.maintenance_ended_us),
             protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {
             status: Status::from_proto(record.status()).unwrap_or(derived),
-            since: LogTime(record.since_us),
+            since: record.since(),
             alerted: record.alerted,
             notified: record.notified,
             flapping: record.flapping,
@@ -355,17 +360,17 @@ impl ClusterHealth {
         let irregular = self.irregular.as_deref().cloned().unwrap_or_default();
         let record = log::ClusterHealth {
             status: if self.status == derived { 0 } else { self.status.to_proto().into() },
-            since_us: self.since.0,
+            since_us: self.since.as_micros(),
             alerted: self.alerted,
             notified: self.notified,
             flapping: self.flapping,
             gaps_ms: self.gaps_ms().collect(),
             learned_ms: self.learned_ms,
-            changes_us: irregular.changes.iter().map(|at| at.0).collect(),
-            secret_rejected_us: irregular.secret_rejected.0,
-            available_until_us: irregular.available_until.0,
-            locked_out_us: irregular.locked_out.0,
-            agent_seen_us: irregular.agent_seen.0,
+            changes_us: irregular.changes.iter().map(|at| at.as_micros()).collect(),
+            secret_rejected_us: irregular.secret_rejected.as_micros(),
+            available_until_us: irregular.available_until.as_micros(),
+            locked_out_us: irregular.locked_out.as_micros(),
+            agent_seen_us: irregular.agent_seen.as_micros(),
             in_maintenance: self.in_maintenance,
             regular_gaps: self.regular_gaps.into(),
             overdue: self.overdue,
@@ -377,8 +382,8 @@ impl ClusterHealth {
             days: irregular.timeline.days,
             alarm: irregular.alarm.map(Alarm::to_proto),
             has_ignored_report: irregular.has_ignored_report,
-            maintenance_ended_us: irregular.maintenance_silence.to_proto(),
-            downtimes_known_since_us: irregular.timeline.known_since.0,
+            maintenance_ended_us: irregular.maintenance_absence.to_proto(),
+            downtimes_known_since_us: irregular.timeline.known_since.as_micros(),
             protection: irregular.protection.map(|protection| *protection),
         };
         (record != log::ClusterHealth::default()).then_some(record)
@@ -402,17 +407,23 @@ mod tests {
     fn the_interval_is_learned_from_eight_regular_gaps() {
         let mut health = ClusterHealth::default();
         for number in 0..7 {
-            assert!(!health.add_gap(600_000_000 + number * 1_000_000, GapKind::Regular));
+            assert!(!health.add_gap(Duration::from_secs(600 + number), GapKind::Regular));
         }
-        assert!(!health.add_gap(5_000_000, GapKind::Irregular), "the cluster was restarted");
+        assert!(
+            !health.add_gap(Duration::from_secs(5), GapKind::Irregular),
+            "the cluster was restarted"
+        );
         for _ in 0..7 {
-            assert!(!health.add_gap(600_000_000, GapKind::Regular));
+            assert!(!health.add_gap(Duration::from_mins(10), GapKind::Regular));
         }
         assert_eq!(health.learned_interval_ms(), (3_600_000, IntervalSource::Default));
-        assert!(health.add_gap(600_000_000, GapKind::Regular));
+        assert!(health.add_gap(Duration::from_mins(10), GapKind::Regular));
         assert_eq!(health.learned_interval_ms(), (600_000, IntervalSource::Learned));
-        assert!(!health.add_gap(620_000_000, GapKind::Regular), "almost the same");
-        assert!(!health.add_gap(900_000_000, GapKind::Regular), "the gaps do not agree");
+        assert!(!health.add_gap(Duration::from_secs(620), GapKind::Regular), "almost the same");
+        assert!(
+            !health.add_gap(Duration::from_mins(15), GapKind::Regular),
+            "the gaps do not agree"
+        );
     }
 
     #[test]
@@ -420,13 +431,19 @@ mod tests {
         let mut health = ClusterHealth { status: Status::Healthy, ..ClusterHealth::default() };
         for second in 1..=5 {
             let status = if second % 2 == 1 { Status::Late } else { Status::Healthy };
-            health.set_status(status, LogTime(second));
+            health.set_status(status, LogTime::from_micros(second));
         }
-        assert_eq!(health.evaluate_flapping(100, LogTime(6)), (false, None));
-        health.set_status(Status::Healthy, LogTime(6));
-        assert_eq!(health.evaluate_flapping(100, LogTime(6)), (true, Some(LogTime(104))));
+        assert_eq!(
+            health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(6)),
+            (false, None)
+        );
+        health.set_status(Status::Healthy, LogTime::from_micros(6));
+        assert_eq!(
+            health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(6)),
+            (true, Some(LogTime::from_micros(104)))
+        );
         health.flapping = true;
-        assert!(health.evaluate_flapping(100, LogTime(103)).0);
-        assert!(!health.evaluate_flapping(100, LogTime(104)).0);
+        assert!(health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(103)).0);
+        assert!(!health.evaluate_flapping(Duration::from_micros(100), LogTime::from_micros(104)).0);
     }
 }

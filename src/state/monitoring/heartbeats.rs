@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{AgentReport, Beat, FleetEvent, FleetEventKind, Severity};
 
@@ -18,22 +19,22 @@ use crate::monitoring::counts::CountedBy;
 use crate::monitoring::health::GapKind;
 use crate::monitoring::sentences::UNOBSERVED;
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::Condition;
+use crate::monitoring::timeline::Liveness;
 use crate::monitoring::{Monitoring, cluster_event};
 use crate::secret;
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 
 /// How long a cluster counts as locked out after a rejected heartbeat, if only its agent sends
 /// valid ones: until the next hourly heartbeat of pachd is missing. After an upgrade, pachd may
 /// send none any more.
-const LOCKED_OUT_SECONDS: u64 = 75 * 60;
+const LOCKED_OUT_TIME: Duration = Duration::from_mins(75);
 
 /// How long region and labels outlast their agent, while pachd sends heartbeats: longer than a
 /// maintenance of the agent.
-pub(super) const REPORT_SECONDS: u64 = 24 * 60 * 60;
+pub(super) const REPORT_LIFETIME: Duration = Duration::from_hours(24);
 
 /// The time of a wrong secret is stored at most this often, as anybody can send one.
-const REJECTION_SECONDS: u64 = 60;
+const REJECTION_INTERVAL: Duration = Duration::from_mins(1);
 
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
@@ -44,7 +45,7 @@ pub(crate) struct HeartbeatChange {
     notified: bool,
     was_overdue: bool,
     /// The time since the cluster was last seen working.
-    silence_us: u64,
+    absence: Duration,
     /// The previous version, if it changed.
     version: Option<String>,
     auth_changed: bool,
@@ -90,14 +91,14 @@ impl Monitoring {
             irregular.agent_seen = cluster.last_heartbeat;
         }
         let agent_seen = irregular.agent_seen;
-        let is_agent_running = self.silence_since(cluster, agent_seen).status(now) < Status::Late;
+        let is_agent_running = self.absence_since(cluster, agent_seen).status(now) < Status::Late;
         if is_agent_running || self.waits_for_agent(cluster, now) {
             return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
         }
 
         // The agent has stopped: from now on, only the heartbeats of pachd are expected.
         cluster.health.reset_learned_interval();
-        if agent_seen.plus_seconds(REPORT_SECONDS) < now {
+        if agent_seen + REPORT_LIFETIME < now {
             cluster.health.change_irregular(|it| it.agent_seen = LogTime::NEVER);
             return Cow::Borrowed(heartbeat);
         }
@@ -155,16 +156,16 @@ impl Monitoring {
     fn is_unsettled(&self, cluster: &Cluster) -> bool {
         let health = &cluster.health;
         self.has(Feature::Timelines)
-            && (health.timeline().condition() != Condition::Up || health.alarm().is_some())
+            && (health.timeline().liveness() != Liveness::Up || health.alarm().is_some())
     }
 
     /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
     /// again.
     fn observe_gap(&self, cluster: &mut Cluster, now: LogTime) -> bool {
-        let gap = now.0.saturating_sub(cluster.last_heartbeat.0);
+        let gap = now - cluster.last_heartbeat;
         let was_available =
             self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
-        let is_regular = gap >= self.grace() / 2 && was_available;
+        let is_regular = gap >= self.grace().divided_by(2) && was_available;
         let kind = if is_regular { GapKind::Regular } else { GapKind::Irregular };
 
         let has_new_interval = cluster.health.add_gap(gap, kind);
@@ -185,7 +186,7 @@ impl Monitoring {
     ) -> Option<HeartbeatChange> {
         let notified = cluster.health.notified;
         let was_overdue = cluster.health.overdue;
-        let silence_us = now.0.saturating_sub(cluster.last_seen().0);
+        let absence = now - cluster.last_seen();
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
         let old_interval = self.interval(cluster);
         let was_available = cluster.health.available_until() == LogTime::NEVER;
@@ -224,7 +225,7 @@ impl Monitoring {
             counted_by: before,
             notified,
             was_overdue,
-            silence_us,
+            absence,
             version: (!is_first && version_changed).then(|| cluster.version().to_owned()),
             auth_changed: !is_first && auth_changed,
         })
@@ -236,7 +237,7 @@ impl Monitoring {
         if is_new_problem {
             // The agent may be new, and then the last heartbeat was sent at another interval.
             let interval = self.interval(cluster);
-            let last_seen = cluster.last_heartbeat.max(LogTime(now.0.saturating_sub(interval)));
+            let last_seen = cluster.last_heartbeat.max(now - interval);
             cluster.health.irregular.get_or_insert_default().available_until = last_seen;
         }
 
@@ -249,7 +250,7 @@ impl Monitoring {
         }
     }
 
-    /// A heartbeat without a problem ends the silence of a cluster.
+    /// A heartbeat without a problem ends the absence of a cluster.
     fn observe_working(&self, cluster: &mut Cluster, now: LogTime) {
         let health = &mut cluster.health;
         health.change_irregular(|it| it.available_until = LogTime::NEVER);
@@ -279,7 +280,7 @@ fn complete_agent_heartbeat<'a>(
 ) -> Cow<'a, Beat> {
     cluster.health.change_irregular(|it| {
         it.agent_seen = LogTime::NEVER;
-        if it.locked_out.plus_seconds(LOCKED_OUT_SECONDS) < now {
+        if it.locked_out + LOCKED_OUT_TIME < now {
             it.locked_out = LogTime::NEVER;
         }
     });
@@ -302,7 +303,7 @@ impl HeartbeatChange {
             counted_by,
             notified,
             was_overdue: false,
-            silence_us: 0,
+            absence: Duration::ZERO,
             version: None,
             auth_changed: false,
         }
@@ -342,7 +343,7 @@ impl Fleet {
         }
     }
 
-    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its silence.
+    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
     fn arrival_event(
         &self,
         id: &str,
@@ -367,7 +368,7 @@ impl Fleet {
             previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
             current: new.name().to_owned(),
             severity: severity.into(),
-            duration_us: if self.monitoring.has_incidents { change.silence_us } else { 0 },
+            duration_us: if self.monitoring.has_incidents { change.absence.to_micros() } else { 0 },
             ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
         })
     }
@@ -400,9 +401,7 @@ impl Fleet {
             });
             self.monitoring.report_heartbeat(&self.counts, now);
             self.evaluate(id, now);
-        } else if last_rejection == LogTime::NEVER
-            || last_rejection.plus_seconds(REJECTION_SECONDS) <= now
-        {
+        } else if last_rejection == LogTime::NEVER || last_rejection + REJECTION_INTERVAL <= now {
             self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }
     }

@@ -21,7 +21,7 @@ use crate::monitoring::selector_index::{SELECTORS_MAX, SelectorIndex};
 use crate::monitoring::sentences::format_seconds;
 use crate::names::{NoteRule, check_visible};
 use crate::snapshot::StateLoadError;
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, rejection, versions};
 
 /// The size limit of a cron expression, which suffices to list all minutes of an hour.
@@ -60,7 +60,7 @@ impl MaintenanceWindows {
     /// Adds a window, or replaces the one with its name.
     pub(super) fn insert(&mut self, window: MaintenanceWindow, selector: Selector) {
         self.remove(&window.name);
-        let period = (LogTime(window.start_us), LogTime(window.end_us));
+        let period = (window.start(), window.end());
         let is_indexed = !window.is_waiting && window.clusters.is_empty();
         // The index has room for the maximum number of windows.
         let position = if is_indexed { self.index.insert(&selector, period) } else { None };
@@ -94,7 +94,7 @@ impl MaintenanceWindows {
     /// The starts and ends of all maintenance of the cluster that is not waiting.
     fn periods_of(&self, cluster: &Cluster) -> impl Iterator<Item = (LogTime, LogTime)> {
         let by_id = self.naming(cluster).filter(|it| !it.is_waiting);
-        let by_id = by_id.map(|it| (LogTime(it.start_us), LogTime(it.end_us)));
+        let by_id = by_id.map(|it| (it.start(), it.end()));
         let in_attributes =
             cluster.attributes.as_ref().map(|it| (it.maintenance_since, it.maintenance_until));
         self.index.matching(cluster.selectable_labels()).chain(by_id).chain(in_attributes)
@@ -171,7 +171,7 @@ fn check_window(
     check_texts(&window.name, &window.reason, NoteRule::of(state))?;
 
     let selector = Selector::parse_labels(&window.selector)?;
-    if window.end_us <= now.0 {
+    if window.end() <= now {
         return Err(invalid("end", "it is in the past"));
     }
     if is_extended(window) {
@@ -218,16 +218,16 @@ impl ReplicatedCommand for StartMaintenance {
 
     fn audited_change(&self, state: &State) -> Option<String> {
         let window = self.window.as_ref()?;
-        let (micros, when) = if !window.schedule.is_empty() {
+        let (duration, when) = if !window.schedule.is_empty() {
             let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
-            (window.duration_us, format!(" on the schedule {} in {zone}", window.schedule))
-        } else if window.is_waiting && window.start_us > state.time.0 {
-            let start = LogTime(window.start_us).to_proto()?;
-            (window.end_us.saturating_sub(window.start_us), format!(" from {start}"))
+            (window.duration(), format!(" on the schedule {} in {zone}", window.schedule))
+        } else if window.is_waiting && window.start() > state.time {
+            let start = window.start().to_proto()?;
+            (window.end() - window.start(), format!(" from {start}"))
         } else {
-            (window.end_us.saturating_sub(state.time.0), String::new())
+            (window.end() - state.time, String::new())
         };
-        Some(format!("for {}{when}", format_seconds(micros.div_ceil(1_000_000))))
+        Some(format!("for {}{when}", format_seconds(duration.started_seconds())))
     }
 
     fn check_names(&self, state: &State) -> Result<(), Rejection> {
@@ -241,7 +241,8 @@ impl ReplicatedCommand for StartMaintenance {
         versions::check("silence", stored.map(|it| &it.window), &self.if_version)?;
         let selector = check_window(window, state, now)?;
 
-        let start_us = if window.is_waiting { window.start_us.max(now.0) } else { now.0 };
+        let start_us =
+            if window.is_waiting { window.start_us.max(now.as_micros()) } else { now.as_micros() };
         let new = (MaintenanceWindow { start_us, ..window.clone() }, selector);
         state.fleet.replace_window(&window.name, Some(new), caller.name(), now);
         Ok(DONE)
@@ -274,8 +275,11 @@ impl ReplicatedCommand for EndMaintenance {
         }
 
         let now = state.time;
-        let ended_window =
-            MaintenanceWindow { start_us: now.0, end_us: now.0, ..old.window.clone() };
+        let ended_window = MaintenanceWindow {
+            start_us: now.as_micros(),
+            end_us: now.as_micros(),
+            ..old.window.clone()
+        };
         let new = recurs.then(|| (ended_window, old.selector.clone()));
         state.fleet.replace_window(&self.name, new, caller.name(), now);
         Ok(DONE)

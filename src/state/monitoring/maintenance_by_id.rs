@@ -10,6 +10,7 @@ use muster_log::{FleetEvent, FleetEventKind};
 use super::attributes::Attributes;
 use crate::audit::command_records::sanitized;
 use crate::fleet::Fleet;
+use crate::time::DurationExt as _;
 use crate::{LogTime, limits};
 
 impl Attributes {
@@ -63,7 +64,7 @@ impl Fleet {
             self.monitoring.record_event(FleetEvent {
                 current: ids_text(started),
                 reason: new.maintenance_reason.clone(),
-                duration_us: new.maintenance_until.0.saturating_sub(self.monitoring.now().0),
+                duration_us: (new.maintenance_until - self.monitoring.now()).to_micros(),
                 ..event(FleetEventKind::MaintenanceStarted, &new.maintenance_name)
             });
         }

@@ -1,7 +1,7 @@
 //! Fleet monitoring: evaluates the health of clusters from their heartbeats.
 //!
 //! Each cluster has one `timeline`: it is up, down with a component, or unknown. `evidence` decides what
-//! a heartbeat or a silence proves. An `alarm` follows from the timeline, and keeps the incident of the
+//! a heartbeat or an absence proves. An `alarm` follows from the timeline, and keeps the incident of the
 //! cluster open; `availability` sums the timeline up. The *state*, such as LATE or LOST, says for how
 //! long the cluster has not been up. `level2` and `level7` only have the rules of earlier releases.
 //!
@@ -50,6 +50,7 @@ pub mod timeline;
 pub mod transitions;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log as log;
@@ -69,7 +70,7 @@ use crate::fleet::{Cluster, Fleet};
 use crate::incidents::Incidents;
 use crate::level::Feature;
 use crate::snapshot::{RecordChunks, StateLoadError};
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 
 /// What the evaluation of all clusters depends on.
 #[derive(Clone, Debug, Default)]
@@ -80,8 +81,8 @@ pub struct Monitoring {
     /// The group's feature level includes incidents.
     has_incidents: bool,
     level: u32,
-    /// The grace period in microseconds; 0 = the default.
-    grace: u64,
+    /// Zero stands for the default.
+    grace: Duration,
     outages: Outages,
     /// Shared, because the state is copied often.
     own_timeline: Option<Arc<timeline::Timeline>>,
@@ -135,9 +136,9 @@ impl Monitoring {
         self.entry_time = time;
     }
 
-    /// The least time without heartbeats before a cluster is LATE, in microseconds.
-    pub fn grace(&self) -> u64 {
-        if self.grace == 0 { GRACE_DEFAULT } else { self.grace }
+    /// The least time without heartbeats before a cluster is LATE.
+    pub fn grace(&self) -> Duration {
+        if self.grace.is_zero() { GRACE_DEFAULT } else { self.grace }
     }
 
     pub fn outages(&self) -> &Outages {
@@ -157,7 +158,11 @@ impl Monitoring {
         if self.has_incidents {
             self.recorded(event);
         } else if self.is_enabled {
-            let event = FleetEvent { index: self.entry_index, time_us: self.entry_time.0, ..event };
+            let event = FleetEvent {
+                index: self.entry_index,
+                time_us: self.entry_time.as_micros(),
+                ..event
+            };
             self.event_windows.record(&mut self.events, event);
         }
     }
@@ -166,7 +171,7 @@ impl Monitoring {
     pub(crate) fn recorded(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
         self.events.record(FleetEvent {
             index: self.entry_index,
-            time_us: self.entry_time.0,
+            time_us: self.entry_time.as_micros(),
             ..event
         })
     }
@@ -174,8 +179,8 @@ impl Monitoring {
     pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let (disruptions, fleet_disrupted_us) = self.disruptions.records();
         let record = MonitoringRecord {
-            grace_ms: self.grace / 1000,
-            available_until_us: self.outages.available_until().0,
+            grace_ms: self.grace.to_micros() / 1000,
+            available_until_us: self.outages.available_until().as_micros(),
             term: self.outages.term(),
             outages: self.outages.records(),
             maintenance: self.maintenance.iter().map(|it| it.window.clone()).collect(),
@@ -205,7 +210,7 @@ impl Monitoring {
             has_incidents: self.has_incidents,
             level: self.level,
             incidents: Incidents::default(),
-            grace: record.grace_ms.saturating_mul(1000),
+            grace: Duration::from_millis(record.grace_ms),
             outages: Outages::load(&record),
             maintenance: MaintenanceWindows::load(&record.maintenance)?,
             disruptions: Disruptions::load(&record),
@@ -248,7 +253,7 @@ impl Fleet {
         let deleted = self.deleted_attributes.iter().map(|(id, (deleted, attributes))| {
             log::DeletedAttributes {
                 id: id.as_ref().to_owned(),
-                deleted_us: deleted.0,
+                deleted_us: deleted.as_micros(),
                 attributes: Some(attributes.to_proto()),
             }
         });
@@ -260,7 +265,7 @@ impl Fleet {
     pub(crate) fn load_deleted_attributes(&mut self, records: DeletedAttributesRecords) {
         for record in records.clusters {
             let attributes = Attributes::load(&record.attributes.unwrap_or_default());
-            let deleted = (LogTime(record.deleted_us), Arc::new(attributes));
+            let deleted = (LogTime::from_micros(record.deleted_us), Arc::new(attributes));
             self.deleted_attributes.insert(Arc::from(record.id), deleted);
         }
     }

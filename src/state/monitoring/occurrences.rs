@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log::{FleetEvent, FleetEventKind, MaintenanceWindow, NextOccurrence};
 
@@ -11,10 +12,10 @@ use crate::level::Feature;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::maintenance::{MaintenanceWindows, ParsedWindow, clusters_text};
 use crate::monitoring::selector::Selector;
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 
 /// If a start is recorded with less delay than this, its event states the whole duration.
-const PUNCTUAL_US: u64 = 60_000_000;
+const PUNCTUAL_DELAY_MAX: Duration = Duration::from_mins(1);
 
 impl ParsedWindow {
     fn must_start(&self, now: LogTime) -> bool {
@@ -23,12 +24,12 @@ impl ParsedWindow {
 
     fn must_end(&self, now: LogTime) -> bool {
         let waits_for_next = self.window.is_waiting && !self.window.schedule.is_empty();
-        self.window.end_us <= now.0 && !waits_for_next
+        self.window.end() <= now && !waits_for_next
     }
 }
 
 fn is_within(window: &MaintenanceWindow, now: LogTime) -> bool {
-    (window.start_us..window.end_us).contains(&now.0)
+    (window.start()..window.end()).contains(&now)
 }
 
 /// Whether the `new` window extends the `old` one: both run, for the same clusters. A window with a
@@ -55,7 +56,7 @@ impl Fleet {
         for next in occurrences {
             let Some(old) = self.monitoring.maintenance.get(&next.name) else { continue };
             let window = &old.window;
-            let is_over = !window.schedule.is_empty() && window.end_us <= now.0;
+            let is_over = !window.schedule.is_empty() && window.end() <= now;
             if is_over && window.start_us == next.previous_start_us {
                 let end_us = next.start_us.saturating_add(window.duration_us);
                 let new = MaintenanceWindow { start_us: next.start_us, end_us, ..window.clone() };
@@ -142,7 +143,7 @@ impl Fleet {
 
         // A running window that is replaced by another running one continues.
         let is_past_occurrence =
-            |it: &MaintenanceWindow| !it.schedule.is_empty() && it.end_us <= now.0;
+            |it: &MaintenanceWindow| !it.schedule.is_empty() && it.end() <= now;
         if let Some(ended) = stopped
             && (started.is_none() || is_past_occurrence(ended))
         {
@@ -151,11 +152,12 @@ impl Fleet {
         }
 
         if let Some(window) = started {
-            let is_punctual = now.0 - window.start_us < PUNCTUAL_US;
+            let is_punctual = now - window.start() < PUNCTUAL_DELAY_MAX;
             self.monitoring.record_event(FleetEvent {
                 current: clusters_text(window),
                 reason: window.reason.clone(),
-                duration_us: window.end_us - if is_punctual { window.start_us } else { now.0 },
+                duration_us: (window.end() - if is_punctual { window.start() } else { now })
+                    .to_micros(),
                 ..event(FleetEventKind::MaintenanceStarted)
             });
         }

@@ -3,6 +3,7 @@
 //! around a change of the leader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log as log;
@@ -10,12 +11,12 @@ use muster_log as log;
 use crate::limits;
 use crate::time::LogTime;
 
-/// The longest time between two reports of one leader without an outage, in microseconds. The leader
+/// The longest time between two reports of one leader without an outage. The leader
 /// reports every five seconds.
-pub(super) const GAP_MAX: u64 = 15_000_000;
+pub(super) const GAP_MAX: Duration = Duration::from_secs(15);
 
 /// A gap of this length shows that a report of the leader is missing.
-const MISSED_REPORT_US: u64 = 6_000_000;
+const MISSED_REPORT_GAP: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
@@ -24,9 +25,8 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// In microseconds.
-    pub fn duration(self) -> u64 {
-        self.end.0.saturating_sub(self.start.0)
+    pub fn duration(self) -> Duration {
+        self.end - self.start
     }
 }
 
@@ -92,7 +92,7 @@ impl Outages {
 
     /// Removes the regions whose outages have all expired.
     pub(super) fn remove_expired_regions(&mut self, now: LogTime) {
-        let is_current = |end: &LogTime| end.plus_seconds(limits::OUTAGE_SECONDS_MAX) >= now;
+        let is_current = |&end: &LogTime| end + limits::OUTAGE_AGE_MAX >= now;
         let regions = std::mem::take(&mut self.by_region).into_iter();
         self.by_region =
             regions.filter(|(region, it)| region.is_empty() || it.keys().any(is_current)).collect();
@@ -114,8 +114,7 @@ impl Outages {
         outages.insert(merged.end, merged.start);
 
         while let Some((end, _)) = outages.get_min().copied()
-            && (outages.len() > count_max
-                || end.plus_seconds(limits::OUTAGE_SECONDS_MAX) < merged.end)
+            && (outages.len() > count_max || end + limits::OUTAGE_AGE_MAX < merged.end)
         {
             outages.remove(&end);
         }
@@ -160,7 +159,7 @@ impl Outages {
     /// Whether a gap has ended since `time` that the next report of a new leader would record as an outage.
     /// Heartbeats can be applied before that report.
     pub(super) fn has_unreported_gap(&self, time: LogTime) -> bool {
-        self.longest_gap.is_some_and(|gap| gap.end >= time && gap.duration() >= MISSED_REPORT_US)
+        self.longest_gap.is_some_and(|gap| gap.end >= time && gap.duration() >= MISSED_REPORT_GAP)
     }
 
     /// All outages with their regions, ordered by region, then by end.
@@ -192,16 +191,16 @@ impl Outages {
     pub(super) fn load(record: &log::MonitoringRecord) -> Outages {
         let mut outages = Outages {
             by_region: OrdMap::new(),
-            available_until: LogTime(record.available_until_us),
+            available_until: record.available_until(),
             term: record.term,
             longest_gap: record
                 .longest_gap
                 .as_ref()
-                .map(|it| Outage { start: LogTime(it.start_us), end: LogTime(it.end_us) }),
+                .map(|it| Outage { start: it.start(), end: it.end() }),
         };
         for it in &record.outages {
             let region = outages.by_region.entry(Arc::from(it.region.as_str())).or_default();
-            region.insert(LogTime(it.end_us), LogTime(it.start_us));
+            region.insert(it.end(), it.start());
         }
         outages
     }
@@ -216,7 +215,11 @@ impl Outages {
 }
 
 fn record(region: &str, outage: Outage) -> log::Outage {
-    log::Outage { start_us: outage.start.0, end_us: outage.end.0, region: region.to_owned() }
+    log::Outage {
+        start_us: outage.start.as_micros(),
+        end_us: outage.end.as_micros(),
+        region: region.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -224,46 +227,48 @@ mod tests {
     use super::*;
 
     fn spans(outages: &[Outage]) -> Vec<(u64, u64)> {
-        outages.iter().map(|outage| (outage.start.0, outage.end.0)).collect()
+        outages.iter().map(|outage| (outage.start.as_micros(), outage.end.as_micros())).collect()
     }
 
-    const SECOND: u64 = 1_000_000;
-
     fn seconds(outages: &Outages) -> Vec<(u64, u64)> {
-        let spans = spans(&outages.since("eu", LogTime(0))).into_iter();
-        spans.map(|(start, end)| (start / SECOND, end / SECOND)).collect()
+        let outages = outages.since("eu", LogTime::NEVER).into_iter();
+        outages.map(|it| (it.start.as_seconds(), it.end.as_seconds())).collect()
     }
 
     #[test]
     fn new_leaders_and_late_reports_are_outages() {
         let mut outages = Outages::default();
         for (term, now) in [(1, 10), (1, 15), (1, 20), (2, 22), (2, 27), (2, 90)] {
-            outages.report_available(term, LogTime(now * SECOND));
+            outages.report_available(term, LogTime::from_seconds(now));
         }
         assert_eq!(seconds(&outages), [(0, 10), (20, 22), (27, 90)]);
-        assert!(outages.is_available("", LogTime(11 * SECOND), LogTime(19 * SECOND)));
-        assert!(!outages.is_available("", LogTime(11 * SECOND), LogTime(21 * SECOND)));
+        assert!(outages.is_available("", LogTime::from_seconds(11), LogTime::from_seconds(19)));
+        assert!(!outages.is_available("", LogTime::from_seconds(11), LogTime::from_seconds(21)));
     }
 
     #[test]
     fn the_time_in_which_heartbeats_arrive_is_no_outage() {
         let mut outages = Outages::default();
-        outages.report_available(1, LogTime(10 * SECOND));
+        outages.report_available(1, LogTime::from_seconds(10));
         for now in [11, 12, 15, 16].into_iter().chain(17..60) {
-            assert_eq!(outages.report_heartbeat(LogTime(now * SECOND)), None);
+            assert_eq!(outages.report_heartbeat(LogTime::from_seconds(now)), None);
         }
-        outages.report_available(7, LogTime(60 * SECOND));
-        assert!(outages.report_heartbeat(LogTime(100 * SECOND)).is_some());
-        assert_eq!(outages.report_available(8, LogTime(101 * SECOND)), None);
+        outages.report_available(7, LogTime::from_seconds(60));
+        assert!(outages.report_heartbeat(LogTime::from_seconds(100)).is_some());
+        assert_eq!(outages.report_available(8, LogTime::from_seconds(101)), None);
         assert_eq!(seconds(&outages), [(0, 10), (12, 15), (60, 100)]);
     }
 
     #[test]
     fn regions_with_only_old_outages_are_removed() {
         let mut outages = Outages::default();
-        let now = LogTime(20).plus_seconds(limits::OUTAGE_SECONDS_MAX);
-        outages.insert("old", Outage { start: LogTime(1), end: LogTime(19) });
-        outages.insert("eu", Outage { start: LogTime(1), end: LogTime(20) });
+        let now = LogTime::from_micros(20) + limits::OUTAGE_AGE_MAX;
+        outages.insert(
+            "old",
+            Outage { start: LogTime::from_micros(1), end: LogTime::from_micros(19) },
+        );
+        outages
+            .insert("eu", Outage { start: LogTime::from_micros(1), end: LogTime::from_micros(20) });
         outages.remove_expired_regions(now);
         assert!(outages.has_region("eu") && !outages.has_region("old"));
     }
@@ -272,11 +277,14 @@ mod tests {
     fn overlapping_outages_are_merged() {
         let mut outages = Outages::default();
         for (start, end) in [(10, 20), (30, 40), (50, 60), (15, 35)] {
-            outages.insert("eu", Outage { start: LogTime(start), end: LogTime(end) });
+            outages.insert(
+                "eu",
+                Outage { start: LogTime::from_micros(start), end: LogTime::from_micros(end) },
+            );
         }
-        assert_eq!(spans(&outages.since("eu", LogTime(0))), [(10, 40), (50, 60)]);
-        assert!(outages.since("us", LogTime(0)).is_empty());
-        assert!(!outages.is_available("eu", LogTime(41), LogTime(50)));
-        assert!(outages.is_available("us", LogTime(0), LogTime(50)));
+        assert_eq!(spans(&outages.since("eu", LogTime::NEVER)), [(10, 40), (50, 60)]);
+        assert!(outages.since("us", LogTime::NEVER).is_empty());
+        assert!(!outages.is_available("eu", LogTime::from_micros(41), LogTime::from_micros(50)));
+        assert!(outages.is_available("us", LogTime::NEVER, LogTime::from_micros(50)));
     }
 }

@@ -36,7 +36,7 @@ impl Monitoring {
 
         let Some(timeline) = self.own_timeline.as_mut().map(Arc::make_mut) else { return };
         timeline.begin(Downtime {
-            start_us: outage.start.0,
+            start_us: outage.start.as_micros(),
             cause: DowntimeCause::Problem.into(),
             problem: PROBLEM.to_owned(),
             ..Downtime::default()
@@ -47,10 +47,10 @@ impl Monitoring {
 
 pub(super) fn to_record(timeline: &Timeline) -> log::Timeline {
     let Timeline { periods, days, known_since } = timeline.clone();
-    log::Timeline { periods, days, known_since_us: known_since.0 }
+    log::Timeline { periods, days, known_since_us: known_since.as_micros() }
 }
 
 pub(super) fn load(record: log::Timeline) -> Arc<Timeline> {
     let log::Timeline { periods, days, known_since_us } = record;
-    Arc::new(Timeline { periods, days, known_since: LogTime(known_since_us) })
+    Arc::new(Timeline { periods, days, known_since: LogTime::from_micros(known_since_us) })
 }

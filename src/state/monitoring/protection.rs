@@ -1,4 +1,4 @@
-//! When the failed conditions of a managed cluster, or the silence of its agent, make it unprotected.
+//! When the failed conditions of a managed cluster, or the absence of its agent, make it unprotected.
 //!
 //! The agent renews its report once in each *period*, like a lease. Only reports make a failure
 //! older, so an outage of the group never does. A failure is *lasting* once its tolerated time is
@@ -10,12 +10,13 @@ use muster_log::{ConditionKind, FailedCondition, Protection};
 use super::Monitoring;
 use super::evaluation::Earliest;
 use super::health::ClusterHealth;
-use super::silence::Silence;
+use super::silence::Absence;
 use super::status::Status;
 use crate::LogTime;
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::management::conditions::{AGENT_SILENT, Condition, ConditionOutcome};
+use crate::time::DurationExt as _;
 
 /// For how many periods a report is believed.
 const VALID_PERIODS: u64 = 2;
@@ -24,8 +25,8 @@ const VALID_PERIODS: u64 = 2;
 const TOLERATED_PERIODS: u64 = 3;
 
 pub(crate) fn is_expired(protection: &Protection, now: LogTime) -> bool {
-    let age = now.0.saturating_sub(protection.renewed_us);
-    age > protection.period_us.saturating_mul(VALID_PERIODS) && !mutant!(ReportEverlasting)
+    let age = now - protection.renewed();
+    age > protection.period().times(VALID_PERIODS) && !mutant!(ReportEverlasting)
 }
 
 /// The failures after a report with these conditions, which has arrived at `now`.
@@ -34,7 +35,7 @@ pub(crate) fn failures(
     conditions: Vec<Condition>,
     now: LogTime,
 ) -> Vec<FailedCondition> {
-    let elapsed = now.0.saturating_sub(before.renewed_us).min(before.period_us);
+    let elapsed = (now - before.renewed()).min(before.period());
     let failure = |Condition { kind, outcome }| {
         let known = before.failures.iter().find(|failure| failure.kind() == kind);
         let detail = match outcome {
@@ -43,11 +44,16 @@ pub(crate) fn failures(
             ConditionOutcome::Pending(detail) => detail.to_owned(),
             ConditionOutcome::Failed(detail) => detail,
         };
-        let tolerated_us = match known {
-            Some(known) if !mutant!(FailureTolerated) => known.tolerated_us.saturating_sub(elapsed),
-            Some(_) | None => before.period_us.saturating_mul(TOLERATED_PERIODS),
+        let tolerated = match known {
+            Some(known) if !mutant!(FailureTolerated) => known.tolerated().saturating_sub(elapsed),
+            Some(_) | None => before.period().times(TOLERATED_PERIODS),
         };
-        Some(FailedCondition { kind: kind.into(), detail, tolerated_us, is_unannounced: false })
+        Some(FailedCondition {
+            kind: kind.into(),
+            detail,
+            tolerated_us: tolerated.to_micros(),
+            is_unannounced: false,
+        })
     };
     conditions.into_iter().filter_map(failure).collect()
 }
@@ -61,8 +67,8 @@ pub(crate) fn mark_unannounced(before: &Protection, failures: &mut [FailedCondit
     for failure in failures {
         let known = before.failures.iter().find(|known| known.kind == failure.kind);
         let was_announced = failure.kind == before.cause
-            || known.is_some_and(|known| known.tolerated_us == 0 && !known.is_unannounced);
-        failure.is_unannounced = failure.tolerated_us == 0 && !was_announced;
+            || known.is_some_and(|known| known.tolerated().is_zero() && !known.is_unannounced);
+        failure.is_unannounced = failure.tolerated().is_zero() && !was_announced;
     }
 }
 
@@ -97,7 +103,7 @@ impl ClusterHealth {
     pub(super) fn set_unprotected(&mut self, cause: Option<ConditionKind>) {
         let Some(protection) = self.protection_mut() else { return };
         if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
-            // The silence is stored as a failure, so that an outage cannot excuse it afterwards.
+            // The absence is stored as a failure, so that an outage cannot excuse it afterwards.
             let kind = ConditionKind::Agent.into();
             let detail = AGENT_SILENT.to_owned();
             protection
@@ -127,14 +133,14 @@ impl Monitoring {
     ) -> Option<ConditionKind> {
         let protection = cluster.health.protection()?;
         let current = cluster.health.unprotected();
-        let renewed = LogTime(protection.renewed_us);
+        let renewed = protection.renewed();
         let outages = self.outages.since(cluster.region(), renewed);
-        let silence = Silence::new(renewed, protection.period_us, self.grace(), outages);
-        let missing = silence.next_status(Status::Late, LogTime::NEVER);
-        let is_silent = missing.is_some_and(|(_, at)| next.has_come(at, now));
+        let absence = Absence::new(renewed, protection.period(), self.grace(), outages);
+        let missing = absence.next_status(Status::Late, LogTime::NEVER);
+        let is_absent = missing.is_some_and(|(_, at)| next.has_come(at, now));
 
         // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
-        let settled = LogTime(cluster.health.since.0.saturating_add(protection.period_us));
+        let settled = cluster.health.since + protection.period();
         let fails_in_outages = |kind: ConditionKind| {
             // A login that cannot start fails both a probe and the condition `client`. Likewise, a
             // read-only database fails a probe, and refuses locks and policies.
@@ -154,13 +160,13 @@ impl Monitoring {
         };
 
         let mut lasting: Vec<&FailedCondition> =
-            protection.failures.iter().filter(|failure| failure.tolerated_us == 0).collect();
+            protection.failures.iter().filter(|failure| failure.tolerated().is_zero()).collect();
         if self.has(Feature::CompleteConditions) {
             // A new failure comes first, then the current cause, and then the most basic one.
             lasting
                 .sort_by_key(|failure| (!failure.is_unannounced, Some(failure.kind()) != current));
         }
-        let silent_agent = is_silent.then_some(ConditionKind::Agent);
+        let silent_agent = is_absent.then_some(ConditionKind::Agent);
         let mut causes =
             silent_agent.into_iter().chain(lasting.into_iter().map(FailedCondition::kind));
         let cause = causes.find(can_be_cause);

@@ -26,7 +26,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         (count, region) => format!("{count} more clusters in region {region}"),
     };
     let are = if *count > 1 { "are" } else { "is" };
-    let duration = format_seconds(event.duration_us / 1_000_000);
+    let duration = format_seconds(event.duration().as_secs());
     let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
     let silent = silent_sender_note(event.cause());
     let hint = match event.unreachable.as_str() {
@@ -277,10 +277,10 @@ pub fn state_sentence(
     missed: u64,
     now: LogTime,
 ) -> String {
-    let silence = monitoring.silence(cluster);
-    let unheard = now.0.saturating_sub(cluster.last_heartbeat.0);
-    let is_overdue = unheard > silence.interval.saturating_add(silence.slack());
-    let unheard = format_seconds(unheard / 1_000_000);
+    let absence = monitoring.absence(cluster);
+    let unheard = now - cluster.last_heartbeat;
+    let is_overdue = unheard > absence.interval.saturating_add(absence.slack());
+    let unheard = format_seconds(unheard.as_secs());
     if monitoring.has_current_problem(cluster, now) {
         return problem_sentence(cluster.problem());
     }

@@ -1,8 +1,10 @@
 //! The history of a cluster: at each moment, it is up, down with a component, or unknown.
 //!
 //! Only the *periods* in which it was not up are stored, so a cluster that always works needs no
-//! memory. A period has one condition, and is either planned or not. Adjacent periods form one
+//! memory. A period has one liveness, and is either planned or not. Adjacent periods form one
 //! *downtime*.
+
+use std::time::Duration;
 
 use muster_log as log;
 use muster_log::{DayTotals, Downtime, DowntimeCause};
@@ -12,48 +14,58 @@ use crate::limits;
 use crate::monitoring::health::ClusterHealth;
 use crate::monitoring::outages::Outage;
 use crate::monitoring::status::Status;
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Condition {
+pub enum Liveness {
     /// Heartbeats arrive, and report no problem.
     #[default]
     Up,
     /// The last heartbeat reports a problem of this component.
     Down(Component),
     /// Heartbeats are missing, so it is unknown whether the cluster works.
-    Silent,
+    Absent,
     /// That is unknown too, but no heartbeat could arrive: Muster had an outage, or the cluster had not
     /// started yet.
     Excused,
 }
 
-impl Condition {
-    pub fn of(period: &Downtime) -> Condition {
+impl Liveness {
+    pub fn of(period: &Downtime) -> Liveness {
         match period.cause() {
             DowntimeCause::Problem => {
-                Condition::Down(Component::of_problem(&period.problem).unwrap_or(Component::Pachd))
+                Liveness::Down(Component::of_problem(&period.problem).unwrap_or(Component::Pachd))
             }
-            DowntimeCause::Excused | DowntimeCause::NotStarted => Condition::Excused,
+            DowntimeCause::Excused | DowntimeCause::NotStarted => Liveness::Excused,
             // Without a recorded cause, nothing confirms that the cluster was down.
             DowntimeCause::Unspecified
             | DowntimeCause::PachdSilent
             | DowntimeCause::AgentSilent
-            | DowntimeCause::ManagingAgentSilent => Condition::Silent,
+            | DowntimeCause::ManagingAgentSilent => Liveness::Absent,
         }
     }
 
     pub fn is_unknown(self) -> bool {
-        matches!(self, Condition::Silent | Condition::Excused)
+        matches!(self, Liveness::Absent | Liveness::Excused)
     }
 
     /// The component that is down, unless an operator has caused that on purpose.
     pub(super) fn failure(self) -> Option<Component> {
         match self {
-            Condition::Down(component) if component != Component::Paused => Some(component),
-            Condition::Up | Condition::Down(_) | Condition::Silent | Condition::Excused => None,
+            Liveness::Down(component) if component != Component::Paused => Some(component),
+            Liveness::Up | Liveness::Down(_) | Liveness::Absent | Liveness::Excused => None,
         }
     }
+}
+
+/// Whether the timeline has a period without an end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CurrentDowntime {
+    #[default]
+    None,
+    Unplanned,
+    /// A silence counts it as maintenance.
+    Planned,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,17 +106,25 @@ impl Timeline {
         Timeline {
             periods: record.downtimes.clone(),
             days: record.days.clone(),
-            known_since: LogTime(record.downtimes_known_since_us),
+            known_since: record.downtimes_known_since(),
         }
     }
 
     /// The period that has not ended; `None` while the cluster is up.
     pub(super) fn current(&self) -> Option<&Downtime> {
-        self.periods.last().filter(|period| period.end_us == 0)
+        self.periods.last().filter(|period| period.end().is_none())
     }
 
-    pub fn condition(&self) -> Condition {
-        self.current().map_or(Condition::Up, Condition::of)
+    pub fn liveness(&self) -> Liveness {
+        self.current().map_or(Liveness::Up, Liveness::of)
+    }
+
+    pub(super) fn current_downtime(&self) -> CurrentDowntime {
+        match self.current() {
+            None => CurrentDowntime::None,
+            Some(period) if period.is_planned => CurrentDowntime::Planned,
+            Some(_) => CurrentDowntime::Unplanned,
+        }
     }
 
     pub(super) fn is_planned(&self) -> bool {
@@ -112,20 +132,20 @@ impl Timeline {
     }
 
     /// Planned downtime counts as up.
-    pub(crate) fn unplanned_condition(&self) -> Condition {
-        if self.is_planned() { Condition::Up } else { self.condition() }
+    pub(crate) fn unplanned_liveness(&self) -> Liveness {
+        if self.is_planned() { Liveness::Up } else { self.liveness() }
     }
 
     /// The newest period in which a component had failed.
     pub(super) fn last_failure(&self) -> Option<&Downtime> {
-        self.periods.iter().rfind(|period| Condition::of(period).failure().is_some())
+        self.periods.iter().rfind(|period| Liveness::of(period).failure().is_some())
     }
 
     /// Ends the current period. A period without any duration is removed.
     pub(crate) fn end(&mut self, at: LogTime) {
-        let Some(mut period) = self.periods.pop_if(|period| period.end_us == 0) else { return };
-        if period.start_us < at.0 {
-            period.end_us = at.0;
+        let Some(mut period) = self.periods.pop_if(|period| period.end().is_none()) else { return };
+        if period.start() < at {
+            period.end_us = at.as_micros();
             self.periods.push(period);
         }
     }
@@ -134,7 +154,7 @@ impl Timeline {
     /// earlier than the stored periods allow.
     pub(super) fn begin(&mut self, mut period: Downtime) {
         if let Some(current) = self.current() {
-            let is_alike = Condition::of(current) == Condition::of(&period)
+            let is_alike = Liveness::of(current) == Liveness::of(&period)
                 && current.is_planned == period.is_planned;
             if is_alike {
                 return;
@@ -144,34 +164,34 @@ impl Timeline {
         if let Some(last) = self.periods.last() {
             period.start_us = period.start_us.max(last.start_us).max(last.end_us);
         }
-        self.end(LogTime(period.start_us));
+        self.end(period.start());
         self.periods.push(period);
         self.enforce_limit();
     }
 
     /// Whether [`Timeline::excuse`] would change anything.
-    pub(super) fn has_silence_in(&self, outage: Outage) -> bool {
-        self.periods.iter().any(|period| is_silence_in(period, outage))
+    pub(super) fn has_absence_in(&self, outage: Outage) -> bool {
+        self.periods.iter().any(|period| is_absence_in(period, outage))
     }
 
-    /// Excuses each silence that began in a declared outage, up to the first heartbeat that was due
+    /// Excuses each absence that began in a declared outage, up to the first heartbeat that was due
     /// after the outage.
-    pub(super) fn excuse(&mut self, outage: Outage, interval: u64, now: LogTime) {
+    pub(super) fn excuse(&mut self, outage: Outage, interval: Duration, now: LogTime) {
         for period in std::mem::take(&mut self.periods) {
-            if !is_silence_in(&period, outage) {
+            if !is_absence_in(&period, outage) {
                 self.periods.push(period);
                 continue;
             }
 
-            let start_us = period.start_us;
-            let due = start_us + (outage.end.0 - start_us).next_multiple_of(interval.max(1));
-            let excused = excused_period(DowntimeCause::Excused, LogTime(start_us));
-            // The heartbeat that ended the silence may be that first one, which has arrived a bit later.
-            let has_returned = period.end_us != 0 && period.end_us <= due + interval;
+            let start = period.start();
+            let due = start + interval.times((outage.end - start).started(interval));
+            let excused = excused_period(DowntimeCause::Excused, start);
+            // The heartbeat that ended the absence may be that first one, which has arrived a bit later.
+            let has_returned = period.end().is_some_and(|end| end <= due + interval);
             if has_returned {
                 self.periods.push(Downtime { end_us: period.end_us, ..excused });
             } else {
-                let end_us = due.min(now.0);
+                let end_us = due.min(now).as_micros();
                 self.periods.push(Downtime { end_us, ..excused });
                 self.periods.push(Downtime { start_us: end_us, ..period });
             }
@@ -186,11 +206,10 @@ impl Timeline {
     }
 }
 
-fn is_silence_in(period: &Downtime, outage: Outage) -> bool {
-    Condition::of(period) == Condition::Silent
-        && (outage.start.0..outage.end.0).contains(&period.start_us)
+fn is_absence_in(period: &Downtime, outage: Outage) -> bool {
+    Liveness::of(period) == Liveness::Absent && (outage.start..outage.end).contains(&period.start())
 }
 
 pub(super) fn excused_period(cause: DowntimeCause, start: LogTime) -> Downtime {
-    Downtime { start_us: start.0, cause: cause.into(), ..Downtime::default() }
+    Downtime { start_us: start.as_micros(), cause: cause.into(), ..Downtime::default() }
 }

@@ -168,8 +168,9 @@ fn rotate_secret(command: &SetReceiver, receiver: &mut ReceiverRecord, now: LogT
         return;
     }
 
-    let until = now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX);
-    receiver.previous_until_us = if receiver.secret_sealed.is_empty() { 0 } else { until.0 };
+    let until = now + limits::PREVIOUS_SECRET_LIFETIME_MAX;
+    receiver.previous_until_us =
+        if receiver.secret_sealed.is_empty() { 0 } else { until.as_micros() };
     receiver.previous_secret_sealed =
         std::mem::replace(&mut receiver.secret_sealed, command.secret_sealed.clone());
 }
@@ -243,7 +244,7 @@ impl ReplicatedCommand for RetryDeliveries {
             receiver.recipients.iter_mut().flat_map(|recipient| &mut recipient.failed);
         for failed in receiver.failed.iter_mut().chain(recipient_failures) {
             // The attempt is due now. The time 0 would mean that there is no further attempt.
-            failed.next_us = state.time.0.max(1);
+            failed.next_us = state.time.as_micros().max(1);
         }
         resume_and_store(state, receiver);
         Ok(DONE)
@@ -360,7 +361,7 @@ fn record_updates(
 
     let has_given_up = command.failed.iter().any(|failed| failed.next_us == 0);
     if can_skip && has_given_up && receiver.skipped_us == 0 {
-        receiver.skipped_us = state.time.0;
+        receiver.skipped_us = state.time.as_micros();
     }
 }
 
@@ -375,14 +376,14 @@ fn has_skipped_start_or_end(recipient: Recipient, incident: &Incident) -> bool {
 fn record_times(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
     match command.is_failing {
         Some(true) if receiver.failing_since_us == 0 => {
-            receiver.failing_since_us = now.0;
+            receiver.failing_since_us = now.as_micros();
         }
         Some(false) => receiver.failing_since_us = 0,
         Some(true) | None => (),
     }
     receiver.paused_until_us = command.paused_until_us.unwrap_or(receiver.paused_until_us);
     if command.has_repeated {
-        receiver.repeated_us = now.0;
+        receiver.repeated_us = now.as_micros();
     }
 }
 
@@ -408,7 +409,7 @@ fn record_result(receiver: &mut ReceiverRecord, result: &DeliveryResult, now: Lo
         return;
     }
     receiver.results.retain(|it| it.url != result.url);
-    receiver.results.push(DeliveryResult { time_us: now.0, ..result.clone() });
+    receiver.results.push(DeliveryResult { time_us: now.as_micros(), ..result.clone() });
 }
 
 impl ReplicatedCommand for ReencryptReceiver {

@@ -12,6 +12,7 @@ use super::{bit_of, name_of};
 use crate::State;
 use crate::incidents::{IncidentExt as _, closure, resolution};
 use crate::level::Feature;
+use crate::time::{DurationExt as _, LogTime};
 
 /// Grace periods for which a receiver must fail before that is an incident.
 const RECEIVER_FAILURE_PERIODS: u64 = 2;
@@ -42,7 +43,7 @@ impl State {
         let due: Vec<_> = self
             .receivers
             .iter()
-            .filter(|receiver| self.has_lasted_periods(receiver.skipped_us, SKIPPED_PERIODS))
+            .filter(|receiver| self.has_lasted_periods(receiver.skipped(), SKIPPED_PERIODS))
             .map(|receiver| ReceiverRecord::clone(receiver))
             .collect();
 
@@ -52,16 +53,16 @@ impl State {
         }
     }
 
-    /// Whether a problem has lasted for this many grace periods. `since_us` is 0 without a problem.
-    fn has_lasted_periods(&self, since_us: u64, periods: u64) -> bool {
-        let delay = self.fleet.monitoring.grace().saturating_mul(periods);
-        since_us != 0 && since_us <= self.time.0.saturating_sub(delay)
+    /// Whether a problem has lasted for this many grace periods. `since` is `NEVER` without a problem.
+    fn has_lasted_periods(&self, since: LogTime, periods: u64) -> bool {
+        let delay = self.fleet.monitoring.grace().times(periods);
+        since != LogTime::NEVER && since <= self.time - delay
     }
 
     fn failure_events(&self) -> Vec<FleetEvent> {
         let failing = self.receivers.iter().filter(|receiver| {
             receiver.disabled
-                || self.has_lasted_periods(receiver.failing_since_us, RECEIVER_FAILURE_PERIODS)
+                || self.has_lasted_periods(receiver.failing_since(), RECEIVER_FAILURE_PERIODS)
                 || receiver.skipped_us > 0
         });
         failing.map(|receiver| self.failure_event(receiver)).collect()

@@ -43,7 +43,7 @@ fn check_access(
     token: Option<&str>,
     need: AccessRule,
 ) -> Result<(), RejectionKind> {
-    let now = LogTime(replica.now * 1_000_000);
+    let now = LogTime::from_micros(replica.now * 1_000_000);
     let judged = replica.state.authorize_caller(Some(&caller(token)), need, now);
     judged.map(|_| ()).map_err(|rejection| rejection.kind())
 }
@@ -253,7 +253,7 @@ fn a_denial_names_the_least_powerful_role_that_passes() {
     let replica = replica_with_a_robot_for_each_role();
     let recommended = |rpc: &Rpc| {
         let denial =
-            replica.state.authorize_caller(Some(&caller(Some("none"))), rpc.access, LogTime(0));
+            replica.state.authorize_caller(Some(&caller(Some("none"))), rpc.access, LogTime::NEVER);
         denial.err().map(|denial| denial.sufficient_role)
     };
     for rpc in RPCS {

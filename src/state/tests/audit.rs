@@ -220,12 +220,12 @@ fn kinds_beyond_the_limit_are_aggregated_together() {
         replica.run_line(&format!("record-calls X refusal=NO peer=h{host}:1 count=2 as=internal"));
     }
     assert_eq!(replica.state.audit().len(), limits::AUDIT_ANONYMOUS_KINDS_MAX);
-    replica.now = limits::AUDIT_WINDOW_SECONDS;
+    replica.now = limits::AUDIT_WINDOW.as_secs();
     replica.run_line("heartbeat c1/s");
     let others = replica.state.audit().iter().next_back().unwrap();
     assert_eq!((others.principal.as_str(), others.count), ("(others)", 2 * (100 - 32)));
     assert_eq!(replica.state.audit().len(), limits::AUDIT_ANONYMOUS_KINDS_MAX + 1);
-    assert!(!replica.state.audit().is_flush_due(super::LogTime(u64::MAX)));
+    assert!(!replica.state.audit().is_flush_due(super::LogTime::MAX));
 }
 
 /// Auth is on, and `r` is the token of a robot without roles.
@@ -441,7 +441,7 @@ fn audit_log_survives_a_snapshot() {
     assert_eq!((state.audit().anchor().sequence, state.audit().iter().count()), (2, 3));
     assert_eq!(state.audit().len(), 5, "with the displaced records");
     assert_eq!(verified(&state), Ok(state.audit().last()));
-    state.apply(&super::command("heartbeat c1/s"), 9, super::LogTime(400_000_000));
+    state.apply(&super::command("heartbeat c1/s"), 9, super::LogTime::from_micros(400_000_000));
     let counted = state.audit().iter().next_back().unwrap();
     assert_eq!((counted.count, counted.peer.as_str()), (1, "h:2"));
 }
@@ -457,7 +457,11 @@ fn counts_with_and_without_resource_are_loaded() {
     assert_eq!(loaded.digest(), replica.state.digest());
     let refused = |mut state: State, id: &str| {
         let before = state.audit().len();
-        state.apply(&super::command(&format!("delete {id} as=r")), 99, super::LogTime(2_000_000));
+        state.apply(
+            &super::command(&format!("delete {id} as=r")),
+            99,
+            super::LogTime::from_micros(2_000_000),
+        );
         state.audit().len() - before
     };
     assert_eq!([refused(loaded.clone(), "n1"), refused(loaded, "n3")], [0, 1]);

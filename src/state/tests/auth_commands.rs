@@ -147,12 +147,12 @@ impl ScriptLine<'_> {
 
 impl ScriptReplica {
     pub(super) fn read(&self, line: &ScriptLine<'_>) -> Option<String> {
-        let now = LogTime(self.now * 1_000_000);
+        let now = LogTime::from_micros(self.now * 1_000_000);
         let auth = self.state.auth();
         let name = line.word(1);
         Some(match line.words[0] {
             "whoami" => match self.state.authenticate(Some(&line.caller()), now) {
-                Ok(token) => format!("{} until={}", token.subject, token.expires.0 / 1_000_000),
+                Ok(token) => format!("{} until={}", token.subject, token.expires.as_seconds()),
                 Err(rejection) => format_rejection(&rejection),
             },
             "require" => {
@@ -192,7 +192,8 @@ impl ScriptReplica {
             "principals" => format!("{:?}", auth.groups().principals().collect::<Vec<_>>()),
             "robots" => {
                 let robots = auth.tokens().by_subject_prefix("robot:");
-                let robots = robots.map(|(_, it)| format!("{} {}", it.subject, it.expires.0));
+                let robots =
+                    robots.map(|(_, it)| format!("{} {}", it.subject, it.expires.as_micros()));
                 robots.collect::<Vec<_>>().join(", ")
             }
             "token-count" => {

@@ -19,15 +19,15 @@ fn clock_reset_moves_times_back() {
     assert_eq!(replica.run_line("show").lines().next(), Some("license=EXPIRED enterprise=NONE"));
 
     let now = 2 * DAY;
-    let reset = wrong.clone().with_clock_at(LogTime(now * 1_000_000)).unwrap();
+    let reset = wrong.clone().with_clock_at(LogTime::from_seconds(now)).unwrap();
     assert_eq!(invariants::first_broken(&reset), None);
-    assert_eq!(reset.time(), LogTime(now * 1_000_000));
+    assert_eq!(reset.time(), LogTime::from_seconds(now));
     replica.state = reset;
     replica.now = now;
     let shown = replica.run_line("show");
     assert!(shown.starts_with("license=ACTIVE"), "{shown}");
     assert!(shown.contains("created=100 heartbeat=200"), "{shown}");
     assert!(shown.contains("created=200 heartbeat=172800"), "{shown}");
-    let later = LogTime(u64::MAX);
+    let later = LogTime::MAX;
     assert_eq!(wrong.clone().with_clock_at(later).unwrap().digest(), wrong.digest());
 }

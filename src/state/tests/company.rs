@@ -1,6 +1,8 @@
 //! The state of a company: clusters, and people who each have an account, a browser session, a refresh
 //! token, a token of Muster and a SCIM user.
 
+use std::time::Duration;
+
 use muster_log::command::Kind;
 use muster_log::{
     BrowserSession, ChangeScimResource, Command, Grant, IssueCode, Person, RecordSyncs, RedeemCode,
@@ -19,7 +21,7 @@ pub(super) const CLIENT: &str = "wiki";
 pub(super) const GROUP: &str = "everybody";
 
 /// Nothing of the company expires while a script runs.
-const LIFETIME_SECONDS: u64 = 365 * 24 * 60 * 60;
+const LIFETIME: Duration = Duration::from_hours(365 * 24);
 /// The table of codes is full after twice as many logins, so the clock then moves on.
 const LOGINS_AT_ONCE: usize = 10_000;
 
@@ -61,20 +63,20 @@ impl Company {
         }
         for number in 0..company.people {
             if number % LOGINS_AT_ONCE == 0 && number > 0 {
-                let later = company.state.time().plus_seconds(1000);
+                let later = company.state.time() + Duration::from_secs(1000);
                 company.apply_at(&command("grants-delete-expired as=internal"), later);
             }
             company.hire(number);
         }
 
         // Scripts count their time in whole seconds.
-        let second = LogTime::NEVER.plus_seconds(company.state.time().0 / 1_000_000 + 1);
+        let second = LogTime::from_seconds(company.state.time().as_seconds() + 1);
         company.apply_at(&command("grants-delete-expired as=internal"), second);
         company
     }
 
     pub(super) fn apply(&mut self, command: &Command) {
-        self.apply_at(command, self.state.time().max(LogTime(1)));
+        self.apply_at(command, self.state.time().max(LogTime::from_micros(1)));
     }
 
     pub(super) fn apply_at(&mut self, command: &Command, time: LogTime) {
@@ -98,13 +100,13 @@ impl Company {
             email: address(number),
             email_verified: true,
             groups: vec![GROUP.to_owned()],
-            claimed_us: self.state.time().0,
+            claimed_us: self.state.time().as_micros(),
             ..Person::default()
         };
         let session = BrowserSession {
             connector_id: CONNECTOR.to_owned(),
             person: Some(person.clone()),
-            ends_us: self.state.time().plus_seconds(LIFETIME_SECONDS).0,
+            ends_us: (self.state.time() + LIFETIME).as_micros(),
             ..BrowserSession::default()
         };
         let grant = Grant {
@@ -127,13 +129,14 @@ impl Company {
             code_digest,
             client_id: CLIENT.to_owned(),
             attempt: "a".into(),
-            refresh_seconds: LIFETIME_SECONDS,
+            refresh_seconds: LIFETIME.as_secs(),
             ..RedeemCode::default()
         })));
 
         let user = format!("user:{}", address(number));
         self.apply(&command(&format!(
-            "user {user} token=token-of-{number} ttl={LIFETIME_SECONDS} as=internal"
+            "user {user} token=token-of-{number} ttl={} as=internal",
+            LIFETIME.as_secs()
         )));
         self.apply(&internal(Kind::ChangeScimResource(ChangeScimResource {
             connector_id: CONNECTOR.to_owned(),

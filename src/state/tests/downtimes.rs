@@ -2,7 +2,7 @@
 
 use muster_log::FleetEventKind::{MaintenanceEnded, MaintenanceStarted};
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::timeline::Condition;
+use muster_state::monitoring::timeline::Liveness;
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored};
@@ -16,12 +16,12 @@ fn run(script: &str, end: u64) -> ScriptReplica {
 }
 
 fn openings(script: &str) -> Vec<u64> {
-    run(script, 300).state.incidents().iter().map(|it| it.opened().0 / MINUTE).collect()
+    run(script, 300).state.incidents().iter().map(|it| it.opened().as_micros() / MINUTE).collect()
 }
 
 fn downtimes(replica: &ScriptReplica) -> Vec<(u64, bool)> {
     let all = replica.state.fleet().get("a").unwrap().health.timeline().periods.iter();
-    let all = all.filter(|period| Condition::of(period) != Condition::Excused);
+    let all = all.filter(|period| Liveness::of(period) != Liveness::Excused);
     all.map(|it| (it.start_us / MINUTE, it.is_planned)).collect()
 }
 

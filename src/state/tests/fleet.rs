@@ -250,7 +250,7 @@ fn d09_previous_secret_is_valid_until_the_new_one_is_used() {
 
 #[test]
 fn previous_secret_expires_after_a_week() {
-    let week = limits::PREVIOUS_SECRET_SECONDS_MAX;
+    let week = limits::PREVIOUS_SECRET_LIFETIME_MAX.as_secs();
     check(
         &format!(
             "activate code=a expires=9000000
@@ -317,8 +317,12 @@ fn d08_heartbeats_without_a_license_change_nothing() {
     let Some(Kind::RecordHeartbeats(beats)) = command("heartbeat c1/s version=9.9.9").kind else {
         unreachable!();
     };
-    let outcome =
-        fleet::record_heartbeat(&mut fleet, &StoredLicense::default(), LogTime(9), &beats.beats[0]);
+    let outcome = fleet::record_heartbeat(
+        &mut fleet,
+        &StoredLicense::default(),
+        LogTime::from_micros(9),
+        &beats.beats[0],
+    );
     assert_eq!(outcome, BeatOutcome::LicenseAbsent);
     assert_eq!(fleet.iter().next().map(|(_, cluster)| cluster.clone()), before);
 }

@@ -119,10 +119,10 @@ fn oldest_responses_are_evicted_first() {
     let mut replica = ScriptReplica::default();
     for n in 0..=limits::CACHED_RESPONSES_MAX {
         let line = format!("delete c request=r{n}");
-        replica.state.apply(&super::command(&line), 1, super::LogTime(0));
+        replica.state.apply(&super::command(&line), 1, super::LogTime::NEVER);
     }
     assert_eq!(cached_responses(&replica), limits::CACHED_RESPONSES_MAX);
-    replica.now = limits::CACHED_RESPONSE_SECONDS_MAX + 1;
+    replica.now = limits::CACHED_RESPONSE_AGE_MAX.as_secs() + 1;
     replica.run_line("delete c request=later");
     assert_eq!(cached_responses(&replica), 1);
 }

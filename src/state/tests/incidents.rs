@@ -38,7 +38,7 @@ pub(super) fn received(replica: &mut ScriptReplica, name: &str) -> Vec<String> {
     };
     for _ in 0..60 {
         replica.now += 1;
-        let (state, now) = (replica.state.clone(), LogTime(replica.now * 1_000_000));
+        let (state, now) = (replica.state.clone(), LogTime::from_micros(replica.now * 1_000_000));
         let receiver = state.receivers().get(name).unwrap();
         for delivery in dispatcher.plan(&state, receiver, now).deliveries {
             lines.extend(delivery.messages.iter().map(|message| match message {
@@ -205,7 +205,7 @@ fn maintenance_events(replica: &ScriptReplica) -> Vec<String> {
 }
 
 fn is_in_maintenance(replica: &ScriptReplica, id: &str) -> bool {
-    let (fleet, now) = (replica.state.fleet(), LogTime(replica.now * 1_000_000));
+    let (fleet, now) = (replica.state.fleet(), LogTime::from_micros(replica.now * 1_000_000));
     fleet.monitoring().maintenance_end(fleet.get(id).unwrap(), now).is_some()
 }
 
@@ -320,7 +320,8 @@ fn after_a_clock_reset_a_schedule_starts_again_and_a_date_stays() {
     let script = "2 maintenance date start=90000 end=93600\n\
                   2 maintenance m schedule=0_*/2_*_*_* for=3600 start=864000 end=867600";
     let mut replica = monitored(script, 200);
-    replica.state = replica.state.clone().with_clock_at(LogTime(7_300_000_000)).unwrap();
+    replica.state =
+        replica.state.clone().with_clock_at(LogTime::from_micros(7_300_000_000)).unwrap();
     replica.now = 7300;
     evaluate(&mut replica, 2);
     let windows = replica.state.fleet().monitoring().maintenance().iter().map(|it| &it.window);

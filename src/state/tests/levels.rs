@@ -251,7 +251,7 @@ fn repeated_activation_replaces_an_unused_root_token() {
     let mut loaded = State::from_records(replica.state.records()).unwrap();
     assert_eq!(loaded.digest(), replica.state.digest());
     // The time limit starts at the first activation.
-    let late = LogTime((2 + limits::ACTIVATION_RETRY_SECONDS) * 1_000_000);
+    let late = LogTime::from_seconds(2 + limits::ACTIVATION_RETRY_TIME.as_secs());
     let reply = loaded.apply(&command("auth-on three generated"), 99, late);
     assert_eq!(super::format_reply(&reply), "rejected: AUTH_ALREADY_ACTIVATED");
 }

@@ -142,7 +142,7 @@ fn grace_period_starts_after_the_expiry() {
         grace_days: Some(1),
         ..License::default()
     };
-    let is_in_grace = |second: u64| license::is_in_grace(&license, LogTime(second * 1_000_000));
+    let is_in_grace = |second: u64| license::is_in_grace(&license, LogTime::from_seconds(second));
     assert!(!is_in_grace(100));
     assert!(is_in_grace(101));
     assert!(is_in_grace(86_500));

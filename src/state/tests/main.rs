@@ -18,6 +18,7 @@ mod incidents;
 mod levels;
 mod license;
 mod license_server_link;
+mod log_time;
 mod management;
 mod monitoring;
 mod notifications;
@@ -110,7 +111,7 @@ impl ScriptReplica {
 
     fn apply(&mut self, command: &Command) -> Reply {
         self.index += 1;
-        let time = LogTime(self.now * 1_000_000);
+        let time = LogTime::from_micros(self.now * 1_000_000);
         self.recorder.command(command, self.index, time);
         let reply = self.state.apply(command, self.index, time);
         assert_eq!(invariants::first_broken(&self.state), None, "{command:?}");
@@ -118,7 +119,7 @@ impl ScriptReplica {
     }
 
     fn format_state(&self) -> String {
-        let now = LogTime(self.now * 1_000_000);
+        let now = LogTime::from_micros(self.now * 1_000_000);
         let mut shown = format!(
             "license={} enterprise={}",
             license_state_name(self.state.license_state(now)),
@@ -134,8 +135,8 @@ impl ScriptReplica {
                 cluster.version(),
                 cluster.auth_enabled,
                 cluster.client_id(),
-                cluster.created_at.0 / 1_000_000,
-                cluster.last_heartbeat.0 / 1_000_000,
+                cluster.created_at.as_seconds(),
+                cluster.last_heartbeat.as_seconds(),
                 if cluster.enterprise_server { " es" } else { "" },
             );
         }
@@ -403,5 +404,8 @@ fn d44_time_is_monotonic() {
     let mut replica = ScriptReplica::default();
     replica.run_line("at=50 activate code=a expires=100");
     replica.run_line("at=20 add c1 grpc://c1:1650 secret=s");
-    assert_eq!(replica.state.fleet().get("c1").unwrap().created_at, LogTime(50_000_000));
+    assert_eq!(
+        replica.state.fleet().get("c1").unwrap().created_at,
+        LogTime::from_micros(50_000_000)
+    );
 }

@@ -193,11 +193,14 @@ fn previous_secret_is_kept_for_a_limited_time() {
         (&changed.secret_sealed[..], &changed.previous_secret_sealed[..]),
         (&b"two"[..], &b"one"[..])
     );
-    let until = LogTime(5_000_000).plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX);
-    assert_eq!(changed.previous_until_us, until.0);
+    let until = LogTime::from_micros(5_000_000) + limits::PREVIOUS_SECRET_LIFETIME_MAX;
+    assert_eq!(changed.previous_until_us, until.as_micros());
     replica.run_line("receiver-reencrypt ops secret=2 previous=1 as=internal");
     let changed = receiver(&replica, "ops");
-    assert_eq!((&changed.secret_sealed[..], changed.previous_until_us), (&b"2"[..], until.0));
+    assert_eq!(
+        (&changed.secret_sealed[..], changed.previous_until_us),
+        (&b"2"[..], until.as_micros())
+    );
 }
 
 #[test]
@@ -253,7 +256,7 @@ fn deliveries_are_recorded_and_retried() {
     replica.run_line("at=50 receiver-retry ops");
     let retried = receiver(&replica, "ops");
     assert_eq!((retried.failed[0].next_us, retried.disabled), (50_000_000, false));
-    let reset = replica.state.clone().with_clock_at(LogTime(7_000_000)).unwrap();
+    let reset = replica.state.clone().with_clock_at(LogTime::from_micros(7_000_000)).unwrap();
     assert_eq!(invariants::first_broken(&reset), None);
     assert_eq!(reset.receivers().get("ops").unwrap().failed[0].next_us, 7_000_000);
 }

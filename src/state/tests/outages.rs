@@ -64,7 +64,10 @@ fn the_expiry_of_musters_license_is_downtime_without_a_second_incident() {
         |replica: &ScriptReplica| timelines(replica).iter().any(|it| it.starts_with("a "));
     assert!(!has_incident(&replica));
     let timeline = replica.state.fleet().get("a").unwrap().health.timeline();
-    assert_eq!(timeline.totals(&(LogTime(0)..LogTime(21 * 60_000_000))).down_us, 19 * 60_000_000);
+    assert_eq!(
+        timeline.totals(&(LogTime::NEVER..LogTime::from_micros(21 * 60_000_000))).down.as_secs(),
+        19 * 60
+    );
 
     replica.run_line("activate code=c expires=10000000");
     send(&mut replica, 2, "down=license");

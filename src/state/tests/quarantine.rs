@@ -1,6 +1,6 @@
 use expect_test::expect;
 use muster_log::RestoreCause;
-use muster_state::restore::{INDEX_MARGIN, RestoreOptions, TIME_MARGIN_SECONDS};
+use muster_state::restore::{INDEX_MARGIN, RestoreOptions, TIME_MARGIN};
 use muster_state::{LogTime, State, limits};
 
 use super::{ScriptLine, ScriptReplica, check, command, format_reply};
@@ -12,20 +12,20 @@ impl ScriptReplica {
         let options = RestoreOptions {
             cause: RestoreCause::Snapshot,
             index,
-            now: LogTime(self.now * 1_000_000),
+            now: LogTime::from_micros(self.now * 1_000_000),
             drop_tokens: line.words.contains(&"drop-tokens"),
         };
         self.recorder.restore(&options);
         self.state.restore(options);
         self.index = index;
-        format!("restored at={}", self.state.time().0 / 1_000_000)
+        format!("restored at={}", self.state.time().as_seconds())
     }
 }
 
 fn format_unknown_clusters(replica: &ScriptReplica) -> String {
     let strays = replica.state.quarantine().unknown_clusters();
     strays.fold(String::new(), |output, (id, it)| {
-        format!("{output}{id}×{}@{} ", it.heartbeats, it.last_heartbeat.0 / 1_000_000)
+        format!("{output}{id}×{}@{} ", it.heartbeats, it.last_heartbeat.as_seconds())
     })
 }
 
@@ -111,7 +111,7 @@ fn restore_moves_time_and_index_forward() {
     let mut replica = ScriptReplica::default();
     replica.run_line("at=5000 activate code=a expires=4000");
     replica.run_line("at=10 restore-state");
-    assert_eq!(replica.state.time(), LogTime((5000 + TIME_MARGIN_SECONDS) * 1_000_000));
+    assert_eq!(replica.state.time(), LogTime::from_seconds(5000 + TIME_MARGIN.as_secs()));
     assert!(replica.state.index() > INDEX_MARGIN);
     let reply = replica.apply(&command("add c1 grpc://c1:1650 secret=s"));
     assert_eq!(format_reply(&reply), "rejected: LICENSE_NOT_ACTIVE EXPIRED");

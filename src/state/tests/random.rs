@@ -322,11 +322,14 @@ fn revoked_and_expired_tokens_stay_invalid() {
             for token in ["t0", "t1", "t2", "t3", "t4", "t5"] {
                 let digest = super::token_digest(token);
                 let caller = Caller { who: Some(Who::TokenDigest(digest.clone())) };
-                let now = LogTime(now * 1_000_000);
+                let now = LogTime::from_seconds(now);
                 if let Ok(token) = replica.state.authenticate(Some(&caller), now) {
                     let (subject, expires) = &expected.valid[&digest];
                     assert_eq!(token.subject.as_ref(), subject, "seed {seed}: {command:?}");
-                    assert!(*expires == 0 || now.0 <= *expires, "seed {seed}: {command:?}");
+                    assert!(
+                        *expires == 0 || now.as_micros() <= *expires,
+                        "seed {seed}: {command:?}"
+                    );
                     valid += 1;
                 }
             }

@@ -459,7 +459,7 @@ fn revocations_beyond_the_limit_succeed() {
     let mut state = replica.state.clone();
     let mut tell = |state: &mut State, line: String| {
         replica.index += 1;
-        super::format_reply(&state.apply(&command(&line), replica.index, LogTime(0)))
+        super::format_reply(&state.apply(&command(&line), replica.index, LogTime::NEVER))
     };
     for n in 0..=limits::SUBJECT_REVOCATIONS_MAX {
         for t in 0..2 {

@@ -56,13 +56,13 @@ fn loaded_state_behaves_like_the_original() {
 #[test]
 fn record_size_is_limited() {
     let mut state = State::default();
-    state.apply(&super::command("activate code=a expires=100"), 1, super::LogTime(0));
+    state.apply(&super::command("activate code=a expires=100"), 1, super::LogTime::NEVER);
     for n in 0..3_000 {
         let line = format!(
             "add c{n:05} grpc://{} secret=s",
             "x".repeat(if n % 100 == 0 { 4_000 } else { 40 })
         );
-        state.apply(&super::command(&line), 1, super::LogTime(0));
+        state.apply(&super::command(&line), 1, super::LogTime::NEVER);
     }
     let sizes: Vec<_> = state.records().map(|it| it.encoded_len()).collect();
     assert!(sizes.iter().all(|size| *size < 512 * 1024), "{sizes:?}");

@@ -1,6 +1,7 @@
 //! What the state still knows after 400 days.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use muster_log::command::Kind;
 use muster_log::{RecordCalls, ServedCall};
@@ -98,7 +99,7 @@ impl Years {
 
         let totals = self.totals(&first_month);
         assert_eq!(Some(totals), figures);
-        assert_eq!((totals.downtimes, totals.down_us), (90, at(90 * HOUR).0));
+        assert_eq!((totals.downtimes, totals.down), (90, Duration::from_hours(90)));
 
         let state = self.company.state;
         assert_eq!(invariants::first_broken(&state), None);
@@ -110,7 +111,7 @@ impl Years {
 }
 
 fn at(second: u64) -> LogTime {
-    LogTime(second * 1_000_000)
+    LogTime::from_seconds(second)
 }
 
 #[test]
@@ -127,12 +128,13 @@ fn size_after_400_days() {
     for (percent, audit_records) in [(100, limits::AUDIT_RECORDS_DEFAULT), (1000, 150_000)] {
         let state = Years::new(percent, audit_records).play();
         let bytes: usize = state.records().map(|record| record.encoded_len()).sum();
-        let complete = state.time().0 - state.audit().deletions().records_until.0;
+        let complete =
+            state.time().as_micros() - state.audit().deletions().records_until.as_micros();
         println!(
             "{percent} %: {} MB, {} audit records, all logins of {} days",
             bytes / 1_000_000,
             state.audit().len(),
-            complete / at(DAY).0
+            complete / at(DAY).as_micros()
         );
     }
 }
@@ -181,7 +183,7 @@ fn a_deleted_cluster_keeps_its_figures_for_400_days() {
 
     let deleted: Vec<_> = state.fleet().deleted().iter().collect();
     assert_eq!((deleted.len(), deleted[0].deleted_at), (1, at(180)));
-    assert_eq!(deleted[0].cluster.health.timeline().totals(&(at(0)..at(300))).down_us, at(60).0);
+    assert_eq!(deleted[0].cluster.health.timeline().totals(&(at(0)..at(300))).down.as_secs(), 60);
 
     replica.now += DAYS * DAY;
     evaluate(&mut replica, 1);
@@ -201,7 +203,7 @@ fn an_outage_of_muster_is_its_own_downtime_but_an_election_is_not() {
 
     let state = State::from_records(replica.state.records()).unwrap();
     let totals = state.fleet().monitoring().own_timeline().unwrap().totals(&(at(0)..at(735)));
-    assert_eq!((totals.downtimes, totals.down_us), (1, at(600).0));
+    assert_eq!((totals.downtimes, totals.down), (1, Duration::from_mins(10)));
 }
 
 #[test]

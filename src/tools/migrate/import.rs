@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_base::secrets::entropy;
@@ -21,8 +22,6 @@ use super::step::Step;
 const ATTEMPTS_MAX: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const TOKEN_EXISTS: &str = "cannot overwrite existing token with same hash";
-const TOKEN_REVOKED: &str = "this token was revoked";
-const USER_LOCKED: &str = "this user is locked";
 const REPEAT_HINT: &str = "correct the cause and repeat the command: it skips what was imported";
 
 /// Continues after a rejected step unless others depend on it, and then reports all of them.
@@ -114,7 +113,7 @@ async fn retry<T>(attempt: impl AsyncFn(&str) -> Result<T, Status>) -> Result<T,
 fn is_temporary(status: &Status) -> bool {
     [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code())
         || status.metadata().contains_key("retry-after")
-        || status.message().starts_with("the disk is almost full")
+        || ErrorReason::of_response(status) == Some(ErrorReason::DiskFull)
         || status.message() == "transport error"
 }
 
@@ -122,9 +121,9 @@ fn is_temporary(status: &Status) -> bool {
 fn why_token_has_ended(step: &Step, status: &Status) -> Option<&'static str> {
     let (Step::Auth(token) | Step::Token { token, .. }) = step else { return None };
     let end = token.expiration.as_ref().and_then(clock::from_message);
-    if status.message().starts_with(TOKEN_REVOKED) {
+    if ErrorReason::of_response(status) == Some(ErrorReason::TokenRevoked) {
         Some("the group has revoked it")
-    } else if status.message().starts_with(USER_LOCKED) {
+    } else if ErrorReason::of_response(status) == Some(ErrorReason::UserLocked) {
         Some("its user is locked in Muster")
     } else if !is_temporary(status) && end.is_some_and(|end| end.0 <= SystemClock.now().0) {
         Some("it has expired")

@@ -22,7 +22,7 @@ pub(crate) fn write_snapshot(state: State, file: &Path) -> io::Result<()> {
     let group = GroupId(0);
     let index = state.index();
     let term = 1;
-    let time = Timestamp(state.time().0);
+    let time = Timestamp(state.time().as_micros());
     let meta = SnapshotMeta { group, index, term, conf: Bytes::new(), time, digest: 0 };
     let snapshot = StateSnapshot::<Machine>::initial(index, term, time, state);
     let store = FileSnapshots::open(folder.path()).map_err(io::Error::other)?;

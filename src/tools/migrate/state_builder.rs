@@ -39,7 +39,7 @@ impl StateBuilder {
         let roots = TrustedRoots::load(&[])?;
         let clock = Arc::new(SystemClock);
         let connectors = ConnectorOptions { allow_mocks: true, roots, clock };
-        Ok(StateBuilder { state, now: LogTime(SystemClock.now().0), key, connectors })
+        Ok(StateBuilder { state, now: LogTime::from_micros(SystemClock.now().0), key, connectors })
     }
 
     pub(crate) fn now(&self) -> LogTime {
@@ -157,7 +157,7 @@ impl StateBuilder {
             Some(expires_us) if !groups.is_empty() => Kind::IssueUserToken(log::IssueUserToken {
                 subject,
                 token_digest,
-                ttl_seconds: expires_us.saturating_sub(self.now.0) / 1_000_000,
+                ttl_seconds: expires_us.saturating_sub(self.now.as_micros()) / 1_000_000,
                 login_digest: Bytes::new(),
                 groups: Some(log::GroupsClaim { groups: groups.to_vec(), ..Default::default() }),
                 id_token_issued_us: 0,
@@ -165,7 +165,7 @@ impl StateBuilder {
             _ => Kind::RestoreToken(log::RestoreToken {
                 subject,
                 token_digest,
-                expires_us: expires_us.unwrap_or(LogTime::NEVER.0),
+                expires_us: expires_us.unwrap_or(LogTime::NEVER.as_micros()),
             }),
         })
     }

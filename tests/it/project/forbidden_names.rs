@@ -30,7 +30,9 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
             "async ",
             "std::fs",
             "std::net",
-            "std::time",
+            "Instant",
+            "SystemTime",
+            "UNIX_EPOCH",
             "std::env",
             "rand::",
             "tracing::",
@@ -59,6 +61,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ("src/login", WRITES, "send a message to an actor"),
     ("src/serve", WRITES, "send a message to an actor"),
     ("src/web", WRITES, "send a message to an actor"),
+    ("proto/log", &["Instant", "SystemTime", "UNIX_EPOCH"], "log time must not read a clock"),
     ("proto", &["muster_cluster", "muster_state"], "messages have no dependencies"),
 ];
 

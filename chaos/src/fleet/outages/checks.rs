@@ -306,8 +306,7 @@ impl StoryCheck<'_> {
         let totals =
             stored.health.timeline().totals(&(log_time(chapter.start)..log_time(chapter.end)));
         let [down, silent, excused, planned] =
-            [totals.down_us, totals.silent_us, totals.excused_us, totals.planned_us]
-                .map(|microseconds| microseconds / 1_000_000);
+            [totals.down, totals.absent, totals.excused, totals.planned].map(|time| time.as_secs());
 
         let length = |times: &[Range<u64>]| times.iter().map(|it| it.end - it.start).sum::<u64>();
         // An outage of Muster divides an episode in two.

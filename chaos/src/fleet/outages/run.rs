@@ -29,7 +29,7 @@ const REPORT_SECONDS: u64 = 5;
 const EPOCH_SECONDS: u64 = 1_000_000;
 
 pub(super) fn log_time(second: u64) -> LogTime {
-    LogTime((EPOCH_SECONDS + second) * 1_000_000)
+    LogTime::from_seconds(EPOCH_SECONDS + second)
 }
 
 pub(super) fn second_of(time_us: u64) -> u64 {
@@ -227,7 +227,7 @@ impl Group {
         {
             let set = SetClusterAttributes {
                 clusters: vec![cluster.id.clone()],
-                maintenance_until_us: Some(log_time(window.end).0),
+                maintenance_until_us: Some(log_time(window.end).as_micros()),
                 ..SetClusterAttributes::default()
             };
             self.apply(Kind::SetClusterAttributes(set), now);

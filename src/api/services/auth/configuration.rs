@@ -1,5 +1,6 @@
 //! The OIDC configuration for logins.
 
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::secrets::data_key::SecretEncryptionError;
 use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 use muster_log::ConfigureAuth;
@@ -62,12 +63,14 @@ impl AuthService {
         const WRONG: &str = "provided OIDC issuer does not implement OIDC protocol";
         let response = timeout_at(call.deadline, LoginFlow(self.server).check_issuer(given)).await;
         let response = response.map_err(|_| {
-            Status::unavailable(format!("{WRONG}: the issuer did not respond in time"))
+            ErrorReason::IssuerFailed.attach_to(Status::unavailable(format!(
+                "{WRONG}: the issuer did not respond in time"
+            )))
         })?;
         response.map_err(|error| {
             let code =
                 if error.is_temporary() { Code::Unavailable } else { Code::FailedPrecondition };
-            Status::new(code, format!("{WRONG}: {error}"))
+            ErrorReason::IssuerFailed.attach_to(Status::new(code, format!("{WRONG}: {error}")))
         })
     }
 }

@@ -2,6 +2,7 @@
 //! request them in the metadata. Without that, the response has all tokens, or an error if they are
 //! too many.
 
+use muster_base::net::error_reason::ErrorReason;
 use muster_pachyderm::auth_v2::{ExtractAuthTokensResponse, TokenInfo};
 use muster_state::auth::principal;
 use muster_state::auth::tokens::{AuthToken, AuthTokens};
@@ -53,10 +54,10 @@ fn page<'a>(
         let len = info.encoded_len();
         bytes += 1 + prost::length_delimiter_len(len) + len;
         if bytes > MESSAGE_BYTES_MAX {
-            return Err(Status::resource_exhausted(format!(
+            return Err(ErrorReason::ResponseTooLarge.attach_to(Status::resource_exhausted(format!(
                 "too many tokens for one message: request pages with the metadata key {PAGE_SIZE}, \
                  and pass {NEXT_PAGE_TOKEN} of each response as {PAGE_TOKEN} of the next request"
-            )));
+            ))));
         }
 
         page.push(info);

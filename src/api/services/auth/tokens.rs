@@ -3,6 +3,7 @@
 use muster_actors::session::{
     ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
 };
+use muster_base::net::error_reason::ErrorReason;
 use muster_log::{DeactivateAuth, RejectionKind, RestoreToken, RevokeToken};
 use muster_pachyderm::auth_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
@@ -206,7 +207,8 @@ fn rotation_error(error: CallError) -> Status {
     let is_taken =
         matches!(&error, CallError::Rejected(no) if no.kind() == RejectionKind::TokenTaken);
     if is_taken {
-        Status::unknown("cannot overwrite existing token with same hash")
+        ErrorReason::TokenTaken
+            .attach_to(Status::unknown("cannot overwrite existing token with same hash"))
     } else {
         error.into()
     }

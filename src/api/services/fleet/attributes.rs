@@ -63,13 +63,13 @@ fn command(
         set_labels: labels.map(|(key, value)| label(key, value)).collect(),
         remove_labels: request.remove_labels.clone(),
         interval_ms,
-        maintenance_until_us: until.map(|it| it.0),
+        maintenance_until_us: until.map(LogTime::as_micros),
         // Clients always send a name, so a group that cannot store the name ignores it.
         maintenance_name: if state.has(Feature::Incidents) { name.clone() } else { String::new() },
         maintenance_reason: reason.clone(),
         muted: request.muted,
         filter: filter.map(describe_filter).unwrap_or_default(),
-        muted_until_us: muted_until.0,
+        muted_until_us: muted_until.as_micros(),
         mute_reason: request.mute_reason.clone(),
     })
 }
@@ -134,7 +134,8 @@ pub(crate) fn rehearse(
         return Err(required("SetAttributesRequest", "filter"));
     }
 
-    let ends_maintenance = command.maintenance_until_us.is_some_and(|until| until <= now.0);
+    let ends_maintenance =
+        command.maintenance_until_us.is_some_and(|until| until <= now.as_micros());
     let has_only_windows = |attributes: &Attributes| {
         attributes.maintenance_until <= now && !attributes.maintenance_windows.is_empty()
     };
@@ -235,7 +236,7 @@ pub(super) fn log_time(field: &str, time: Option<&Timestamp>) -> Result<Option<L
     Ok(time.map(|time| {
         let seconds = u64::try_from(time.seconds).unwrap_or(0);
         let micros = u64::try_from(time.nanos).unwrap_or(0) / 1000;
-        LogTime(seconds.saturating_mul(1_000_000).saturating_add(micros))
+        LogTime::from_micros(seconds.saturating_mul(1_000_000).saturating_add(micros))
     }))
 }
 

@@ -7,7 +7,7 @@ use muster_log::Downtime;
 use muster_proto::v1::{Availability, ClusterDowntime, ClusterReport, DailyTotal};
 use muster_state::LogTime;
 use muster_state::monitoring::sentences::downtime_cause;
-use muster_state::monitoring::timeline::{Condition, Timeline};
+use muster_state::monitoring::timeline::{Liveness, Timeline};
 
 /// `None` if nothing is known about the period, which must not end in the future.
 pub(super) fn availability(
@@ -23,12 +23,12 @@ pub(super) fn availability(
     let totals = timeline.totals(&(since..period.end));
     Some(Availability {
         since: since.to_proto(),
-        downtime: duration(totals.down_us + totals.silent_us),
-        planned_downtime: duration(totals.planned_us),
+        downtime: (totals.down + totals.absent).try_into().ok(),
+        planned_downtime: totals.planned.try_into().ok(),
         downtimes: totals.downtimes,
-        up_ppm: totals.up_ppm(period.end.0 - since.0),
-        confirmed_downtime: duration(totals.down_us),
-        unknown_time: duration(totals.silent_us + totals.excused_us),
+        up_ppm: totals.up_ppm(period.end - since),
+        confirmed_downtime: totals.down.try_into().ok(),
+        unknown_time: (totals.absent + totals.excused).try_into().ok(),
     })
 }
 
@@ -38,10 +38,10 @@ pub(super) fn add_history(
     timeline: &Timeline,
     period: &Range<LogTime>,
 ) {
-    for day in timeline.days_in(&(period.start.0..period.end.0)) {
+    for day in timeline.days_in(period) {
         report.daily_totals.push(DailyTotal {
-            start: LogTime(day.start_us).to_proto(),
-            end: LogTime(day.end_us).to_proto(),
+            start: day.start().to_proto(),
+            end: day.end().to_proto(),
             confirmed_downtime: duration(day.down_us),
             unknown_time: duration(day.silent_us + day.excused_us),
             planned_downtime: duration(day.planned_us),
@@ -49,11 +49,11 @@ pub(super) fn add_history(
     }
 
     for part in &timeline.periods {
-        let has_ended_before = part.end_us != 0 && part.end_us <= period.start.0;
-        if has_ended_before || part.start_us >= period.end.0 {
+        let has_ended_before = part.end().is_some_and(|end| end <= period.start);
+        if has_ended_before || part.start() >= period.end {
             continue;
         }
-        if Condition::of(part) == Condition::Excused {
+        if Liveness::of(part) == Liveness::Excused {
             report.excused.push(downtime_message(part));
         } else {
             report.downtimes.push(downtime_message(part));
@@ -63,19 +63,19 @@ pub(super) fn add_history(
 
 fn downtime_message(part: &Downtime) -> ClusterDowntime {
     ClusterDowntime {
-        start: LogTime(part.start_us).to_proto(),
-        end: LogTime(part.end_us).to_proto(),
+        start: part.start().to_proto(),
+        end: LogTime::from_micros(part.end_us).to_proto(),
         planned: part.is_planned,
         cause: downtime_cause(part).to_owned(),
-        component: component_name(Condition::of(part)).to_owned(),
+        component: component_name(Liveness::of(part)).to_owned(),
     }
 }
 
 /// Empty unless the cluster is down.
-pub(super) fn component_name(condition: Condition) -> &'static str {
-    match condition {
-        Condition::Down(component) => component.name(),
-        Condition::Up | Condition::Silent | Condition::Excused => "",
+pub(super) fn component_name(liveness: Liveness) -> &'static str {
+    match liveness {
+        Liveness::Down(component) => component.name(),
+        Liveness::Up | Liveness::Absent | Liveness::Excused => "",
     }
 }
 
@@ -91,11 +91,11 @@ mod tests {
     type Figures = (i64, i64, i64, u32, Option<u32>);
 
     fn figures(known_since: u64, registered: u64, since: u64, until: u64) -> Option<Figures> {
-        let at = |seconds: u64| LogTime(seconds * 1_000_000);
+        let at = |seconds: u64| LogTime::from_seconds(seconds);
         let periods = [(100, 200, false), (400, 600, true), (900, 0, false)].map(
             |(start, end, is_planned)| Downtime {
-                start_us: at(start).0,
-                end_us: at(end).0,
+                start_us: at(start).as_micros(),
+                end_us: at(end).as_micros(),
                 is_planned,
                 ..Downtime::default()
             },
@@ -126,7 +126,11 @@ mod tests {
         );
         let downtimes = Timeline { periods: periods.to_vec(), ..Timeline::default() };
         for since in [1, 25] {
-            let found = availability(&downtimes, LogTime(1), &(LogTime(since)..LogTime(60)));
+            let found = availability(
+                &downtimes,
+                LogTime::from_micros(1),
+                &(LogTime::from_micros(since)..LogTime::from_micros(60)),
+            );
             assert_eq!(found.unwrap().downtimes, 2);
         }
     }

@@ -1,13 +1,13 @@
 //! Converts clusters to messages.
 
 use muster_proto::v1::{
-    ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult,
-    IntervalSource, Liveness, ProbeOutcome, ProbeResult,
+    self, ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord,
+    HeartbeatResult, IntervalSource, ProbeOutcome, ProbeResult,
 };
 use muster_state::fleet::Cluster;
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_state::monitoring::status::Status as Health;
-use muster_state::monitoring::timeline::Condition;
+use muster_state::monitoring::timeline::Liveness;
 use muster_state::monitoring::{health, history, sentences};
 use muster_state::{LogTime, State};
 use tonic::Status;
@@ -28,12 +28,12 @@ pub(super) fn fleet_cluster(
     now: LogTime,
 ) -> FleetCluster {
     let monitoring = state.fleet().monitoring();
-    let silence = monitoring.silence(cluster);
+    let absence = monitoring.absence(cluster);
     let was_seen = cluster.last_heartbeat != LogTime::NEVER && monitoring.is_enabled();
-    let counted = if was_seen { silence.missed(now) } else { 0 };
+    let counted = if was_seen { absence.missed(now) } else { 0 };
     // After a long outage, the missing heartbeats are counted again, but the state stays.
     let missed = counted.max(missed_at_least(cluster.health.status));
-    let next = if was_seen { silence.next_status(cluster.health.status, now) } else { None };
+    let next = if was_seen { absence.next_status(cluster.health.status, now) } else { None };
     let (interval_ms, source) = monitoring.interval_ms(cluster);
 
     // Of the maintenances that name the cluster, the one that ends last gives the name and reason.
@@ -41,13 +41,13 @@ pub(super) fn fleet_cluster(
     let by_attributes =
         attributes.map(|it| (it.maintenance_until, &it.maintenance_name, &it.maintenance_reason));
     let windows = monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting);
-    let by_windows = windows.map(|it| (LogTime(it.end_us), &it.name, &it.reason));
+    let by_windows = windows.map(|it| (it.end(), &it.name, &it.reason));
     let maintained = by_windows.chain(by_attributes).max().filter(|(end, ..)| *end > now);
 
-    let condition = monitoring.condition(cluster, now);
+    let liveness = monitoring.liveness(cluster, now);
     FleetCluster {
-        liveness: liveness(cluster, condition).into(),
-        component: component_name(condition).to_owned(),
+        liveness: liveness_message(cluster, liveness).into(),
+        component: component_name(liveness).to_owned(),
         id: id.to_owned(),
         address: cluster.address().to_owned(),
         user_address: cluster.user_address().to_owned(),
@@ -90,17 +90,17 @@ pub(super) fn fleet_cluster(
     }
 }
 
-fn liveness(cluster: &Cluster, condition: Condition) -> Liveness {
-    match condition {
-        Condition::Down(_) => Liveness::Down,
-        Condition::Up if cluster.last_heartbeat != LogTime::NEVER => Liveness::Up,
-        Condition::Up | Condition::Silent | Condition::Excused => Liveness::Unknown,
+fn liveness_message(cluster: &Cluster, liveness: Liveness) -> v1::Liveness {
+    match liveness {
+        Liveness::Down(_) => v1::Liveness::Down,
+        Liveness::Up if cluster.last_heartbeat != LogTime::NEVER => v1::Liveness::Up,
+        Liveness::Up | Liveness::Absent | Liveness::Excused => v1::Liveness::Unknown,
     }
 }
 
 fn probes(state: &State, cluster: &Cluster, now: LogTime) -> Vec<ProbeResult> {
     let Some(report) = &cluster.report else { return Vec::new() };
-    let is_outdated = state.fleet().monitoring().is_silent(cluster, now);
+    let is_outdated = state.fleet().monitoring().is_absent(cluster, now);
 
     let mut results = Vec::new();
     for muster_log::ProbeResult { name, outcome, detail } in report.probes.iter().cloned() {

@@ -22,7 +22,7 @@ const MESSAGE_EVENTS_MAX: usize = 500;
 pub(crate) fn event_message(event: &log::FleetEvent) -> FleetEvent {
     FleetEvent {
         id: event_id(event),
-        time: LogTime(event.time_us).to_proto(),
+        time: event.time().to_proto(),
         r#type: kind_name(event.kind()),
         subject: event.subject.clone(),
         region: event.region.clone(),
@@ -131,12 +131,15 @@ fn first_position(search: &Search, events: &EventLog, filter: &EventFilter) -> u
 }
 
 fn position_at(events: &EventLog, milliseconds: u64) -> u64 {
-    position_before(events, LogTime(milliseconds.saturating_add(1).saturating_mul(1000)))
+    position_before(
+        events,
+        LogTime::from_micros(milliseconds.saturating_add(1).saturating_mul(1000)),
+    )
 }
 
 /// The number of the last event before `time`.
 fn position_before(events: &EventLog, time: LogTime) -> u64 {
-    let newer = events.after(0).rev().take_while(|event| event.time_us >= time.0);
+    let newer = events.after(0).rev().take_while(|event| event.time() >= time);
     newer.last().map_or(events.last(), |event| event.sequence - 1)
 }
 

@@ -96,11 +96,14 @@ pub(crate) fn rehearse_start(
     let clusters = fleet.filter(|(id, cluster)| parsed.selects(id, cluster)).count();
     let stored = &parsed.window;
     let starts = successors(upcoming_start(stored, now), |last| {
-        next_start(&log::MaintenanceWindow { start_us: last.0, ..stored.clone() }, now)
+        next_start(&log::MaintenanceWindow { start_us: last.as_micros(), ..stored.clone() }, now)
     });
     let zone: Zone = stored.time_zone.parse().unwrap_or_default();
     let response = StartMaintenanceResponse {
-        next_starts_local: starts.take(NEXT_STARTS).filter_map(|it| zone.format(it.0)).collect(),
+        next_starts_local: starts
+            .take(NEXT_STARTS)
+            .filter_map(|it| zone.format(it.as_micros()))
+            .collect(),
         clusters: u64::try_from(clusters).unwrap_or(u64::MAX),
         window: Some(window_message(stored, now)),
         effects: None,
@@ -151,11 +154,11 @@ fn requested_window(
         return Err(Status::invalid_argument("a schedule cannot be combined with start_at or end"));
     } else {
         let start = first_start(&window, now).map_err(CallError::Rejected)?;
-        (Some(start), LogTime(start.0.saturating_add(window.duration_us)))
+        (Some(start), start + window.duration())
     };
     window.is_waiting = start.is_some();
-    window.start_us = start.unwrap_or(LogTime::NEVER).0;
-    window.end_us = end.0;
+    window.start_us = start.unwrap_or(LogTime::NEVER).as_micros();
+    window.end_us = end.as_micros();
     Ok(window)
 }
 
@@ -243,21 +246,21 @@ pub(super) fn single_cluster_messages(
 }
 
 fn upcoming_start(window: &log::MaintenanceWindow, now: LogTime) -> Option<LogTime> {
-    let is_stored = window.is_waiting && window.end_us > now.0;
-    if is_stored { Some(LogTime(window.start_us)) } else { next_start(window, now) }
+    let is_stored = window.is_waiting && window.end() > now;
+    if is_stored { Some(window.start()) } else { next_start(window, now) }
 }
 
 pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> MaintenanceWindow {
     let recurs = !window.schedule.is_empty();
-    let mut start = LogTime(window.start_us);
-    let mut end = LogTime(window.end_us);
+    let mut start = window.start();
+    let mut end = window.end();
     let next = upcoming_start(window, now);
     if let Some(next) = next
         && window.is_waiting
         && recurs
     {
         start = next;
-        end = LogTime(next.0.saturating_add(window.duration_us));
+        end = next + window.duration();
     }
 
     let zone: Zone = window.time_zone.parse().unwrap_or_default();
@@ -266,7 +269,7 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         selector: window.selector.clone(),
         start: start.to_proto(),
         end: end.to_proto(),
-        end_local: zone.format(end.0).unwrap_or_default(),
+        end_local: zone.format(end.as_micros()).unwrap_or_default(),
         reason: window.reason.clone(),
         schedule: window.schedule.clone(),
         time_zone: window.time_zone.clone(),
@@ -279,6 +282,6 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         waiting: window.is_waiting,
         version: versions::of(window),
         next_start: next.and_then(LogTime::to_proto),
-        next_start_local: next.and_then(|it| zone.format(it.0)).unwrap_or_default(),
+        next_start_local: next.and_then(|it| zone.format(it.as_micros())).unwrap_or_default(),
     }
 }

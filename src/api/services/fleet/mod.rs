@@ -177,8 +177,8 @@ impl fleet_server::Fleet for FleetService {
             attributes::log_time(name, time)?.ok_or_else(|| required("Outage", name))
         };
         let outage = log::Outage {
-            start_us: field("start", outage.start.as_ref())?.0,
-            end_us: field("end", outage.end.as_ref())?.0,
+            start_us: field("start", outage.start.as_ref())?.as_micros(),
+            end_us: field("end", outage.end.as_ref())?.as_micros(),
             region: outage.region,
         };
         let command = log::DeclareOutage { outage: Some(outage) };

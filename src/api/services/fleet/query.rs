@@ -14,6 +14,7 @@ use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::selector::Selector;
 use muster_state::monitoring::status::Status as Health;
 use muster_state::notifications::Route;
+use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
@@ -128,7 +129,7 @@ impl Query {
 
     fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
         let since = cluster.last_heartbeat.max(cluster.created_at);
-        self.silent_for_us == 0 || now.0.saturating_sub(since.0) >= self.silent_for_us
+        self.silent_for_us == 0 || (now - since).to_micros() >= self.silent_for_us
     }
 }
 
@@ -444,9 +445,11 @@ mod tests {
         let mut state = State::default();
         let time = |state: &State, now| {
             let request = ListRequest::default();
-            page(&Search::default(), state, LogTime(now), &Query::default(), &request).unwrap().time
+            page(&Search::default(), state, LogTime::from_micros(now), &Query::default(), &request)
+                .unwrap()
+                .time
         };
-        state.apply(&muster_log::Command::default(), 1, LogTime(5_000_000));
+        state.apply(&muster_log::Command::default(), 1, LogTime::from_micros(5_000_000));
         assert_eq!(time(&state, 9_000_000).unwrap().seconds, 9);
         assert_eq!(time(&state, 1_000_000).unwrap().seconds, 5);
     }

@@ -1,11 +1,13 @@
 //! Reports about the fleet.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use muster_proto::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
 use muster_state::fleet::{Cluster, DeletedCluster, OWN_ID, count_licensed_clusters};
 use muster_state::level::Feature;
 use muster_state::monitoring::timeline::Timeline;
+use muster_state::time::TICK;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
@@ -17,8 +19,8 @@ use super::query::{MESSAGE_BYTES_TARGET, Query, page_size};
 use super::version::Version;
 use crate::search::Search;
 
-/// The length of a period without a start: 30 days.
-const PERIOD_DEFAULT_US: u64 = 30 * 86_400 * 1_000_000;
+/// The length of a period without a start.
+const PERIOD_DEFAULT: Duration = Duration::from_hours(30 * 24);
 
 pub(super) fn page(
     search: &Search,
@@ -115,9 +117,8 @@ fn version_limit(request: &ReportRequest) -> Result<Option<Version>, Status> {
 fn period(request: &ReportRequest, now: LogTime) -> Result<Range<LogTime>, Status> {
     let until = log_time("until", request.until.as_ref())?.map_or(now, |it| it.min(now));
     let since = log_time("since", request.since.as_ref())?;
-    let since_us = since.map_or(until.0.saturating_sub(PERIOD_DEFAULT_US), |it| it.0);
-    // The time 0 stands for none.
-    let since = LogTime(since_us.max(1));
+    // `NEVER` stands for no time.
+    let since = since.unwrap_or(until - PERIOD_DEFAULT).max(LogTime::NEVER + TICK);
     if since >= until {
         return Err(Status::invalid_argument(
             "the period must start before its end and before now",

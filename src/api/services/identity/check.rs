@@ -145,7 +145,7 @@ impl IdentityService {
         let (state, _) = self.admission.current_state(&call).await?;
         let states = state.identity().connectors().iter().filter_map(|connector| {
             let result = self.server.connector_states.result(connector)?;
-            let expiry = result.certificate_expires_at.map(|it| LogTime::NEVER.plus_seconds(it));
+            let expiry = result.certificate_expires_at.map(LogTime::from_seconds);
             Some(ConnectorState {
                 id: connector.id.clone(),
                 error: result.error.unwrap_or_default(),

@@ -9,8 +9,8 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_replica::status::required;
+use muster_state::State;
 use muster_state::identity::clients::is_public;
-use muster_state::{LogTime, State};
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult, setup_error, with_warnings};
@@ -49,7 +49,7 @@ impl IdentityService {
     ) -> RpcResult<GetClientSettingsResponse> {
         let (state, _) = self.admission.current_state(&call).await?;
         let client = find(&state, &request.id)?;
-        let until = LogTime(client.previous_secret_until_us);
+        let until = client.previous_secret_until();
         let is_previous_valid = self.server.now() <= until;
         Ok(Response::new(GetClientSettingsResponse {
             settings: Some(client_settings::of_client(client)),
@@ -118,7 +118,7 @@ impl IdentityService {
             let sealed = secrets::encrypt_client_secret(&id, &secret, self.server.data_key());
             change.secret_sealed = sealed.map_err(|error| setup_error(&error.into()))?;
             // A repeated command would drop the secret that the application still has.
-            let is_pending = self.server.now().0 <= client.previous_secret_until_us;
+            let is_pending = self.server.now() <= client.previous_secret_until();
             if is_pending && keep_seconds > 0 && change.secret_sealed != client.secret_sealed {
                 return Err(Status::failed_precondition(
                     "the client already has two valid secrets: get-client prints the new one, and \

@@ -1,6 +1,7 @@
 //! OIDC clients: applications that may request tokens from the identity provider.
 
 use bytes::Bytes;
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::net::metadata::DEPLOYMENT_ID;
 use muster_base::secrets::entropy;
 use muster_identity::{secrets, validation};
@@ -125,7 +126,8 @@ impl IdentityService {
         call.origin.set_secret_read(format!("client:{}", request.get_ref().id));
         let (state, _) = self.admission.current_state(&call).await?;
         let found = state.identity().clients().get(&request.get_ref().id);
-        let found = found.ok_or_else(|| Status::internal(ID_NOT_FOUND))?;
+        let found =
+            found.ok_or_else(|| ErrorReason::NotFound.attach_to(Status::internal(ID_NOT_FOUND)))?;
         Ok(GetOidcClientResponse { client: Some(self.with_secret(found)?) })
     }
 

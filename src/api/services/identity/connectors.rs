@@ -1,5 +1,6 @@
 //! Connectors to external identity providers and directories.
 
+use muster_base::net::error_reason::ErrorReason;
 use muster_base::secrets::data_key::DataKey;
 use muster_identity::validation::CheckedConnector;
 use muster_identity::{connectors, protobuf_struct, secrets, validation};
@@ -116,7 +117,8 @@ impl IdentityService {
         let (state, _) = self.admission.current_state(&call).await?;
         let knows_objects = supports_config_object(request.metadata());
         let found = state.identity().connectors().get(&request.get_ref().id);
-        let found = found.ok_or_else(|| Status::internal(ID_NOT_FOUND))?;
+        let found =
+            found.ok_or_else(|| ErrorReason::NotFound.attach_to(Status::internal(ID_NOT_FOUND)))?;
         Ok(GetIdpConnectorResponse { connector: Some(self.decrypted(found, knows_objects)?) })
     }
 

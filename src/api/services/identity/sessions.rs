@@ -7,7 +7,6 @@ use muster_proto::v1::{
     RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
 };
 use muster_replica::Call;
-use muster_state::LogTime;
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
@@ -29,7 +28,7 @@ impl IdentityService {
         let now = self.server.now();
         let found = self.admission.search(&call, move |search| {
             let all = search.scan(state.identity().sign_ins().sessions.iter());
-            let valid = all.filter(|it| it.id > request.after_id && now <= it.ends());
+            let valid = all.filter(|it| it.id > request.after_id && now <= it.kept_until());
             let wanted = valid.filter(|it| {
                 request.user.is_empty()
                     || UserName::are_same(&principal_of(it.person.as_ref()), &request.user)
@@ -74,7 +73,7 @@ impl IdentityService {
         let counts = &state.identity().sign_ins().wrong_passwords;
         let now = self.server.now();
         let had_wrong_passwords =
-            ids.iter().filter_map(|id| counts.get(id, now)).any(|it| it.forgotten_us > now.0);
+            ids.iter().filter_map(|id| counts.get(id, now)).any(|it| it.forgotten() > now);
         self.server.identity.send(call, log::UnlockPassword { ids, name }).await?;
         Ok(Response::new(UnlockPasswordResponse { had_wrong_passwords }))
     }
@@ -85,8 +84,8 @@ fn session_message(session: &log::BrowserSession) -> BrowserSession {
         id: session.id.clone(),
         user: principal_of(session.person.as_ref()),
         connector: session.connector_id.clone(),
-        created_at: LogTime(session.created_us).to_proto(),
-        expires_at: LogTime(session.ends_us).to_proto(),
+        created_at: session.created().to_proto(),
+        expires_at: session.ends().to_proto(),
         address: session.address.clone(),
         user_agent: session.user_agent.clone(),
         clients: session.client_ids.clone(),

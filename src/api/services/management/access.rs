@@ -8,10 +8,10 @@ use muster_proto::v1::{
 };
 use muster_replica::CallError;
 use muster_replica::status::required;
+use muster_state::State;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
 use muster_state::auth::user_name::UserName;
 use muster_state::management::policies::{Policy, check_principal};
-use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::View;
@@ -65,7 +65,7 @@ pub(super) fn of_principal(
         lock: management.locks().of_address(&principal).next().map(lock_message),
         principal,
         groups,
-        groups_seen_at: user.and_then(|it| LogTime(it.groups_seen_us).to_proto()),
+        groups_seen_at: user.and_then(|it| it.groups_seen().to_proto()),
         grants,
         time: view.now.to_proto(),
     })

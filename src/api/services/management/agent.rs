@@ -72,7 +72,7 @@ impl agent_server::Agent for AgentService {
 
         let wait = Duration::try_from(request.wait.unwrap_or_default())
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
-        let wait = wait.min(WAIT_MAX).min(Duration::from_micros(state.sync_wait_us(&request.id)));
+        let wait = wait.min(WAIT_MAX).min(state.sync_wait(&request.id));
         let end = call.deadline.min(Instant::now() + wait);
 
         let client_secret = client_secrets::check_reported(self.server, &state, &request);
@@ -232,7 +232,9 @@ impl AgentService {
 
         // The agent counts the remaining time of a policy from the group's time. After a long shutdown,
         // that time stays behind until an operator accepts the clocks.
-        let lag = Duration::from_micros(self.server.replica.real_time().0.saturating_sub(now.0));
+        let lag = Duration::from_micros(
+            self.server.replica.real_time().0.saturating_sub(now.as_micros()),
+        );
         if lag > TIME_LAG_MAX {
             let policies = response.policies.iter_mut().flat_map(|it| &mut it.policies);
             for end in policies.filter_map(|policy| policy.end.as_mut()) {

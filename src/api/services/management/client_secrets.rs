@@ -40,7 +40,7 @@ fn compare(server: &ServerContext, state: &State, client_id: &str, shown: &Diges
     let Ok(current) = decrypt_client_secret(client, key) else { return ClientSecret::Unknown };
 
     let mut valid = vec![current];
-    if server.now().0 <= client.previous_secret_until_us {
+    if server.now() <= client.previous_secret_until() {
         valid.extend(decrypt_previous_client_secret(client, key));
     }
     if valid.iter().any(|secret| is_same(&digest_of(secret), shown)) {

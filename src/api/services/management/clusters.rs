@@ -68,7 +68,7 @@ pub(crate) fn management_message(
 
     Some(ClusterManagement {
         managed: report.is_some(),
-        enrolled_at: LogTime(row.enrolled_us).to_proto(),
+        enrolled_at: row.enrolled().to_proto(),
         clients: clients.cloned().collect(),
         policies: selecting.iter().map(|it| it.definition.name.clone()).collect(),
         policies_applied: conditions.as_ref().is_some_and(Conditions::are_policies_applied),
@@ -81,9 +81,9 @@ pub(crate) fn management_message(
         problem: report.map(|it| it.problem.clone()).unwrap_or_default(),
         drift: report.iter().flat_map(|it| &it.drift).map(drift_message).collect(),
         has_newer_state: report.is_some_and(|it| it.has_newer_state),
-        reported_at: LogTime(row.reported_us).to_proto(),
-        rotation_requested_at: rotation.and_then(|it| LogTime(it.requested_us).to_proto()),
-        rotated_at: LogTime(row.rotated_us).to_proto(),
+        reported_at: row.reported().to_proto(),
+        rotation_requested_at: rotation.and_then(|it| it.requested().to_proto()),
+        rotated_at: row.rotated().to_proto(),
     })
 }
 

@@ -156,8 +156,8 @@ fn gap_message(mut gap: Gap) -> DirectoryGap {
 fn ldap_facts(state: &State, id: &str) -> Directory {
     let status = state.directory_status(id);
     Directory {
-        users_checked_at: LogTime(status.users_checked_us).to_proto(),
-        groups_checked_at: LogTime(status.groups_checked_us).to_proto(),
+        users_checked_at: status.users_checked().to_proto(),
+        groups_checked_at: status.groups_checked().to_proto(),
         error: status.error,
         server: status.server.unwrap_or_default().name,
         ..Directory::default()
@@ -172,7 +172,7 @@ fn scim_facts(state: &State, id: &str, gaps: &[Gap]) -> Directory {
 
     Directory {
         scim_url: issuer.map_or_else(|| format!("ISSUER/scim/{id}"), |it| scim::base_url(&it, id)),
-        last_request_at: LogTime(state.directory_status(id).scim_request_us).to_proto(),
+        last_request_at: state.directory_status(id).scim_request().to_proto(),
         scim_users: count(table.all(ScimKind::User)),
         scim_groups: count(table.all(ScimKind::Group)),
         unmatched_total: unmatched.map_or(0, |gap| gap.total),
@@ -208,7 +208,7 @@ pub(crate) fn removal_at(
 
 pub(super) fn last_removal(account: &Account) -> Option<Removal> {
     let past = account.last_removal.as_ref()?;
-    Some(removal(account, past.finding.as_ref()?, LogTime(past.removed_us)))
+    Some(removal(account, past.finding.as_ref()?, past.removed()))
 }
 
 pub(super) fn pending_removal(state: &State, account: &Account) -> Option<Removal> {

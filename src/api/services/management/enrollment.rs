@@ -165,7 +165,7 @@ fn heartbeat_revision(state: &State, id: &str) -> Option<u64> {
     {
         return Some(row.pachd_seen_us);
     }
-    Some(state.fleet().get(id)?.last_heartbeat.0)
+    Some(state.fleet().get(id)?.last_heartbeat.as_micros())
 }
 
 fn attributes(
@@ -302,7 +302,7 @@ pub(super) fn list_tokens(
     &ListEnrollmentTokensRequest {}: &ListEnrollmentTokensRequest,
 ) -> Result<ListEnrollmentTokensResponse, Status> {
     let tokens = view.state.management().enrollment_tokens().iter();
-    let tokens = tokens.filter(|it| view.now.0 <= it.expires_us).map(token_message).collect();
+    let tokens = tokens.filter(|it| view.now <= it.expires()).map(token_message).collect();
     Ok(ListEnrollmentTokensResponse { tokens, time: view.now.to_proto() })
 }
 
@@ -320,7 +320,7 @@ pub(super) fn token_message(token: &log::EnrollmentToken) -> EnrollmentToken {
         suspended: token.is_suspended,
         uses: token.uses,
         created_by: token.created_by.clone(),
-        created_at: LogTime(token.created_us).to_proto(),
-        expires_at: LogTime(token.expires_us).to_proto(),
+        created_at: token.created().to_proto(),
+        expires_at: token.expires().to_proto(),
     }
 }

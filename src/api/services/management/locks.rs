@@ -11,13 +11,13 @@ use muster_proto::v1::{
 };
 use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
+use muster_state::State;
 use muster_state::auth::user_name::UserName;
 use muster_state::fleet::Cluster;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
 use muster_state::management::locks::{check_user, was_locked};
 use muster_state::monitoring::status::Status as Health;
-use muster_state::{LogTime, State};
 use muster_views::shell::quote;
 use tonic::Status;
 
@@ -119,9 +119,9 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
         user: lock.user.clone(),
         reason: lock.reason.clone(),
         locked_by: lock.locked_by.clone(),
-        locked_at: LogTime(lock.locked_us).to_proto(),
-        unlocked_at: LogTime(lock.unlocked_us).to_proto(),
-        id_tokens_expire_at: LogTime(lock.id_tokens_until_us).to_proto(),
+        locked_at: lock.locked().to_proto(),
+        unlocked_at: lock.unlocked().to_proto(),
+        id_tokens_expire_at: lock.id_tokens_until().to_proto(),
         id_tokens_ended: lock.id_tokens_ended_us > 0,
         accounts: lock.accounts.iter().map(|id| AccountRef::of_id(id).name()).collect(),
         other_names: lock.spellings.clone(),
@@ -148,7 +148,7 @@ impl LockEnforcement {
         // A failed probe shows that the agent and pachd both respond, so a lock can still arrive.
         let mut probes = cluster.report.iter().flat_map(|report| &report.probes);
         let has_failed_probe = probes.any(|probe| probe.outcome == i32::from(ProbeOutcome::Failed))
-            && !view.state.fleet().monitoring().is_silent(cluster, view.now);
+            && !view.state.fleet().monitoring().is_absent(cluster, view.now);
         let silence = (health >= Health::Late && !has_failed_probe)
             .then(|| format!("the cluster is {}", health.name()));
         Some(LockEnforcement {

@@ -86,7 +86,7 @@ fn end_time(state: &State, end: Timestamp) -> Result<u64, Status> {
     // The time 0 would stand for a policy without an end.
     match u64::try_from(end.seconds) {
         Ok(seconds) if seconds > 0 && muster_text::format_time(end.seconds, 0).is_some() => {
-            Ok(LogTime::NEVER.plus_seconds(seconds).0)
+            Ok(LogTime::from_seconds(seconds).as_micros())
         }
         Ok(_) | Err(_) => {
             Err(Status::invalid_argument("the policy's end time must be between 1970 and 9999"))
@@ -230,7 +230,7 @@ pub(super) fn list(
         policy: Some(policy.message()),
         version: versions::of(&policy.definition),
         updated_by: policy.updated_by.clone(),
-        updated_at: LogTime(policy.updated_us).to_proto(),
+        updated_at: LogTime::from_micros(policy.updated_us).to_proto(),
         clusters: sample(),
         pending: sample(),
         drifted: sample(),

@@ -45,14 +45,14 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
     let status = state.directory(key.connector).map(|directory| &directory.status);
     let checked_us = status.map_or(0, |it| it.users_checked_us.min(it.groups_checked_us));
 
-    let last_login = LogTime(current.seen_us.max(account.cluster_login_us));
+    let last_login = LogTime::from_micros(current.seen_us.max(account.cluster_login_us));
 
     UserAccount {
         last_removal: directories::last_removal(account),
         pending_removal: directories::pending_removal(state, account),
         is_reported: account.is_reported,
         refusal: account.refusal_reason.clone(),
-        directory_checked_at: LogTime(checked_us).to_proto(),
+        directory_checked_at: LogTime::from_micros(checked_us).to_proto(),
         connector: key.connector.to_owned(),
         user_id: key.user_id.to_owned(),
         earlier_addresses: earlier.map(|address| address.email.clone()).collect(),
@@ -179,9 +179,9 @@ fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
     let identity = view.state.identity();
     let sessions = view.search.scan(identity.sign_ins().sessions.iter());
     let sessions = sessions
-        .filter(|it| view.now.0 <= it.ends_us && person.has_account(AccountRef::of_session(it)));
+        .filter(|it| view.now <= it.ends() && person.has_account(AccountRef::of_session(it)));
     let families =
-        view.search.scan(identity.refresh_tokens().iter()).filter(|it| view.now.0 <= it.ends_us);
+        view.search.scan(identity.refresh_tokens().iter()).filter(|it| view.now <= it.ends());
     let grants = families.filter_map(|family| family.grant.as_ref());
 
     DescribeUserResponse {

@@ -230,18 +230,18 @@ fn status_message(
     let events = state.fleet().monitoring().events();
     let credentials =
         credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names());
-    let paused_until = LogTime(receiver.paused_until_us);
+    let paused_until = receiver.paused_until();
     let is_paused = paused_until > now && !receiver.disabled;
 
     let failed = receiver.failed.iter().map(|failed| FailedNotification {
         event: events.get(failed.event).map(|event| event_message(event)),
         attempts: failed.attempts,
-        next_attempt: LogTime(failed.next_us).to_proto(),
+        next_attempt: failed.next().to_proto(),
         error: failed.error.clone(),
     });
     let attempts = receiver.results.iter().filter_map(|result| {
         let (_, url) = settings.urls.iter().zip(&urls).find(|it| *it.0 == result.url)?;
-        let time = LogTime(result.time_us).to_proto();
+        let time = result.time().to_proto();
         Some(DeliveryAttempt { url: url.clone(), time, error: result.error.clone() })
     });
 

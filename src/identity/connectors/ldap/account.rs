@@ -82,7 +82,7 @@ pub(super) fn hides_state(user: &LdapEntry) -> bool {
 }
 
 pub(super) fn changed(user: &LdapEntry) -> Option<LogTime> {
-    generalized_time(user, "modifyTimestamp").map(LogTime)
+    generalized_time(user, "modifyTimestamp").map(LogTime::from_micros)
 }
 
 fn is_true(user: &LdapEntry, attribute: &str) -> bool {

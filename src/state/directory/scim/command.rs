@@ -31,12 +31,12 @@ impl ReplicatedCommand for ChangeScimResource {
         state.identity.connectors.require(&self.connector_id)?;
         if self.is_refused {
             state.require(Feature::DirectoryCoverage)?;
-            state.directory_mut(&self.connector_id).status.scim_refused_us = state.time.0;
+            state.directory_mut(&self.connector_id).status.scim_refused_us = state.time.as_micros();
             return Ok(DONE);
         }
         let stored = check(self, &state.scim_table(&self.connector_id))?;
 
-        state.directory_mut(&self.connector_id).status.scim_request_us = state.time.0;
+        state.directory_mut(&self.connector_id).status.scim_request_us = state.time.as_micros();
         match (&self.content, stored) {
             (Some(content), stored) => store(self, state, content, stored),
             (None, Some(stored)) => delete(self, state, &stored),
@@ -115,7 +115,7 @@ fn store(
     let mut resource = stored.unwrap_or(ScimResource {
         id: command.id,
         kind: command.kind().into(),
-        created_us: state.time.0,
+        created_us: state.time.as_micros(),
         ..ScimResource::default()
     });
     if command.kind() == ScimKind::Group {
@@ -127,7 +127,7 @@ fn store(
         resource.content = Some(content.clone());
         resource.revision = state.index;
     }
-    resource.modified_us = state.time.0;
+    resource.modified_us = state.time.as_micros();
     state.directory_mut(&command.connector_id).scim.set(resource.clone());
 
     if command.kind() == ScimKind::User {

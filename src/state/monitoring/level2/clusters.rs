@@ -1,5 +1,7 @@
 //! Which problems of clusters are notified.
 
+use std::time::Duration;
+
 use muster_log::{FleetEvent, FleetEventKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
@@ -9,7 +11,7 @@ use crate::monitoring::{Monitoring, cluster_event};
 use crate::time::LogTime;
 
 /// Seconds without a first heartbeat until there is an event: a day.
-const PENDING_SECONDS: u64 = 24 * 60 * 60;
+const PENDING_TIME: Duration = Duration::from_hours(24);
 
 const DISRUPTION: &str = "disruption";
 
@@ -23,7 +25,7 @@ impl Monitoring {
     ) -> (bool, Option<LogTime>) {
         match status {
             Status::Pending => {
-                let end = cluster.created_at.plus_seconds(PENDING_SECONDS);
+                let end = cluster.created_at + PENDING_TIME;
                 (now >= end, (now < end).then_some(end))
             }
             Status::Missing | Status::Lost => {
@@ -120,7 +122,8 @@ impl Fleet {
     /// Records a heartbeat with a wrong secret, at most once per hour.
     pub(in crate::monitoring) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
         let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
-        let is_due = |last: LogTime| last == LogTime::NEVER || last.plus_seconds(3600) <= now;
+        let is_due =
+            |last: LogTime| last == LogTime::NEVER || last + Duration::from_hours(1) <= now;
         if !self.monitoring.is_enabled || !last.is_some_and(is_due) {
             return;
         }

@@ -9,7 +9,7 @@ use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Sever
 use crate::monitoring::Monitoring;
 use crate::monitoring::counts::ClusterCounts;
 use crate::monitoring::status::Status;
-use crate::time::LogTime;
+use crate::time::{DurationExt as _, LogTime};
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;
@@ -51,7 +51,7 @@ impl Disruptions {
 
     /// Ordered by region; the empty region stands for the clusters without a region.
     pub(in crate::monitoring) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
-        self.by_region.iter().map(|(region, it)| (region.as_str(), LogTime(it.since_us)))
+        self.by_region.iter().map(|(region, it)| (region.as_str(), it.since()))
     }
 
     /// Since when all regions are disrupted.
@@ -63,12 +63,12 @@ impl Disruptions {
         let regions = record.disruptions.iter();
         Disruptions {
             by_region: Arc::new(regions.map(|it| (it.region.clone(), it.clone())).collect()),
-            fleet: LogTime(record.fleet_disrupted_us),
+            fleet: record.fleet_disrupted(),
         }
     }
 
     pub(in crate::monitoring) fn records(&self) -> (Vec<Disruption>, u64) {
-        (self.by_region.values().cloned().collect(), self.fleet.0)
+        (self.by_region.values().cloned().collect(), self.fleet.as_micros())
     }
 }
 
@@ -88,7 +88,7 @@ impl Monitoring {
             if counts.is_disrupted() && !self.disruptions.is_disrupted(region) {
                 let started = Disruption {
                     region: (*region).to_owned(),
-                    since_us: now.0,
+                    since_us: now.as_micros(),
                     ..Disruption::default()
                 };
                 disruptions.insert((*region).to_owned(), started);
@@ -96,22 +96,25 @@ impl Monitoring {
             }
         }
 
-        let recovery = self.grace().saturating_mul(RECOVERY_PERIODS);
+        let recovery = self.grace().times(RECOVERY_PERIODS);
         let mut ended = Vec::new();
         for (region, disruption) in &mut disruptions {
             let counts = regions.get(region.as_str()).copied().unwrap_or_default();
             if !counts.is_recovered() {
                 disruption.recovering_since_us = 0;
             } else if disruption.recovering_since_us == 0 {
-                disruption.recovering_since_us = now.0;
-            } else if now.0 >= disruption.recovering_since_us.saturating_add(recovery) {
+                disruption.recovering_since_us = now.as_micros();
+            } else if now >= disruption.recovering_since() + recovery {
                 ended.push((region.clone(), counts.problems, disruption.since_us));
             }
         }
         for (region, problems, since_us) in &ended {
             disruptions.remove(region);
             let event = region_event(FleetEventKind::RegionRecovered, region, *problems);
-            events.push(FleetEvent { duration_us: now.0.saturating_sub(*since_us), ..event });
+            events.push(FleetEvent {
+                duration_us: now.as_micros().saturating_sub(*since_us),
+                ..event
+            });
         }
 
         if disruptions != *self.disruptions.by_region {
@@ -142,8 +145,8 @@ impl Monitoring {
                 FleetEventKind::FleetRecovered
             };
             let problems = regions.values().map(|it| it.problems).sum();
-            let since = self.disruptions.fleet.0;
-            let duration_us = if is_disrupted { 0 } else { now.0.saturating_sub(since) };
+            let since = self.disruptions.fleet.as_micros();
+            let duration_us = if is_disrupted { 0 } else { now.as_micros().saturating_sub(since) };
             if regions.len() <= 1 {
                 events.clear();
             }

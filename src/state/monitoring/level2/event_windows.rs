@@ -1,6 +1,7 @@
 //! Many events of one kind in one region are counted instead of recorded.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use muster_log::{EventLimit, FleetEvent, Severity};
@@ -12,7 +13,7 @@ use crate::time::LogTime;
 const EVENTS_PER_WINDOW_MAX: u64 = 20;
 /// Kinds and regions of events that are counted separately: they are stored in one record.
 const WINDOWS_MAX: usize = 1000;
-const WINDOW_SECONDS: u64 = 10 * 60;
+const WINDOW: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::monitoring) struct EventWindows {
@@ -67,12 +68,12 @@ impl EventWindows {
     ) {
         let keys: Vec<_> = self.windows.keys().cloned().collect();
         for key in keys {
-            self.end_window(log, &key, now.0, index);
+            self.end_window(log, &key, now.as_micros(), index);
         }
     }
 
     fn end_window(&mut self, log: &mut EventLog, key: &WindowKey, now_us: u64, index: u64) {
-        let end = |window: &EventLimit| LogTime(window.start_us).plus_seconds(WINDOW_SECONDS).0;
+        let end = |window: &EventLimit| (window.start() + WINDOW).as_micros();
         if self.windows.get(key).is_none_or(|window| now_us < end(window)) {
             return;
         }

@@ -7,6 +7,7 @@ use crate::fleet::Fleet;
 use crate::monitoring::Monitoring;
 use crate::monitoring::disconnection::{disconnected, region_event};
 use crate::monitoring::group::{license_notices, member_event, quota_event};
+use crate::time::DurationExt as _;
 
 impl State {
     pub(in crate::monitoring) fn evaluate_group_at_level_2(&mut self) {
@@ -58,7 +59,7 @@ impl Monitoring {
         let regions = disconnected(&members);
         for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
             self.record_event(FleetEvent {
-                duration_us: self.now().0.saturating_sub(old.since_us),
+                duration_us: (self.now() - old.since()).to_micros(),
                 ..region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
             });
         }

@@ -73,7 +73,7 @@ impl State {
 fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
     let update = IncidentUpdate {
         change: IncidentChange::Opened.into(),
-        event: Some(FleetEvent { time_us: since.0, ..event }),
+        event: Some(FleetEvent { time_us: since.as_micros(), ..event }),
         ..IncidentUpdate::default()
     };
     Incident { updates: vec![update], ..incident }

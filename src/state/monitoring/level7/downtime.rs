@@ -2,6 +2,8 @@
 //! became MISSING in between. The part of a downtime that lies in a maintenance is *planned*, and
 //! is a period of its own.
 
+use std::time::Duration;
+
 use muster_log::Downtime;
 
 use crate::fleet::{Cluster, Fleet};
@@ -12,15 +14,15 @@ use crate::monitoring::causes::Cause;
 use crate::monitoring::evaluation::Evaluation;
 use crate::monitoring::health::ClusterHealth;
 use crate::monitoring::outages::Outage;
-use crate::monitoring::silence::Silence;
+use crate::monitoring::silence::Absence;
 use crate::monitoring::status::Status;
-use crate::monitoring::timeline::Timeline;
-use crate::time::LogTime;
+use crate::monitoring::timeline::{CurrentDowntime, Timeline};
+use crate::time::{DurationExt as _, LogTime};
 
 impl Timeline {
     fn push_and_forget_oldest(&mut self, downtime: Downtime) {
         if self.periods.len() >= limits::DOWNTIMES_MAX {
-            self.known_since = LogTime(self.periods.remove(0).end_us);
+            self.known_since = self.periods.remove(0).end().unwrap_or(LogTime::NEVER);
         }
         self.periods.push(downtime);
     }
@@ -30,17 +32,28 @@ impl Monitoring {
     /// When the first missing heartbeat was expected. An outage after it was missed does not excuse it.
     fn down_since(&self, cluster: &Cluster) -> LogTime {
         if !self.has(Feature::ExactDowntimes) {
-            return self.silence(cluster).expected_at(1);
+            return self.absence(cluster).expected_at(1);
         }
         let health = &cluster.health;
         let mut outages = self.excusing_outages(cluster, cluster.last_seen());
         outages.retain(|outage| health.status < Status::Late || outage.start < health.since);
-        Silence::new(cluster.last_seen(), self.interval(cluster), self.grace(), outages)
+        Absence::new(cluster.last_seen(), self.interval(cluster), self.grace(), outages)
             .unexcused_at(1)
     }
 }
 
 impl ClusterHealth {
+    /// The downtime that the cluster has in this state.
+    pub(in crate::monitoring) fn downtime_at_level_7(&self, status: Status) -> CurrentDowntime {
+        if status < Status::Missing {
+            CurrentDowntime::None
+        } else if self.timeline().is_planned() {
+            CurrentDowntime::Planned
+        } else {
+            CurrentDowntime::Unplanned
+        }
+    }
+
     /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
     /// the first missing heartbeat, and `planned_since` the start of the maintenance.
     pub(in crate::monitoring) fn update_downtime(
@@ -61,54 +74,53 @@ impl ClusterHealth {
         }
 
         let downtimes = &mut self.irregular.get_or_insert_default().timeline;
-        let mut start_us = due.min(now).0;
+        let mut start = due.min(now);
         if let Some(last) = downtimes.periods.last_mut() {
-            if last.end_us == 0 {
-                last.end_us = now.0;
+            if last.end().is_none() {
+                last.end_us = now.as_micros();
             }
-            start_us = start_us.max(last.end_us);
+            start = start.max(last.end().unwrap_or(now));
         }
         if !is_down {
             return;
         }
 
-        let period = |start_us, end_us, is_planned| Downtime {
-            start_us,
-            end_us,
+        let period = |start: LogTime, end: LogTime, is_planned| Downtime {
+            start_us: start.as_micros(),
+            end_us: end.as_micros(),
             is_planned,
             cause: cause.kind.into(),
             problem: cause.problem.clone(),
         };
         // The time before the start of the maintenance stays unplanned.
-        if is_planned && start_us < planned_since.0 && planned_since <= now {
-            downtimes.push_and_forget_oldest(period(start_us, planned_since.0, false));
-            start_us = planned_since.0;
+        if is_planned && start < planned_since && planned_since <= now {
+            downtimes.push_and_forget_oldest(period(start, planned_since, false));
+            start = planned_since;
         }
-        downtimes.push_and_forget_oldest(period(start_us, 0, is_planned));
+        downtimes.push_and_forget_oldest(period(start, LogTime::NEVER, is_planned));
     }
 }
 
 /// Moves the start of a downtime to the first heartbeat that was due after the outage. Returns
 /// whether the remainder still counts as a downtime.
-fn shorten(period: &mut Downtime, outage: Outage, interval: u64, now: LogTime) -> bool {
-    let due = period.start_us + (outage.end.0 - period.start_us).next_multiple_of(interval);
-    period.start_us = due.min(now.0);
+fn shorten(period: &mut Downtime, outage: Outage, interval: Duration, now: LogTime) -> bool {
+    let due = period.start() + interval.times((outage.end - period.start()).started(interval));
+    period.start_us = due.min(now).as_micros();
 
     // With a single missing heartbeat, the cluster would only have been LATE.
-    period.end_us == 0 || period.end_us > due + interval
+    period.end().is_none_or(|end| end > due + interval)
 }
 
 impl Fleet {
     /// A downtime that began in a declared outage begins with the first heartbeat that was due after it.
     pub(in crate::monitoring) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
-        let is_excused =
-            |period: &Downtime| (outage.start.0..outage.end.0).contains(&period.start_us);
+        let is_excused = |period: &Downtime| (outage.start..outage.end).contains(&period.start());
         let affected = self.iter().filter(|(_, cluster)| {
             cluster.health.timeline().periods.iter().any(is_excused)
                 && (region.is_empty() || cluster.region() == region)
         });
         let affected: Vec<_> = affected
-            .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster).max(1)))
+            .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster)))
             .collect();
 
         let now = self.monitoring.now();

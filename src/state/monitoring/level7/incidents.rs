@@ -6,7 +6,7 @@ use crate::fleet::{Cluster, Fleet};
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarm::{Alarm, Trouble};
+use crate::monitoring::alarm::{Alarm, Stage, Trouble};
 use crate::monitoring::evaluation::{Evaluation, loss_severity};
 use crate::monitoring::status::Status;
 use crate::time::LogTime;
@@ -59,11 +59,9 @@ impl Fleet {
         for incident in open.cloned().collect::<Vec<_>>() {
             let Some(cluster) = self.get(&incident.subject) else { continue };
             let trouble = Trouble::of_problem(&self.monitoring.cause(cluster, now).problem);
-            let alarm = Alarm {
-                is_urgent: incident.problem().kind() != FleetEventKind::ClusterMissing,
-                is_watched: true,
-                ..Alarm::new(trouble)
-            };
+            let is_warning = incident.problem().kind() == FleetEventKind::ClusterMissing;
+            let stage = if is_warning { Stage::Warning } else { Stage::Urgent };
+            let alarm = Alarm { trouble, stage, is_watched: true };
 
             self.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
             self.monitoring.incidents.add_troubles(incident.id, [trouble.name()]);

@@ -21,14 +21,14 @@ fn nonces_are_stored_as_digests() {
     let caller = Caller { who: Some(Who::Internal(Internal::AuthServer.into())) };
     let command =
         Command { caller: Some(caller), kind: Some(Kind::StartLogin(start)), ..Command::default() };
-    replica.state.apply(&command, 100, LogTime(1_000_000));
+    replica.state.apply(&command, 100, LogTime::from_micros(1_000_000));
     let records: Vec<Record> = replica.state.records().collect();
     let bytes: Vec<u8> = records.iter().flat_map(prost::Message::encode_to_vec).collect();
     assert!(!bytes.windows(13).any(|part| part == b"planted-nonce"));
     let digest = secret::token_digest("state-1");
     let loaded = State::from_records(records.clone()).unwrap();
     for state in [&replica.state, &loaded] {
-        let login = state.auth().logins().find(&digest, LogTime(1_000_000)).unwrap();
+        let login = state.auth().logins().find(&digest, LogTime::from_micros(1_000_000)).unwrap();
         assert_eq!(login.nonce, secret::nonce_digest("planted-nonce"));
     }
 

@@ -25,7 +25,7 @@ fn line(text: impl Into<String>) -> Step {
 
 /// A command whose last value is the time of the previous command.
 fn at_its_time(text: &'static str) -> Step {
-    Box::new(move |state| command(&format!("{text}={}", state.time().0 / 1_000_000)))
+    Box::new(move |state| command(&format!("{text}={}", state.time().as_seconds())))
 }
 
 fn list(count: usize, separator: &str, item: impl Fn(usize) -> String) -> String {
@@ -81,7 +81,7 @@ pub(super) fn all(company: &Company) -> Vec<Vec<Step>> {
 
 fn findings_now(state: &State) -> RecordFindings {
     let connector_id = CONNECTOR.to_owned();
-    RecordFindings { connector_id, asked_us: state.time().0, ..RecordFindings::default() }
+    RecordFindings { connector_id, asked_us: state.time().as_micros(), ..RecordFindings::default() }
 }
 
 fn mass_removal() -> Vec<Step> {

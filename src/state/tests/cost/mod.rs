@@ -80,7 +80,7 @@ fn measure(company: &Company) -> Costs {
         let mut state = company.state.clone();
         for make in commands {
             let command = make(&state);
-            let time = state.time().plus_seconds(1);
+            let time = state.time() + Duration::from_secs(1);
             let name = &command_names()[&field_number(&command).unwrap()];
             let reply = costs.apply(&mut state, &command, time);
             assert!(is_accepted(&reply), "{name}: {reply:?}");

@@ -49,16 +49,19 @@ fn signing_keys_are_rotated_on_schedule() {
             .state
             .identity()
             .keys(KeyUse::Applications)
-            .due_step(KeyUse::Applications, LogTime(0).plus_seconds(seconds))
+            .due_step(KeyUse::Applications, LogTime::from_seconds(seconds))
     };
     assert_eq!(due(&replica, 0), Some(KeyRotationStep::Publish));
     replica.run_line("at=0 key-publish a after= as=internal");
-    let next = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
+    let next = limits::KEY_ROTATION_INTERVAL.as_secs() - limits::KEY_PREPUBLISH_TIME.as_secs();
     assert_eq!(due(&replica, next - 1), None);
     assert_eq!(due(&replica, next), Some(KeyRotationStep::Publish));
     replica.run_line(&format!("at={next} key-publish b after=a as=internal"));
-    assert_eq!(due(&replica, limits::KEY_ROTATION_SECONDS - 1), None);
-    assert_eq!(due(&replica, limits::KEY_ROTATION_SECONDS), Some(KeyRotationStep::Rotate));
+    assert_eq!(due(&replica, limits::KEY_ROTATION_INTERVAL.as_secs() - 1), None);
+    assert_eq!(
+        due(&replica, limits::KEY_ROTATION_INTERVAL.as_secs()),
+        Some(KeyRotationStep::Rotate)
+    );
 }
 
 #[test]

@@ -116,7 +116,11 @@ fn at_level_3_one_entry_revokes_a_limited_number_of_refresh_tokens() {
         ] {
             // Without the check of all invariants after each command.
             replica.index += 1;
-            state.apply(&command(&format!("{line} as=internal")), replica.index, LogTime(1));
+            state.apply(
+                &command(&format!("{line} as=internal")),
+                replica.index,
+                LogTime::from_micros(1),
+            );
         }
     }
     // The index of users is not stored.

@@ -78,7 +78,7 @@ impl World {
             self.apply_internal(Kind::RecordRollback(rollback));
         }
 
-        let now = LogTime(self.replica.now * 1_000_000);
+        let now = LogTime::from_micros(self.replica.now * 1_000_000);
         if let Some(record) = self.replica.state.sync_record(&request, ClientSecret::Unknown, now) {
             self.apply_internal(Kind::RecordSyncs(RecordSyncs { records: vec![record] }));
             assert_eq!(

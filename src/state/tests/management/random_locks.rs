@@ -39,7 +39,7 @@ fn a_lock_is_never_lost() {
         }
         let mut backup = world.replica.state.clone();
         for step in 0..150 {
-            world.replica.now = world.replica.state.time().0 / 1_000_000 + rng.random_range(0..2);
+            world.replica.now = world.replica.state.time().as_seconds() + rng.random_range(0..2);
             let user = format!("user:u{}", rng.random_range(0..4));
             let (id, agent) = agents.iter_mut().nth(rng.random_range(0..3)).unwrap();
             let revision = world.replica.state.management().locks().revision();

@@ -112,8 +112,9 @@ fn a_backup_or_the_last_response_is_a_witness_without_any_lost_policy() {
     world.restart_from(&volumes, 20);
     let state = &world.replica.state;
     for (seconds, is_lost) in [(1, false), (10, true), (20, false), (21, true)] {
-        let time = LogTime(seconds * 1_000_000);
-        let request = SyncRequest { id: "c2".into(), state_time: time.0, ..SyncRequest::default() };
+        let time = LogTime::from_seconds(seconds);
+        let request =
+            SyncRequest { id: "c2".into(), state_time: time.as_micros(), ..SyncRequest::default() };
         assert_eq!(state.rollback_seen_by_agent(&request).is_some(), is_lost, "{seconds}");
         assert_eq!(state.rollback_seen_in_backup("b", time).is_some(), is_lost, "{seconds}");
     }
@@ -128,8 +129,9 @@ fn a_backup_or_the_last_response_is_a_witness_without_any_lost_policy() {
 fn only_the_last_gaps_are_kept() {
     let (mut world, volumes) = with_later_changes();
     world.restart_from(&volumes, 20);
-    let is_noticed =
-        |world: &World| world.replica.state.rollback_seen_in_backup("b", LogTime(10_000_000));
+    let is_noticed = |world: &World| {
+        world.replica.state.rollback_seen_in_backup("b", LogTime::from_micros(10_000_000))
+    };
     for seconds in (21..).take(limits::LOG_GAPS_MAX) {
         assert!(is_noticed(&world).is_some());
         world.restart_from(&world.replica.state.clone(), seconds);

@@ -197,7 +197,7 @@ pub(super) fn monitored_at(level: u32, script: &str, end: u64) -> ScriptReplica 
 
 /// Evaluates the clusters whose health must change, as the monitor does.
 pub(super) fn evaluate(replica: &mut ScriptReplica, term: u64) {
-    let now = super::LogTime(replica.now * 1_000_000);
+    let now = super::LogTime::from_micros(replica.now * 1_000_000);
     let fleet = replica.state.fleet();
     let due = fleet.iter().filter(|(_, cluster)| {
         fleet.monitoring().evaluate(cluster, now).0 != cluster.health.evaluation()
@@ -493,7 +493,7 @@ fn events_after(replica: &ScriptReplica, sequence: u64) -> Vec<String> {
 /// Without the check of the invariants, which reads all clusters.
 fn run_unchecked(replica: &mut ScriptReplica, line: &str) {
     replica.index += 1;
-    let time = super::LogTime(replica.now * 1_000_000);
+    let time = super::LogTime::from_micros(replica.now * 1_000_000);
     replica.state.apply(&ScriptLine::parse(line).command(), replica.index, time);
 }
 

@@ -34,7 +34,7 @@ impl Site {
         RecordFindings {
             connector_id: "ldap".to_owned(),
             connector_version: self.state().identity().connectors().get("ldap").unwrap().version,
-            asked_us: self.state().time().0,
+            asked_us: self.state().time().as_micros(),
             findings,
             ..RecordFindings::default()
         }

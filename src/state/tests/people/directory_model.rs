@@ -2,6 +2,8 @@
 //! Muster. Whenever the directory is ok and lists no gap for a person, that person's access agrees with
 //! it. And the lagging server does no harm.
 
+use std::time::Duration;
+
 use muster_log::command::Kind;
 use muster_log::{Absence, Account, DirectoryServer, Finding, RecordFindings, RoundResult};
 use muster_state::directory::coverage::Protocol;
@@ -219,7 +221,7 @@ fn a_login_at_another_server_is_protected_until_it_is_replicated() {
     let awaits = |site: &Site, server: &str, hours: u64| {
         let state = site.state();
         let server = DirectoryServer { name: server.to_owned(), is_first: false };
-        let now = state.time().plus_seconds(hours * 3600);
+        let now = state.time() + Duration::from_secs(hours * 3600);
         let lag_guard = LagGuard::new(state.directory_status("ldap"), &server, now);
         lag_guard.awaits_replication(state.accounts_at("ldap").next().unwrap())
     };

@@ -112,7 +112,7 @@ impl Site {
             email_verified: true,
             groups: login.groups.to_vec(),
             directory_server: self.login_server.clone(),
-            claimed_us: self.state().time().0,
+            claimed_us: self.state().time().as_micros(),
             ..Person::default()
         };
         let account =
@@ -225,7 +225,7 @@ impl Site {
         self.replica.state = backup;
         self.revoked.clear();
         self.run("restore-state");
-        self.replica.now = self.replica.now.max(self.state().time().0 / 1_000_000);
+        self.replica.now = self.replica.now.max(self.state().time().as_seconds());
         self.run("confirm-restore");
     }
 

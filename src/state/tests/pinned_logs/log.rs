@@ -97,7 +97,7 @@ impl fmt::Display for Log {
                 Action::Restore { drop_tokens: false } => "restore".to_owned(),
                 Action::Restore { drop_tokens: true } => "restore-without-tokens".to_owned(),
             };
-            writeln!(f, "{} {} {action}", entry.index, entry.time.0)?;
+            writeln!(f, "{} {} {action}", entry.index, entry.time.as_micros())?;
         }
         writeln!(f)
     }
@@ -114,7 +114,11 @@ impl Entry {
                 Action::Apply(Box::new(Command::decode(bytes.as_slice()).unwrap()))
             }
         };
-        Entry { index: words[0].parse().unwrap(), time: LogTime(words[1].parse().unwrap()), action }
+        Entry {
+            index: words[0].parse().unwrap(),
+            time: LogTime::from_micros(words[1].parse().unwrap()),
+            action,
+        }
     }
 }
 

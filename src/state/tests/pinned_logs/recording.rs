@@ -85,7 +85,7 @@ fn logs_of_callers(scripts: &[Log]) -> Vec<Log> {
         let commands = setup.map(command).into_iter().chain(attempts);
         let entries = (1..).zip(commands).map(|(index, command)| Entry {
             index,
-            time: LogTime(index * 1_000_000),
+            time: LogTime::from_seconds(index),
             action: Action::Apply(Box::new(command)),
         });
         logs.push(Log { name: format!("callers_of_command_{number}"), entries: entries.collect() });

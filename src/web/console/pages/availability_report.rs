@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{ClusterFilter, ClusterReport, ReportRequest, ReportResponse};
 use muster_views::availability::{confirmed_downtime, csv_header, csv_rows, forgotten_clusters};
 use muster_views::fleet::rfc3339;
@@ -19,7 +20,6 @@ use crate::console::text::{Time, cluster_url, count_of, or_dash, sentence, span}
 use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/clusters/report";
-const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// A browser handles this many rows well. The CSV file has no limit.
 const CLUSTERS_MAX: usize = 2000;
 

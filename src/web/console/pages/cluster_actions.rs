@@ -1,6 +1,7 @@
 //! Changes of one cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use muster_pachyderm::identity_v2::DeleteOidcClientRequest;
 use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
@@ -113,7 +114,8 @@ pub(in crate::console) async fn mute(context: &RequestContext) -> Outcome {
     let id = present(describe(context).await?.cluster)?.id;
     let chosen = if context.is_post() { context.get("seconds") } else { "86400" };
     let request = if MUTE_DURATIONS.iter().any(|(seconds, _)| *seconds == chosen) {
-        let until = chosen.parse().ok().map(|seconds| context.server.now().plus_seconds(seconds));
+        let until =
+            chosen.parse().ok().map(|seconds| context.server.now() + Duration::from_secs(seconds));
         Ok(SetAttributesRequest {
             muted: Some(true),
             muted_until: until.and_then(muster_state::LogTime::to_proto),

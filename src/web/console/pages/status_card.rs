@@ -1,6 +1,7 @@
 //! The answers to "is all well?", each in a few words.
 
 use askama::Template;
+use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{
     ClusterCount, ClusterState, FleetIncident, GroupHealth, HealthLevel, LicenseUse,
     SummaryResponse,
@@ -19,7 +20,6 @@ use crate::console::wording;
 
 /// The license is a warning from this time before its end.
 const LICENSE_NOTICE_SECONDS: i64 = 30 * DAY_SECONDS;
-const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 #[derive(Template)]
 #[template(path = "console/status_card.html")]

@@ -109,7 +109,8 @@ impl World {
             kind: Some(kind),
             ..Default::default()
         };
-        let reply = self.muster.apply(&command, self.muster.index() + 1, LogTime(self.now));
+        let reply =
+            self.muster.apply(&command, self.muster.index() + 1, LogTime::from_micros(self.now));
         assert!(!matches!(reply.kind, Some(reply::Kind::Rejected(_))), "{reply:?}");
     }
 
@@ -173,7 +174,11 @@ impl World {
         let revision = self.muster.management().revision();
         let tokens = self.pachd.tokens.iter().filter(|(_, it)| it.to_lowercase() == user);
         self.doomed.extend(tokens.map(|(token, _)| (revision, token.clone())));
-        let all = self.muster.sync_response(ID, &SyncRevisions::default(), LogTime(self.now));
+        let all = self.muster.sync_response(
+            ID,
+            &SyncRevisions::default(),
+            LogTime::from_micros(self.now),
+        );
         let lock = all.unwrap().locks.into_iter().find(|it| it.user == user).unwrap();
         let expiry = clock::from_message(&lock.id_tokens_expire_at.unwrap()).unwrap();
         self.locked.insert(user, expiry.0 + 180 * SECOND);

@@ -33,9 +33,11 @@ struct Backups {
 impl World {
     fn is_confirmed(&self, user: &str) -> bool {
         let lock = self.muster.management().locks().get(user).filter(|lock| !lock.is_unlocked);
-        lock.zip(self.muster.conditions(ID, LogTime(self.now))).is_some_and(|(lock, conditions)| {
-            conditions.applied_locks >= lock.revision && conditions.lock_obstacle().is_none()
-        })
+        lock.zip(self.muster.conditions(ID, LogTime::from_micros(self.now))).is_some_and(
+            |(lock, conditions)| {
+                conditions.applied_locks >= lock.revision && conditions.lock_obstacle().is_none()
+            },
+        )
     }
 
     fn can_work(&self, user: &str) -> bool {
@@ -54,7 +56,7 @@ impl World {
         // Nobody can know of a lock that had not reached the agent.
         let disk = &self.disk;
         self.locked.retain(|user, _| disk.contains(user.as_str()));
-        let (index, now) = (self.muster.index() + INDEX_MARGIN, LogTime(self.now));
+        let (index, now) = (self.muster.index() + INDEX_MARGIN, LogTime::from_micros(self.now));
         self.muster = backup.clone();
         self.muster.restore(RestoreOptions {
             cause: log::RestoreCause::default(),
@@ -62,7 +64,7 @@ impl World {
             now,
             drop_tokens: false,
         });
-        (self.group, self.now) = (self.group + 1, self.muster.time().0);
+        (self.group, self.now) = (self.group + 1, self.muster.time().as_micros());
         if self.random.random() {
             self.commit(Kind::ConfirmPolicies(log::ConfirmPolicies {}));
         }

@@ -302,7 +302,7 @@ impl<'a> ClusterAccess<'a> {
         // A role that a person has given outlasts the policies.
         if bound.is_by_agent {
             let ends: Option<Vec<Timestamp>> =
-                granting.iter().map(|it| LogTime(it.definition.end_us).to_proto()).collect();
+                granting.iter().map(|it| it.definition.end().to_proto()).collect();
             row.ends_at = ends.into_iter().flatten().max_by_key(|end| end.seconds);
         }
 
@@ -334,10 +334,10 @@ impl<'a> ClusterAccess<'a> {
         let management = self.view.state.management();
         let logins = management.users().spellings(&row.principal).into_iter();
         row.last_login_at =
-            LogTime(logins.map(|known| known.seen_us).max().unwrap_or(0)).to_proto();
+            LogTime::from_micros(logins.map(|known| known.seen_us).max().unwrap_or(0)).to_proto();
 
         if let Some(lock) = management.locks().of_address(&row.principal).next() {
-            row.locked_at = LogTime(lock.locked_us).to_proto();
+            row.locked_at = lock.locked().to_proto();
             if !row.role.is_empty() {
                 ReviewFinding::LockedUser.add_to(row);
             }

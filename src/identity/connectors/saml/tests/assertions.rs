@@ -138,7 +138,7 @@ async fn no_assertion_outlives_the_record_of_its_use() {
     let fixture = Fixture::new(&json!({"clockSkew": "5m"}));
     let xml = signed(&edit(&assertion(), "08:03:00Z", "23:00:00Z"));
     let first = NOW - 300;
-    let forgotten = first + muster_state::limits::CODE_RETENTION_SECONDS;
+    let forgotten = first + muster_state::limits::CODE_RETENTION.as_secs();
     for (now, is_valid) in [(first - 1, false), (first, true), (forgotten, false)] {
         fixture.set_time(now);
         assert_eq!(fixture.verify(&xml).await.is_ok(), is_valid, "{now}");
