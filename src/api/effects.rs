@@ -7,7 +7,7 @@ use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_state::fleet::Cluster;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
-use muster_state::monitoring::evaluation::resembles_production;
+use muster_state::monitoring::cluster_health::evaluation::resembles_production;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};

@@ -7,8 +7,8 @@ use muster_base::calendar::CronExpression;
 pub use muster_base::calendar::Zone;
 use muster_log::{MaintenanceWindow, NextOccurrence, Rejection, RejectionKind};
 use muster_state::monitoring::attributes::invalid;
-use muster_state::monitoring::maintenance::SCHEDULE_BYTES_MAX;
 use muster_state::monitoring::sentences::format_seconds;
+use muster_state::monitoring::silences::windows::SCHEDULE_BYTES_MAX;
 use muster_state::{LogTime, State, limits, rejection};
 
 /// How many starts are checked for overlapping occurrences. With a monthly schedule, they span two

@@ -31,6 +31,7 @@ pub mod rejection;
 pub mod restore;
 pub mod rpcs;
 pub mod secret;
+pub mod selector;
 pub mod server_info;
 pub mod snapshot;
 pub mod versions;

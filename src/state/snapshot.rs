@@ -17,8 +17,8 @@ use crate::fleet::{Cluster, DeletedCluster, Fleet, OtherSecrets, PreviousSecret,
 use crate::idempotency::{CachedResponse, IdempotencyCache};
 use crate::license::StoredLicense;
 use crate::monitoring::attributes::{Attributes, Report};
-use crate::monitoring::health::ClusterHealth;
-use crate::monitoring::status::Status;
+use crate::monitoring::cluster_health::record::ClusterHealth;
+use crate::monitoring::cluster_health::status::Status;
 use crate::secret::Digest;
 use crate::server_info::ServerInfo;
 use crate::time::LogTime;

@@ -9,7 +9,7 @@ use muster_monitoring::gauges::replaced_series;
 use muster_monitoring::gauges::replaced_series::Source;
 use muster_state::State;
 use muster_state::level::Feature;
-use muster_state::monitoring::certificates::{Renewal, due_report};
+use muster_state::monitoring::muster_health::certificates::{Renewal, due_report};
 
 use super::IdentityActor;
 use crate::context::ServerContext;

@@ -10,7 +10,7 @@ use muster_proto::v1::{
     AccessPolicy, FleetCluster, RemovePolicyRequest, SetAttributesRequest, SetPolicyRequest,
 };
 use muster_state::limits;
-use muster_state::monitoring::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
 use prost::Message as _;
 
 use super::plan::Change;

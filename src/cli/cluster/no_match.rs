@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::shell::quote;
 
 use crate::client::connect::Server;

@@ -13,7 +13,7 @@ use muster_proto::v1::{
     ListIncidentsResponse,
 };
 use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
-use muster_state::monitoring::selector::{CLUSTER_ID, REGION, Selector, TIER};
+use muster_state::selector::{CLUSTER_ID, REGION, Selector, TIER};
 use muster_views::fleet::is_about_cluster;
 use serde_json::json;
 use tonic::{Code, Status};

@@ -10,7 +10,7 @@ use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
     PolicyPlan, PolicyStatus, RemovePolicyRequest, SetPolicyRequest,
 };
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::users::principal_of;
 use serde_json::json;
 use tonic::Code;

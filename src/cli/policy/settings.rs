@@ -8,7 +8,7 @@ use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AccessPolicy, ListPoliciesRequest};
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, HOLDER_PREFIXES};
 use muster_state::auth::user_name::UserName;
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_text::go_duration;
 use prost_types::Timestamp;
 

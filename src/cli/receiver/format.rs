@@ -6,7 +6,7 @@ use muster_proto::v1::{
     DeliveryAttempt, FailedNotification, ListReceiversResponse, NotificationReceiver,
     NotificationReceiverKind, ReceiverStatus,
 };
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_text::format_duration;
 use prost_types::Timestamp;
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, SetReceiverRequest};
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_text::{file_name, go_duration};
 
 use super::Severity;

@@ -1,7 +1,7 @@
 //! The flags that choose the clusters of a silence by their labels.
 
 use clap::Args;
-use muster_state::monitoring::selector::{REGION, is_label_value, only_key, without_key};
+use muster_state::selector::{REGION, is_label_value, only_key, without_key};
 
 // Not a doc comment: clap would print it as the description of the commands.
 #[derive(Debug, Args)]

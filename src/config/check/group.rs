@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use muster_cluster::members::Placement;
-use muster_state::monitoring::selector::is_label_value;
+use muster_state::selector::is_label_value;
 
 use super::Check;
 use crate::definitions as setting;

@@ -6,8 +6,8 @@ use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
 use muster_log::{FleetEventKind, IncidentKind};
 use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::availability::timeline::Liveness;
 use muster_state::monitoring::events::severity_name;
-use muster_state::monitoring::timeline::Liveness;
 use muster_state::{LogTime, State};
 use muster_types::component::Component;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use muster_log::{IncidentKind, RecordServerEvent, Severity};
 use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::certificates::{Renewal, due_report};
+use muster_state::monitoring::muster_health::certificates::{Renewal, due_report};
 use tokio::time::Instant;
 
 use super::MemberHealth;

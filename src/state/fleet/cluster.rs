@@ -8,13 +8,13 @@ use muster_log::AddCluster;
 use super::OtherSecrets;
 use super::texts::{PackedTexts, Texts};
 use crate::monitoring::attributes::{Attributes, Report};
-use crate::monitoring::counts::CountedBy;
-use crate::monitoring::health::ClusterHealth;
-use crate::monitoring::selector;
-use crate::monitoring::selector::Selector;
+use crate::monitoring::cluster_health::counts::CountedBy;
+use crate::monitoring::cluster_health::record::ClusterHealth;
+use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::sentences::LOCKED_OUT;
-use crate::monitoring::status::Status;
 use crate::secret::Digest;
+use crate::selector;
+use crate::selector::Selector;
 use crate::time::LogTime;
 
 /// Version of a cluster that never sent a heartbeat.

@@ -6,7 +6,7 @@ use imbl::Vector;
 
 use super::Cluster;
 use crate::limits;
-use crate::monitoring::health::ClusterHealth;
+use crate::monitoring::cluster_health::record::ClusterHealth;
 use crate::secret::Digest;
 use crate::time::LogTime;
 

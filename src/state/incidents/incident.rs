@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity};
 
 use super::CLUSTER_KINDS;
-use crate::monitoring::selector;
+use crate::selector;
 use crate::time::LogTime;
 
 /// Stands in for the event that a damaged record lacks.

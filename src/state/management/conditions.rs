@@ -7,7 +7,7 @@
 use muster_log::{ConditionKind as Kind, SyncReport};
 
 use super::checks::Checks;
-use crate::monitoring::protection;
+use crate::monitoring::cluster_health::protection;
 use crate::{LogTime, State};
 
 pub(crate) const AGENT_SILENT: &str = "its agent does not report";

@@ -26,7 +26,7 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, cluster_unknown};
 use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, describe_change, invalid};
-use crate::monitoring::protection;
+use crate::monitoring::cluster_health::protection;
 use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
 use crate::{State, limits, rejection, secret};

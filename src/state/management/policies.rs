@@ -23,11 +23,11 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::attributes::{Attributes, invalid};
-use crate::monitoring::keyed_selector::KeyedSelector;
-use crate::monitoring::selector;
-use crate::monitoring::selector::Selector;
 use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
+use crate::selector;
+use crate::selector::Selector;
+use crate::selector::keyed::KeyedSelector;
 use crate::{LogTime, State, limits, rejection, versions};
 
 #[derive(Clone, Debug, Default)]

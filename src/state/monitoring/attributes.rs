@@ -14,10 +14,11 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, Fleet, cluster_unknown};
 use crate::level::Feature;
-use crate::monitoring::maintenance::check_texts;
+use crate::monitoring::Monitoring;
 use crate::monitoring::sentences::format_seconds;
-use crate::monitoring::{Monitoring, selector};
+use crate::monitoring::silences::windows::check_texts;
 use crate::names::{NoteRule, check_visible};
+use crate::selector;
 use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, rejection};
 

@@ -15,12 +15,13 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Fleet;
 use crate::level::Feature;
+use crate::monitoring::Monitoring;
 use crate::monitoring::attributes::invalid;
-use crate::monitoring::counts::ClusterCounts;
-use crate::monitoring::outages::Outage;
+use crate::monitoring::cluster_health::counts::ClusterCounts;
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::muster_health::own_outages::Outage;
 use crate::monitoring::sentences::format_seconds;
-use crate::monitoring::status::Status;
-use crate::monitoring::{Monitoring, selector};
+use crate::selector;
 use crate::time::{DurationExt as _, LogTime};
 use crate::{State, limits, rejection};
 

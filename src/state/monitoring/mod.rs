@@ -1,53 +1,35 @@
-//! Fleet monitoring: evaluates the health of clusters from their heartbeats.
+//! Fleet monitoring. The folders follow the way of a heartbeat:
 //!
-//! Each cluster has one `timeline`: it is up, down with a component, or unknown. `evidence` decides what
-//! a heartbeat or an absence proves. An `alarm` follows from the timeline, and keeps the incident of the
-//! cluster open; `availability` sums the timeline up. The *state*, such as LATE or LOST, says for how
-//! long the cluster has not been up. `level2` and `level7` only have the rules of earlier releases.
+//! 1. `evidence` decides what a heartbeat or its *absence* proves. The result is the cluster's
+//!    *liveness*: it is up, down with a component, or unknown.
+//! 2. `availability` stores the liveness in the cluster's *timeline*, and sums that up for reports.
+//! 3. `alarms` reads the timeline, and decides when somebody is warned or paged.
+//! 4. `cluster_incidents` opens, escalates and resolves the incidents, which notify the receivers.
 //!
-//! Heartbeats improve the state of a cluster when they are applied. For the other direction, the
-//! leader sends [`EvaluateFleet`] with the clusters whose deadline has passed, and each replica
-//! evaluates them with the same functions.
+//! `cluster_health` evaluates these steps for one cluster, and stores the result. That includes the
+//! *state*, such as LATE or LOST, which says for how long the cluster has not been up.
+//!
+//! Two things hold an incident back. An operator can cover the cluster with one of the `silences`, and an
+//! outage of Muster, which `muster_health` records, excuses the heartbeats that could not arrive.
+//! `earlier_levels` has the frozen rules of earlier releases.
+//!
+//! A heartbeat is evaluated when it is applied. To notice an absence, the leader sends [`EvaluateFleet`]
+//! with the clusters whose deadline has passed, and each replica evaluates them with the same functions.
 //!
 //! [`EvaluateFleet`]: muster_log::EvaluateFleet
 
-mod alarm;
-mod alarm_incident;
+mod alarms;
 pub mod attributes;
 pub mod availability;
-mod causes;
-pub mod certificates;
-pub mod changes;
+pub mod cluster_health;
 mod cluster_incidents;
 mod commands;
-pub mod counts;
-mod disconnection;
-mod disruption;
-pub mod evaluation;
+mod earlier_levels;
 pub mod events;
-mod evidence;
-pub mod group;
-pub mod health;
-pub mod heartbeats;
-pub mod history;
-pub(crate) mod keyed_selector;
-mod level2;
-mod level7;
-pub mod maintenance;
-mod maintenance_by_id;
-pub mod named_clusters;
-mod occurrences;
-pub mod outages;
-mod own_timeline;
-pub(crate) mod protection;
-mod replica_problems;
-pub mod selector;
-mod selector_index;
+pub mod evidence;
+pub mod muster_health;
 pub mod sentences;
-pub mod silence;
-pub mod status;
-pub mod timeline;
-pub mod transitions;
+pub mod silences;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,11 +43,13 @@ use muster_log::{
 };
 
 use self::attributes::Attributes;
+use self::availability::timeline::Timeline;
+use self::earlier_levels::level2::{Disruptions, EventWindows};
 use self::events::EventLog;
-use self::level2::{Disruptions, EventWindows};
-use self::maintenance::MaintenanceWindows;
-use self::outages::Outages;
-use self::silence::GRACE_DEFAULT;
+use self::evidence::absence::GRACE_DEFAULT;
+use self::muster_health::own_outages::Outages;
+use self::muster_health::own_timeline;
+use self::silences::windows::MaintenanceWindows;
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::Incidents;
 use crate::level::Feature;
@@ -85,7 +69,7 @@ pub struct Monitoring {
     grace: Duration,
     outages: Outages,
     /// Shared, because the state is copied often.
-    own_timeline: Option<Arc<timeline::Timeline>>,
+    own_timeline: Option<Arc<Timeline>>,
     maintenance: MaintenanceWindows,
     events: EventLog,
     pub(crate) incidents: Incidents,

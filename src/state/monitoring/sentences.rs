@@ -6,7 +6,7 @@ pub use muster_types::component::LOCKED_OUT;
 
 use crate::fleet::Cluster;
 use crate::monitoring::Monitoring;
-use crate::monitoring::status::Status;
+use crate::monitoring::cluster_health::status::Status;
 use crate::time::LogTime;
 
 /// The reason of a quorum alert whose sender cannot tell whether the other voters are down.

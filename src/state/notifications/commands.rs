@@ -131,7 +131,7 @@ fn checked_settings<'a>(
         return Err(incomplete());
     }
     check(settings, UrlForm::of(state))?;
-    crate::monitoring::selector::check_level(&settings.selector, state)?;
+    crate::selector::check_level(&settings.selector, state)?;
 
     let current = state.receivers.get(&settings.name);
     let stored_settings = current.and_then(|it| it.settings.as_ref());

@@ -21,7 +21,7 @@ pub use self::routing::{Route, bit_of, plain_events, queue_len};
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::EventLog;
-use crate::monitoring::selector::{Selector, is_label_value};
+use crate::selector::{Selector, is_label_value};
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::{State, limits, rejection};
 

@@ -15,9 +15,9 @@ use crate::State;
 use crate::fleet::Cluster;
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
-use crate::monitoring::evaluation::loss_severity;
+use crate::monitoring::cluster_health::evaluation::loss_severity;
 use crate::monitoring::events::is_about_cluster;
-use crate::monitoring::selector::{CLUSTER_ID, Selector};
+use crate::selector::{CLUSTER_ID, Selector};
 
 /// The filter of a receiver: its minimum severity, its regions and its selector of labels.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use muster_log::FleetEventKind::{MaintenanceEnded, MaintenanceStarted};
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::timeline::Liveness;
+use muster_state::monitoring::availability::timeline::Liveness;
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use muster_log::Downtime;
 use muster_proto::v1::{Availability, ClusterDowntime, ClusterReport, DailyTotal};
 use muster_state::LogTime;
+use muster_state::monitoring::availability::timeline::{Liveness, Timeline};
 use muster_state::monitoring::sentences::downtime_cause;
-use muster_state::monitoring::timeline::{Liveness, Timeline};
 
 /// `None` if nothing is known about the period, which must not end in the future.
 pub(super) fn availability(

@@ -5,10 +5,12 @@ use muster_proto::v1::{
     HeartbeatResult, IntervalSource, ProbeOutcome, ProbeResult,
 };
 use muster_state::fleet::Cluster;
-use muster_state::monitoring::evaluation::PRODUCTION;
-use muster_state::monitoring::status::Status as Health;
-use muster_state::monitoring::timeline::Liveness;
-use muster_state::monitoring::{health, history, sentences};
+use muster_state::monitoring::availability::timeline::Liveness;
+use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
+use muster_state::monitoring::cluster_health::record;
+use muster_state::monitoring::cluster_health::status::Status as Health;
+use muster_state::monitoring::evidence::recent_heartbeats;
+use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
 use tonic::Status;
 
@@ -185,20 +187,20 @@ pub(super) fn state_message(status: Health) -> ClusterState {
     }
 }
 
-fn source_message(source: health::IntervalSource) -> IntervalSource {
+fn source_message(source: record::IntervalSource) -> IntervalSource {
     match source {
-        health::IntervalSource::Default => IntervalSource::Default,
-        health::IntervalSource::Learned => IntervalSource::Learned,
-        health::IntervalSource::Reported => IntervalSource::Reported,
-        health::IntervalSource::Configured => IntervalSource::Configured,
+        record::IntervalSource::Default => IntervalSource::Default,
+        record::IntervalSource::Learned => IntervalSource::Learned,
+        record::IntervalSource::Reported => IntervalSource::Reported,
+        record::IntervalSource::Configured => IntervalSource::Configured,
     }
 }
 
-fn result_message(result: history::HeartbeatResult) -> HeartbeatResult {
+fn result_message(result: recent_heartbeats::HeartbeatResult) -> HeartbeatResult {
     match result {
-        history::HeartbeatResult::Received => HeartbeatResult::Received,
-        history::HeartbeatResult::Late => HeartbeatResult::Late,
-        history::HeartbeatResult::Missed => HeartbeatResult::Missed,
-        history::HeartbeatResult::Excused => HeartbeatResult::Excused,
+        recent_heartbeats::HeartbeatResult::Received => HeartbeatResult::Received,
+        recent_heartbeats::HeartbeatResult::Late => HeartbeatResult::Late,
+        recent_heartbeats::HeartbeatResult::Missed => HeartbeatResult::Missed,
+        recent_heartbeats::HeartbeatResult::Excused => HeartbeatResult::Excused,
     }
 }

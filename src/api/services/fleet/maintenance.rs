@@ -15,7 +15,7 @@ use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::{Attributes, invalid};
-use muster_state::monitoring::maintenance::is_extended;
+use muster_state::monitoring::silences::windows::is_extended;
 use muster_state::{LogTime, State, versions};
 use tonic::Status;
 

@@ -11,9 +11,9 @@ use muster_proto::v1::{
 use muster_replica::CallError;
 use muster_state::fleet::Cluster;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::selector::Selector;
-use muster_state::monitoring::status::Status as Health;
+use muster_state::monitoring::cluster_health::status::Status as Health;
 use muster_state::notifications::Route;
+use muster_state::selector::Selector;
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
 use prost::Message as _;

@@ -17,7 +17,7 @@ use muster_state::fleet::Cluster;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
 use muster_state::management::locks::{check_user, was_locked};
-use muster_state::monitoring::status::Status as Health;
+use muster_state::monitoring::cluster_health::status::Status as Health;
 use muster_views::shell::quote;
 use tonic::Status;
 

@@ -14,7 +14,7 @@ use muster_replica::status::{require_feature, required};
 use muster_replica::{Call, CallError, Command};
 use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
-use muster_state::monitoring::selector::Selector;
+use muster_state::selector::Selector;
 use muster_state::{LogTime, State, versions};
 use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;

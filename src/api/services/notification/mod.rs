@@ -18,10 +18,10 @@ use muster_replica::staleness::response_with_age;
 use muster_replica::status::{require_feature, required};
 use muster_replica::{CallError, StateRead, receiver_url};
 use muster_state::level::Feature;
-use muster_state::monitoring::selector::Selector;
 use muster_state::notifications::{
     audited_resource, bit_of, has_new_destination, needs_incidents, queue_len, urls_of,
 };
+use muster_state::selector::Selector;
 use muster_state::{LogTime, State, versions};
 use tonic::{Request, Response, Status};
 

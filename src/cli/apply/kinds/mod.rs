@@ -116,7 +116,7 @@ fn selector_of(clusters: Option<Vec<String>>, labels: String) -> Result<String, 
             "it is empty: name a cluster, or remove the key",
         ));
     }
-    Ok(muster_state::monitoring::named_clusters::ClusterChoice {
+    Ok(muster_state::selector::named_clusters::ClusterChoice {
         ids: clusters.unwrap_or_default(),
         labels,
     }

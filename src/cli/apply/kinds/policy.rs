@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use muster_base::calendar::{TimeInput, Zone};
 use muster_proto::v1::{AccessPolicy, ListPoliciesRequest, RemovePolicyRequest, SetPolicyRequest};
 use muster_state::limits;
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::fleet::rfc3339;
 use muster_views::management::old_agents_text;
 use prost_types::Timestamp;

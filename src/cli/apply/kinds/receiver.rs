@@ -8,7 +8,7 @@ use muster_proto::v1::{
     SetReceiverRequest,
 };
 use muster_state::limits;
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;

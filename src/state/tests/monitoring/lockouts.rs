@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use expect_test::expect;
 use muster_state::level;
-use muster_state::monitoring::status::Status;
+use muster_state::monitoring::cluster_health::status::Status;
 
 use super::{check_events, monitored};
 use crate::ScriptReplica;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_proto::v1::ListRequest;
-use muster_state::monitoring::evaluation::PRODUCTION;
-use muster_state::monitoring::named_clusters::ClusterChoice;
-use muster_state::monitoring::selector::{REGION, TIER};
+use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
 use muster_state::rpcs;
+use muster_state::selector::named_clusters::ClusterChoice;
+use muster_state::selector::{REGION, TIER};
 use tonic::Status;
 
 use crate::console::field::Field;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use muster_proto::v1::{ClusterCount, ClusterState, ClusterUrgency, FleetCluster};
-use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
 
 use crate::console::request_context::{RequestContext, url};

@@ -7,8 +7,8 @@ use muster_proto::v1::{
     ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind, ReceiverStatus,
     RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
 };
-use muster_state::monitoring::named_clusters::ClusterChoice;
 use muster_state::rpcs;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::urgency;
 use tonic::Status;
 

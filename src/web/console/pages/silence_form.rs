@@ -5,7 +5,7 @@ use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest, SummaryRequest,
 };
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use prost_types::Timestamp;
 use tonic::Status;
 

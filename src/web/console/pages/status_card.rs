@@ -6,7 +6,7 @@ use muster_proto::v1::{
     ClusterCount, ClusterState, FleetIncident, GroupHealth, HealthLevel, LicenseUse,
     SummaryResponse,
 };
-use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
 use muster_state::rpcs;
 use muster_views::fleet::STATES;
 use muster_views::group_health::findings::{

@@ -3,7 +3,7 @@
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::{AccessPolicy, SetPolicyRequest};
 use muster_state::auth::principal::ALL_CLUSTER_USERS;
-use muster_state::monitoring::named_clusters::ClusterChoice;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_text::shorten;
 use muster_views::fleet::rfc3339;
 use muster_views::users::principal_of;

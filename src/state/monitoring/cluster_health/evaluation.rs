@@ -1,0 +1,415 @@
+//! Evaluates the health of one cluster at a time.
+//!
+//! An evaluation changes nothing. It returns the health that the cluster should have, and the time
+//! at which that result may change. The leader uses that time to schedule the next evaluation.
+//!
+//! A cluster is *overdue* if it was not heard for too long although it is not LOST. Either it has
+//! never sent a heartbeat, or it is *unobserved*, because outages keep excusing its absence.
+
+use std::time::Duration;
+
+use muster_hooks::mutant;
+use muster_log::{ConditionKind, FleetEventKind, Severity};
+
+use crate::fleet::Cluster;
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::alarms::paging::Alarm;
+use crate::monitoring::availability::timeline::{CurrentDowntime, Liveness};
+use crate::monitoring::cluster_health::record::{
+    GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
+};
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::evidence::absence::Absence;
+use crate::monitoring::muster_health::own_outages::Outage;
+use crate::time::{DurationExt as _, LogTime, TICK};
+
+/// The tier whose lost clusters are critical.
+pub const PRODUCTION: &str = "production";
+
+/// Whether somebody has probably meant [`PRODUCTION`], the only tier whose losses are critical.
+pub fn resembles_production(tier: &str) -> bool {
+    let lower = tier.to_ascii_lowercase();
+    tier != PRODUCTION && (lower.starts_with("prod") || ["prd", "live"].contains(&lower.as_str()))
+}
+
+/// A cluster is unobserved after this many intervals and grace periods without a heartbeat: later
+/// than it would be LOST after one excused heartbeat.
+const UNOBSERVED_INTERVALS: u64 = 4;
+const UNOBSERVED_PERIODS: u64 = 15;
+
+/// A cluster without an agent is restarting if it sends this many times more heartbeats than expected.
+const RESTART_FACTOR: u64 = 6;
+
+/// The health that a cluster should have. [`ClusterHealth`](crate::monitoring::cluster_health::record::ClusterHealth) stores
+/// it, and explains the fields that both have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
+pub struct Evaluation {
+    pub status: Status,
+    pub in_maintenance: bool,
+    pub maintenance_absence: MaintenanceAbsence,
+    pub flapping: bool,
+    pub alerted: bool,
+    pub overdue: bool,
+    pub restarting: bool,
+    pub rejected: bool,
+    pub has_probe_warning: bool,
+    pub unprotected: Option<ConditionKind>,
+    pub has_incidents: bool,
+    pub liveness: Liveness,
+    pub downtime: CurrentDowntime,
+    pub(crate) alarm: Option<Alarm>,
+    /// The time for which the cluster was muted is over.
+    pub ends_muting: bool,
+    /// The time of the cluster's maintenance by ID is over.
+    pub ends_maintenance: bool,
+}
+
+impl Evaluation {
+    /// Whether the cluster has a problem other than missing heartbeats.
+    fn has_other_problem(&self) -> bool {
+        self.flapping
+            || self.restarting
+            || self.rejected
+            || self.has_probe_warning
+            || self.unprotected.is_some()
+    }
+}
+
+/// Collects the earliest time at which the result of an evaluation may change.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Earliest(Option<LogTime>);
+
+impl Earliest {
+    /// Whether `time` has come. A time in the future is collected.
+    pub(crate) fn has_come(&mut self, time: LogTime, now: LogTime) -> bool {
+        self.add((now < time).then_some(time));
+        now >= time
+    }
+
+    fn add(&mut self, time: Option<LogTime>) {
+        self.0 = match (self.0, time) {
+            (Some(earliest), Some(time)) => Some(earliest.min(time)),
+            (earliest, time) => earliest.or(time),
+        };
+    }
+}
+
+impl Monitoring {
+    /// Evaluates a cluster at `now`. Also returns when that must be repeated, if no heartbeat
+    /// arrives and nothing else changes.
+    pub fn evaluate(&self, cluster: &Cluster, now: LogTime) -> (Evaluation, Option<LogTime>) {
+        let health = &cluster.health;
+        let mut next = Earliest::default();
+        let status = self.evaluate_status(cluster, now, &mut next);
+        let maintenance_end = self.maintenance_end(cluster, now);
+        let (flapping, flapping_end) = health.evaluate_flapping(self.flapping_span(cluster), now);
+        next.add(flapping_end);
+
+        let in_maintenance = status >= Status::Late && maintenance_end.is_some();
+        let mut new = Evaluation {
+            status,
+            in_maintenance,
+            flapping,
+            liveness: health.timeline().liveness(),
+            ..Evaluation::default()
+        };
+        if in_maintenance {
+            new.maintenance_absence = self.evaluate_maintenance_absence(cluster, now);
+            next.add(maintenance_end);
+        }
+
+        if !self.has_incidents {
+            let (alerted, end) = self.alerts_at_level_2(cluster, new, now);
+            next.add(end);
+            return (Evaluation { alerted, ..new }, next.0);
+        }
+
+        self.evaluate_problems(cluster, &mut new, now, &mut next);
+        if let Some(attributes) = &cluster.attributes {
+            let muted_until = attributes.muted_until;
+            new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
+            new.ends_maintenance =
+                attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
+        }
+
+        let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
+        let needs_incident;
+        if self.has(Feature::Timelines) {
+            self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
+            new.alarm = self.evaluate_alarm(cluster, &new, is_watched, now, &mut next);
+            // The incident about a confirmed outage covers its changes.
+            new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
+            needs_incident = new.alarm.is_some();
+        } else {
+            new.downtime = health.downtime_at_level_7(new.status);
+            needs_incident = self.is_unheard(cluster, &new);
+        }
+
+        let has_problem = needs_incident || new.has_other_problem();
+        new.alerted =
+            needs_incident && is_watched && (new.status >= Status::Missing || new.overdue);
+        new.has_incidents = has_problem && is_watched;
+        if has_problem {
+            next.add(maintenance_end);
+        }
+        (new, next.0)
+    }
+
+    fn evaluate_timeline(
+        &self,
+        cluster: &Cluster,
+        new: &mut Evaluation,
+        maintenance_end: Option<LogTime>,
+        now: LogTime,
+        next: &mut Earliest,
+    ) {
+        new.liveness = self.evaluate_liveness(cluster, now, next);
+        new.downtime = match new.liveness {
+            Liveness::Up => CurrentDowntime::None,
+            Liveness::Down(_) | Liveness::Absent if maintenance_end.is_some() => {
+                CurrentDowntime::Planned
+            }
+            Liveness::Down(_) | Liveness::Absent | Liveness::Excused => CurrentDowntime::Unplanned,
+        };
+        if new.downtime == CurrentDowntime::Planned {
+            next.add(maintenance_end);
+        }
+    }
+
+    /// Adds the problems that only groups with incidents know to the `new` evaluation.
+    fn evaluate_problems(
+        &self,
+        cluster: &Cluster,
+        new: &mut Evaluation,
+        now: LogTime,
+        next: &mut Earliest,
+    ) {
+        new.overdue = new.status != Status::Lost
+            && (cluster.health.overdue || next.has_come(self.overdue_at(cluster), now));
+        new.restarting = self.restarts_until(cluster).is_some_and(|end| !next.has_come(end, now));
+        new.rejected = self.rejected_until(cluster).is_some_and(|end| !next.has_come(end, now));
+        new.has_probe_warning = cluster.needs_probe_warning();
+        new.unprotected = self.evaluate_protection(cluster, new.status, now, next);
+    }
+
+    /// Evaluates a cluster that is in maintenance and is LATE or worse at `now`.
+    fn evaluate_maintenance_absence(&self, cluster: &Cluster, now: LogTime) -> MaintenanceAbsence {
+        if !self.has(Feature::ExactDowntimes) || mutant!(MaintenanceEndAlerts) {
+            return MaintenanceAbsence::None;
+        }
+        let was_healthy = cluster.health.status < Status::Late;
+        if was_healthy {
+            return MaintenanceAbsence::Running;
+        }
+
+        let stored = cluster.health.maintenance_absence();
+        let has_just_ended =
+            stored == MaintenanceAbsence::Running && self.planned_end(cluster, now).is_none();
+        if has_just_ended { MaintenanceAbsence::Ended(now) } else { stored }
+    }
+
+    /// When a cluster becomes overdue. Without any heartbeat, that is when it would be LOST if its
+    /// registration had been a heartbeat.
+    fn overdue_at(&self, cluster: &Cluster) -> LogTime {
+        if cluster.last_heartbeat == LogTime::NEVER {
+            let absence = self.absence_since(cluster, cluster.created_at);
+            let lost = absence.next_status(Status::Missing, LogTime::NEVER);
+            return lost.map_or(LogTime::NEVER, |(_, at)| at);
+        }
+        self.unobserved_at(cluster, cluster.last_seen())
+    }
+
+    /// When a silent cluster becomes unobserved. Only long outages of the whole group delay that.
+    fn unobserved_at(&self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
+        let grace = self.grace();
+        let absence = Absence::new(last_seen, self.interval(cluster), grace, Vec::new());
+        let intervals_end = absence.expected_at(UNOBSERVED_INTERVALS) + absence.slack() + TICK;
+        let periods_end = last_seen + grace.times(UNOBSERVED_PERIODS);
+
+        let mut deadline = intervals_end.max(periods_end);
+        for outage in self.outages.since("", last_seen) {
+            if outage.start <= deadline && outage.duration() >= grace {
+                deadline += outage.end - outage.start.max(last_seen);
+                // The cluster needs time to notice that the group is back.
+                deadline = deadline.max(outage.end + grace);
+            }
+        }
+        deadline
+    }
+
+    /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
+    pub(crate) fn restarts_until(&self, cluster: &Cluster) -> Option<LogTime> {
+        if cluster.report.is_some() || !self.has_incidents {
+            return None;
+        }
+
+        let longest = self.interval(cluster).divided_by(RESTART_FACTOR);
+        // Shorter gaps are retries, or come from several pods.
+        let restarts = self.grace().divided_by(12)..longest;
+        let gaps = cluster.health.gaps_ms().map(|gap| Duration::from_millis(gap.into()));
+        let is_restarting = gaps.take_while(|gap| restarts.contains(gap)).count() == GAPS;
+        is_restarting.then(|| cluster.last_heartbeat + longest)
+    }
+
+    /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
+    /// at least an hour: pachd sends no more, whatever the interval of an agent beside it is.
+    fn rejected_until(&self, cluster: &Cluster) -> Option<LogTime> {
+        let rejected = cluster.health.secret_rejected();
+        if rejected == LogTime::NEVER {
+            return None;
+        }
+
+        let interval = self.interval(cluster).max(Duration::from_millis(INTERVAL_DEFAULT_MS));
+        Some(rejected + interval + interval.divided_by(4))
+    }
+
+    /// Whether a heartbeat with a wrong secret has arrived recently.
+    pub fn is_secret_rejected(&self, cluster: &Cluster, now: LogTime) -> bool {
+        cluster.health.is_locked_out() || self.rejected_until(cluster).is_some_and(|it| now < it)
+    }
+
+    fn evaluate_status(&self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> Status {
+        if cluster.last_heartbeat == LogTime::NEVER {
+            return Status::Pending;
+        }
+
+        let absence = self.absence(cluster);
+        let current = cluster.health.status;
+        let least = if cluster.health.is_locked_out() { Status::Missing } else { Status::Healthy };
+        let status = absence.status(now).max(least);
+        // Only a heartbeat ends a problem, not an outage.
+        let status = if current >= Status::Late { status.max(current) } else { status };
+        next.add(absence.next_status(status, now).map(|(_, at)| at));
+
+        if status == Status::Healthy && cluster.health.status == Status::Recovering {
+            let end = cluster.health.since + absence.interval.divided_by(2);
+            if now < end {
+                next.add(Some(end));
+                return Status::Recovering;
+            }
+        }
+        status
+    }
+
+    /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
+    pub fn silenced_by(&self, cluster: &Cluster, now: LogTime) -> Option<&'static str> {
+        if self.maintenance_end(cluster, now).is_some() {
+            return Some("maintenance");
+        }
+        cluster.is_muted().then_some("muted")
+    }
+
+    /// The end of the maintenance of a cluster, if it is in maintenance at `now`. For a cluster that
+    /// fell silent during it, a maintenance lasts until the next heartbeat is missing.
+    pub fn maintenance_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
+        if let Some(end) = self.planned_end(cluster, now) {
+            return Some(end);
+        }
+
+        let ended = match cluster.health.maintenance_absence() {
+            MaintenanceAbsence::None => return None,
+            // No evaluation has stored the end yet.
+            MaintenanceAbsence::Running => now,
+            MaintenanceAbsence::Ended(time) => time,
+        };
+        let end = self.return_deadline(cluster, ended)?;
+        (end > now).then_some(end)
+    }
+
+    /// When the first heartbeat after a maintenance that has `ended` counts as missing.
+    fn return_deadline(&self, cluster: &Cluster, ended: LogTime) -> Option<LogTime> {
+        let last_due = ended - (ended - cluster.last_seen()).remainder(self.interval(cluster));
+
+        let absence = self.absence_since(cluster, last_due);
+        let (_, late_at) = absence.next_status(Status::Healthy, LogTime::NEVER)?;
+        let deadline = late_at.min(self.unobserved_at(cluster, last_due));
+
+        // An agent that retries does not send at its regular times, so it gets a grace period.
+        let earliest = ended + self.grace();
+        Some(deadline.max(earliest))
+    }
+
+    fn planned_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
+        self.maintenance.end_for(cluster).filter(|end| *end > now)
+    }
+
+    /// The time since the last heartbeat of a cluster that is available.
+    pub fn absence(&self, cluster: &Cluster) -> Absence {
+        self.absence_since(cluster, cluster.last_seen())
+    }
+
+    pub(crate) fn absence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Absence {
+        let outages = self.excusing_outages(cluster, last_heartbeat);
+        let interval = self.interval(cluster);
+        if self.has_incidents {
+            Absence::new(last_heartbeat, interval, self.grace(), outages)
+        } else {
+            Absence::at_level_2(last_heartbeat, interval, self.grace(), outages)
+        }
+    }
+
+    pub(crate) fn excusing_outages(
+        &self,
+        cluster: &Cluster,
+        last_heartbeat: LogTime,
+    ) -> Vec<Outage> {
+        let mut outages = self.outages.since(cluster.region(), last_heartbeat);
+        if self.has_incidents && !cluster.problem().is_empty() {
+            // An outage is no excuse if the agent has reported since then that the cluster is down.
+            outages.retain(|outage| outage.end > self.last_report(cluster));
+        }
+        outages
+    }
+
+    /// The time in which flapping clusters change their state often.
+    fn flapping_span(&self, cluster: &Cluster) -> Duration {
+        self.interval(cluster).times(10).max(self.grace().times(60))
+    }
+
+    /// The expected time between two heartbeats.
+    pub(crate) fn interval(&self, cluster: &Cluster) -> Duration {
+        Duration::from_millis(self.interval_ms(cluster).0)
+    }
+
+    /// The expected time between two heartbeats in milliseconds, and where it comes from.
+    pub fn interval_ms(&self, cluster: &Cluster) -> (u64, IntervalSource) {
+        let configured = cluster.attributes.as_ref().map_or(0, |it| it.interval_ms);
+        let report = cluster.report.as_deref();
+        let reported = report.map_or(0, |it| it.interval_ms);
+
+        if configured == 0 && reported == 0 {
+            let (learned, source) = cluster.health.learned_interval_ms();
+            // Only a crash loop makes pachd send more often than by default.
+            if learned < INTERVAL_DEFAULT_MS && self.has_incidents {
+                return (INTERVAL_DEFAULT_MS, IntervalSource::Default);
+            }
+            return (learned, source);
+        }
+
+        // An agent that follows the server adopts a shorter interval only after its next heartbeat.
+        let follows_server = report.is_some_and(|it| it.is_recommended) || !self.has_incidents;
+        if configured == 0 || (follows_server && reported > configured) {
+            (reported, IntervalSource::Reported)
+        } else {
+            (configured, IntervalSource::Configured)
+        }
+    }
+}
+
+/// The event for a new state.
+pub(crate) fn event_kind(status: Status) -> FleetEventKind {
+    match status {
+        Status::Pending => FleetEventKind::ClusterSilent,
+        Status::Healthy | Status::Recovering => FleetEventKind::ClusterRecovered,
+        Status::Late => FleetEventKind::ClusterLate,
+        Status::Missing => FleetEventKind::ClusterMissing,
+        Status::Lost => FleetEventKind::ClusterLost,
+    }
+}
+
+/// How urgent the loss of a cluster is.
+pub fn loss_severity(tier: &str) -> Severity {
+    if tier == PRODUCTION { Severity::Critical } else { Severity::Warning }
+}

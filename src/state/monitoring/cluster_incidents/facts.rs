@@ -1,0 +1,356 @@
+//! Records what changes about a cluster, and keeps its incidents equal to its problems.
+//!
+//! A *fact* is an event that describes a change of the cluster's health. Each fact is recorded once:
+//! as the update of an incident if it opens, escalates or resolves one, and otherwise on its own.
+
+use std::sync::Arc;
+
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+
+use crate::fleet::{Cluster, Fleet};
+use crate::incidents::{CLUSTER_KINDS, closure, resolution};
+use crate::level::Feature;
+use crate::management::conditions;
+use crate::monitoring::attributes::Attributes;
+use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::sentences::UNOBSERVED;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::time::{DurationExt as _, LogTime};
+
+impl Fleet {
+    /// Changes the health of a cluster to what it should be now.
+    pub(crate) fn evaluate(&mut self, id: &str, now: LogTime) {
+        let Some(cluster) = self.get(id) else { return };
+        let (new, _) = self.monitoring.evaluate(cluster, now);
+        if new != cluster.health.evaluation() {
+            self.update_health(id, None, now);
+        }
+    }
+
+    /// `arrival` is the event of the heartbeat, if it has one. A heartbeat can change the problem that an
+    /// incident names, even if the health stays the same.
+    pub(crate) fn evaluate_after_heartbeat(&mut self, id: &str, arrival: Option<FleetEvent>) {
+        self.update_health(id, arrival, self.monitoring.now());
+    }
+
+    fn update_health(&mut self, id: &str, arrival: Option<FleetEvent>, now: LogTime) {
+        let has_timelines = self.monitoring.has(Feature::Timelines);
+        let Some(cluster) = self.get(id) else { return };
+        let old = cluster.health.evaluation();
+        // The alarm follows from the timeline, so that comes first.
+        if has_timelines {
+            self.record_liveness(id, self.monitoring.liveness(cluster, now), now);
+        }
+
+        let Some(cluster) = self.get(id) else { return };
+        let (new, _) = self.monitoring.evaluate(cluster, now);
+        let unmuted = if new.ends_muting { cluster.attributes.as_deref() } else { None };
+        let unmuted = unmuted.cloned().map(Attributes::unmuted);
+        if has_timelines {
+            self.modify(id, |cluster| cluster.health.apply(new, now));
+        } else {
+            self.apply_at_level_7(id, new, now);
+        }
+
+        // A disruption opens first, so that the incidents of its clusters share its page.
+        let is_confirmed =
+            |it: Evaluation| it.alarm.is_some_and(|alarm| alarm.is_confirmed() && alarm.is_watched);
+        if is_confirmed(new) && !is_confirmed(old) {
+            self.update_disruptions(Some(id));
+        }
+
+        let mut facts = Vec::from_iter(arrival);
+        if let Some(cluster) = self.get(id) {
+            facts.extend(self.monitoring.facts(id, cluster, old));
+        }
+        self.update_incidents(id, facts);
+        if let Some(attributes) = unmuted {
+            self.set_attributes(id, Arc::new(attributes), "", "unmuted, as the time is over");
+        }
+    }
+
+    /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
+    /// changes an incident is the event of that change.
+    pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
+        if !self.monitoring.has_incidents {
+            return;
+        }
+        let Some((id, cluster)) = self.get_shared(id) else { return };
+
+        self.monitoring.update_incidents(&id, &cluster, facts);
+        let is_open = |kind| self.monitoring.incidents.find_open(kind, &id).is_some();
+        let has_incidents = CLUSTER_KINDS.into_iter().any(is_open);
+        if has_incidents != cluster.health.has_incidents {
+            self.modify(&id, |cluster| cluster.health.has_incidents = has_incidents);
+        }
+    }
+}
+
+impl Monitoring {
+    /// The events for all differences between the health of a cluster and the `old` one.
+    fn facts(&self, id: &str, cluster: &Cluster, old: Evaluation) -> Vec<FleetEvent> {
+        use FleetEventKind as Kind;
+        let new = cluster.health.evaluation();
+        let is_worse = new.status > old.status && new.status >= Status::Late;
+        let overdue = if new.status == Status::Pending {
+            Kind::ClusterSilent
+        } else {
+            Kind::ClusterUnobserved
+        };
+        let is_overrun = old.in_maintenance && !new.in_maintenance && new.status >= Status::Late;
+
+        let facts = [
+            (new.flapping && !old.flapping, Kind::ClusterFlappingStarted),
+            (old.flapping && !new.flapping, Kind::ClusterFlappingEnded),
+            (is_overrun, Kind::MaintenanceOverrun),
+            (is_worse, event_kind(new.status)),
+            (new.overdue && !old.overdue, overdue),
+            (new.restarting && !old.restarting, Kind::ClusterRestarting),
+            (new.rejected && !old.rejected, Kind::ClusterSecretRejected),
+            (new.has_probe_warning && !old.has_probe_warning, Kind::ClusterProbeWarning),
+            (
+                new.unprotected.is_some() && new.unprotected != old.unprotected,
+                Kind::ClusterUnprotected,
+            ),
+        ];
+        let facts = facts.into_iter().filter(|(has_happened, _)| *has_happened);
+        facts.map(|(_, kind)| self.fact(kind, id, cluster, old.status)).collect()
+    }
+
+    /// The event of this kind, with the details that the kind has. `old` is the previous state.
+    pub(crate) fn fact(
+        &self,
+        kind: FleetEventKind,
+        id: &str,
+        cluster: &Cluster,
+        old: Status,
+    ) -> FleetEvent {
+        let event = cluster_event(kind, id, cluster);
+        let status = cluster.health.status;
+        if kind == FleetEventKind::ClusterUnprotected {
+            let current =
+                conditions::name(cluster.health.unprotected().unwrap_or_default()).to_owned();
+            return FleetEvent {
+                current,
+                reason: cluster.health.unprotected_reason().to_owned(),
+                ..event
+            };
+        }
+
+        if kind == FleetEventKind::ClusterProbeWarning {
+            let reason = cluster.probe_warning().unwrap_or(cluster.problem()).to_owned();
+            return FleetEvent { reason, ..event };
+        }
+
+        let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
+        if !is_unobserved && kind != event_kind(status) {
+            return event;
+        }
+
+        let unreachable =
+            self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
+        let last_seen = cluster.last_seen().max(cluster.created_at);
+        let cause = self.cause(cluster, self.now());
+        let reason = if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() };
+        FleetEvent {
+            previous: old.name().to_owned(),
+            current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
+            reason: reason.to_owned(),
+            cause: cause.kind.into(),
+            missed: self.absence_since(cluster, last_seen).missed(self.now()),
+            duration_us: (self.now() - last_seen).to_micros(),
+            unreachable: unreachable.collect::<Vec<_>>().join(", "),
+            ..event
+        }
+    }
+
+    /// The event that describes a problem of this kind, if the cluster has one.
+    pub(crate) fn problem_event(
+        &self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+    ) -> Option<FleetEvent> {
+        let (event, severity) = self.problem(kind, id, cluster)?;
+        let event = self.fact(event, id, cluster, cluster.health.status);
+        Some(FleetEvent { severity: severity.into(), ..event })
+    }
+
+    /// The type and severity of the cluster's problem for this kind of incident, if it has one.
+    fn problem(
+        &self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+    ) -> Option<(FleetEventKind, Severity)> {
+        use FleetEventKind as Event;
+        let health = &cluster.health;
+        let loss = loss_severity(cluster.tier());
+        let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
+
+        if kind == IncidentKind::ClusterFlapping {
+            warning(health.flapping, Event::ClusterFlappingStarted)
+        } else if kind == IncidentKind::ClusterRestarting {
+            warning(health.restarting, Event::ClusterRestarting)
+        } else if kind == IncidentKind::ClusterRejected {
+            warning(health.rejected, Event::ClusterSecretRejected)
+        } else if kind == IncidentKind::ClusterProbeWarning {
+            warning(health.has_probe_warning, Event::ClusterProbeWarning)
+        } else if kind == IncidentKind::ClusterUnprotected {
+            health.unprotected().map(|_| (Event::ClusterUnprotected, loss))
+        } else {
+            self.unheard_problem(id, cluster)
+        }
+    }
+
+    fn update_incidents(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<FleetEvent>) {
+        let silenced_by = self.silenced_by(cluster, self.now());
+        if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
+            self.record_event(overrun);
+        }
+
+        // Another condition needs another remedy, and an acknowledgement must not hide it.
+        if facts.iter().any(|fact| fact.kind() == FleetEventKind::ClusterUnprotected)
+            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
+        {
+            let end = closure(incident, "replaced", "another condition has failed");
+            self.resolve(IncidentKind::ClusterUnprotected, id, end);
+        }
+
+        if cluster.health.has_confirmed_outage()
+            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterFlapping, id)
+        {
+            let end = closure(incident, "replaced", "the cluster has a confirmed outage");
+            take(&mut facts, &[FleetEventKind::ClusterFlappingEnded]);
+            self.resolve(IncidentKind::ClusterFlapping, id, end);
+        }
+
+        for kind in CLUSTER_KINDS {
+            if kind == IncidentKind::ClusterUnheard && self.has(Feature::Timelines) {
+                self.update_alarm_incident(id, cluster, silenced_by.is_some(), &mut facts);
+            } else {
+                self.update_incident(kind, id, cluster, silenced_by, &mut facts);
+            }
+        }
+
+        for fact in facts {
+            let reason = suppression_reason(fact.kind(), cluster, silenced_by);
+            self.record_event(FleetEvent {
+                suppressed: reason.unwrap_or_default().to_owned(),
+                ..fact
+            });
+        }
+    }
+
+    /// Opens, escalates or resolves the incident of one kind. If one of the `facts` describes that
+    /// change, it is removed and becomes the event of the update.
+    fn update_incident(
+        &mut self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+        silenced_by: Option<&str>,
+        facts: &mut Vec<FleetEvent>,
+    ) {
+        let problem = self.problem(kind, id, cluster);
+        if let Some((problem_kind, severity)) = problem
+            && silenced_by.is_none()
+        {
+            if self.incidents.is_news(kind, id, problem_kind, severity) {
+                let fact = take(facts, &[problem_kind])
+                    .unwrap_or_else(|| self.fact(problem_kind, id, cluster, cluster.health.status));
+                let event = FleetEvent { severity: severity.into(), ..fact };
+                self.raise(kind, id, event, Some(cluster));
+            }
+            return;
+        }
+
+        let Some(incident) = self.incidents.find_open(kind, id) else { return };
+        let ending = ending_of(kind);
+        let event = match take(facts, ending.facts) {
+            Some(fact) => fact,
+            None if problem.is_some() => self.silencing(incident, cluster),
+            None => resolution(incident, ending.reason),
+        };
+        self.resolve(kind, id, event);
+    }
+
+    /// Records the deletion of a cluster, which resolves its incidents.
+    pub(crate) fn record_deletion(&mut self, deletion: FleetEvent) {
+        let id = deletion.subject.clone();
+        let mut deletion = Some(deletion);
+        for kind in CLUSTER_KINDS {
+            if let Some(incident) = self.incidents.find_open(kind, &id) {
+                let event = deletion.take();
+                let event = event
+                    .unwrap_or_else(|| closure(incident, "deleted", "the cluster was deleted"));
+                self.resolve(kind, &id, event);
+            }
+        }
+        if let Some(deletion) = deletion {
+            self.record_event(deletion);
+        }
+    }
+
+    /// Resolves the incidents of all clusters, after all clusters were deleted.
+    pub(crate) fn resolve_all_clusters(&mut self, principal: &str) {
+        for kind in CLUSTER_KINDS {
+            self.update_all(kind, Vec::new(), |incident| FleetEvent {
+                principal: principal.to_owned(),
+                ..closure(incident, "deleted", "the cluster was deleted")
+            });
+        }
+    }
+}
+
+/// Why a fact that would normally open an incident has not opened one.
+fn suppression_reason(
+    fact: FleetEventKind,
+    cluster: &Cluster,
+    silenced_by: Option<&'static str>,
+) -> Option<&'static str> {
+    let is_end = CLUSTER_KINDS.into_iter().any(|kind| ending_of(kind).facts.contains(&fact));
+    if fact == FleetEventKind::ClusterLate || is_end {
+        return None;
+    }
+
+    let is_covered = fact == FleetEventKind::ClusterMissing && cluster.health.flapping;
+    silenced_by.or(is_covered.then_some("flapping"))
+}
+
+/// How an incident of a cluster ends.
+struct Ending {
+    /// The kinds of facts that describe the end.
+    facts: &'static [FleetEventKind],
+    /// The reason of an end without such a fact.
+    reason: &'static str,
+}
+
+fn ending_of(kind: IncidentKind) -> Ending {
+    use FleetEventKind::{ClusterFirstHeartbeat, ClusterFlappingEnded, ClusterRecovered};
+    if kind == IncidentKind::ClusterFlapping {
+        Ending {
+            facts: &[ClusterFlappingEnded],
+            reason: "the cluster does not change its state often any more",
+        }
+    } else if kind == IncidentKind::ClusterRestarting {
+        Ending { facts: &[], reason: "the cluster does not restart any more" }
+    } else if kind == IncidentKind::ClusterRejected {
+        Ending { facts: &[], reason: "no wrong secret arrives any more" }
+    } else if kind == IncidentKind::ClusterProbeWarning {
+        Ending { facts: &[], reason: "the agent no longer reports a warning" }
+    } else if kind == IncidentKind::ClusterUnprotected {
+        Ending { facts: &[], reason: "the cluster enforces all locks and policies again" }
+    } else {
+        Ending {
+            facts: &[ClusterRecovered, ClusterFirstHeartbeat],
+            reason: "no heartbeat is missing",
+        }
+    }
+}
+
+/// Removes and returns the first fact that has one of these kinds.
+pub(crate) fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
+    facts.iter().position(|fact| kinds.contains(&fact.kind())).map(|at| facts.remove(at))
+}

@@ -1,0 +1,154 @@
+//! Keeps the incident of a cluster equal to its alarm.
+//!
+//! The incident always names the current problem, but notifies again only if it becomes more severe, if
+//! the cluster becomes LOST, or for a trouble that is new to the incident.
+
+use muster_log::{FleetEvent, FleetEventKind as Kind, Incident, IncidentKind, Severity};
+use muster_types::component::Component;
+
+use crate::fleet::Cluster;
+use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
+use crate::monitoring::alarms::paging::{Alarm, Trouble};
+use crate::monitoring::availability::timeline::Liveness;
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::cluster_incidents::facts::take;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::time::DurationExt as _;
+
+const INCIDENT: IncidentKind = IncidentKind::ClusterUnheard;
+
+impl Monitoring {
+    /// Opens, changes or resolves the incident. If one of the `facts` describes that change, it is
+    /// removed and becomes the event of the update.
+    pub(crate) fn update_alarm_incident(
+        &mut self,
+        id: &str,
+        cluster: &Cluster,
+        is_silenced: bool,
+        facts: &mut Vec<FleetEvent>,
+    ) {
+        match cluster.health.alarm() {
+            Some(alarm) if !is_silenced => self.raise_alarm(id, cluster, alarm, facts),
+            Some(_) | None => self.end_alarm(id, cluster, facts),
+        }
+    }
+
+    fn raise_alarm(
+        &mut self,
+        id: &str,
+        cluster: &Cluster,
+        alarm: Alarm,
+        facts: &mut Vec<FleetEvent>,
+    ) {
+        let problem = self.alarm_event(id, cluster, alarm);
+        let open = self.incidents.find_open(INCIDENT, id).cloned();
+        let is_new_trouble = open.as_ref().is_some_and(|it| is_new(it, alarm.trouble));
+        let notifies =
+            open.as_ref().is_none_or(|it| is_new_trouble || is_worse(it, &problem, alarm));
+
+        let is_up = cluster.health.timeline().liveness() == Liveness::Up && !cluster.health.overdue;
+        if notifies {
+            let fact = take(facts, &[problem.kind()]).unwrap_or(problem);
+            let event = FleetEvent { severity: alarm.severity(cluster.tier()).into(), ..fact };
+            self.raise_again(INCIDENT, id, event, Some(cluster), is_new_trouble);
+            self.note_troubles(id, cluster, alarm);
+        } else if let Some(incident) = &open
+            && !is_up
+        {
+            self.incidents.note_problem(incident.id, problem);
+        }
+
+        if is_up {
+            self.incidents.mark_calm(INCIDENT, id, self.now());
+        } else {
+            self.incidents.end_calm(INCIDENT, id);
+        }
+        // Receivers learn of the recovery when the cluster is stable.
+        for fact in facts.iter_mut().filter(|fact| fact.kind() == Kind::ClusterRecovered) {
+            fact.set_severity(Severity::None);
+        }
+    }
+
+    /// The type of the event follows from the state, so that receivers get `ClusterMissing` and
+    /// `ClusterLost` whatever the cause is.
+    fn alarm_event(&self, id: &str, cluster: &Cluster, alarm: Alarm) -> FleetEvent {
+        let health = &cluster.health;
+        let is_down = matches!(health.timeline().liveness(), Liveness::Down(_));
+        let kind = match health.status {
+            Status::Lost => Kind::ClusterLost,
+            Status::Pending => Kind::ClusterSilent,
+            _ if health.overdue && !is_down => Kind::ClusterUnobserved,
+            Status::Missing => Kind::ClusterMissing,
+            Status::Healthy | Status::Recovering | Status::Late => Kind::ClusterDown,
+        };
+
+        let mut event = self.fact(kind, id, cluster, health.status);
+        if kind == Kind::ClusterDown {
+            let last_failure = health.timeline().last_failure().map_or("", |it| &it.problem);
+            let reason = if is_down { cluster.problem() } else { last_failure };
+            reason.clone_into(&mut event.reason);
+            "DOWN".clone_into(&mut event.current);
+        }
+        event.set_severity(alarm.severity(cluster.tier()));
+        event
+    }
+
+    /// The failures that have led to a new incident are no news later.
+    fn note_troubles(&mut self, id: &str, cluster: &Cluster, alarm: Alarm) {
+        let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
+        let mut names = vec![alarm.trouble.name()];
+        if incident.troubles.is_empty() && alarm.is_confirmed() {
+            names.extend(self.recent_failures(cluster).iter().map(|it| it.component.name()));
+        }
+        self.incidents.add_troubles(incident.id, names);
+    }
+
+    fn end_alarm(&mut self, id: &str, cluster: &Cluster, facts: &mut Vec<FleetEvent>) {
+        let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
+        let end = match take(facts, &[Kind::ClusterRecovered, Kind::ClusterFirstHeartbeat]) {
+            Some(fact) => fact,
+            None if cluster.health.alarm().is_some() => self.silencing(incident, cluster),
+            None if incident.calm_since().is_some() => recovery(incident, cluster),
+            None => resolution(incident, "no heartbeat is missing"),
+        };
+        self.resolve(INCIDENT, id, end);
+    }
+}
+
+/// An operator who pauses pachd needs no notification about that.
+fn is_new(incident: &Incident, trouble: Trouble) -> bool {
+    let mut known = incident.troubles.iter().map(|name| Trouble::named(name));
+    match trouble {
+        Trouble::Down(Component::Paused) => false,
+        Trouble::Down(component) => !known.any(|known| known.may_be(component)),
+        Trouble::Absence => !known.any(|known| known == Trouble::Absence),
+    }
+}
+
+/// Whether the problem has another severity than the incident, or has reached a stage that the
+/// incident has not had.
+fn is_worse(incident: &Incident, problem: &FleetEvent, alarm: Alarm) -> bool {
+    if problem.severity() != incident.severity() {
+        return true;
+    }
+    // Somebody is working on this outage, and knows that it lasts.
+    if alarm.is_confirmed() && incident.acknowledgement().is_some() {
+        return false;
+    }
+
+    let mut starts = incident.updates.iter().filter(|update| update.is_start());
+    let is_last_stage = [Kind::ClusterLost, Kind::ClusterUnobserved].contains(&problem.kind());
+    is_last_stage && starts.all(|start| start.event().kind() != problem.kind())
+}
+
+/// The end of an incident that has stayed open until the cluster was stable.
+fn recovery(incident: &Incident, cluster: &Cluster) -> FleetEvent {
+    let last_seen = incident.last_seen().unwrap_or(incident.opened());
+    let recovered = incident.calm_since().unwrap_or(last_seen);
+    FleetEvent {
+        previous: incident.problem().current.clone(),
+        current: cluster.health.status.name().to_owned(),
+        duration_us: (recovered - last_seen).to_micros(),
+        ..cluster_event(Kind::ClusterRecovered, &incident.subject, cluster)
+    }
+}

@@ -1,0 +1,151 @@
+//! Which problems of clusters are notified.
+
+use std::time::Duration;
+
+use muster_log::{FleetEvent, FleetEventKind, Severity};
+
+use crate::fleet::{Cluster, Fleet};
+use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::time::LogTime;
+
+/// Seconds without a first heartbeat until there is an event: a day.
+const PENDING_TIME: Duration = Duration::from_hours(24);
+
+const DISRUPTION: &str = "disruption";
+
+impl Monitoring {
+    /// Whether the problem of a cluster is notified, and when that must be evaluated again.
+    pub(in crate::monitoring) fn alerts_at_level_2(
+        &self,
+        cluster: &Cluster,
+        Evaluation { status, flapping, .. }: Evaluation,
+        now: LogTime,
+    ) -> (bool, Option<LogTime>) {
+        match status {
+            Status::Pending => {
+                let end = cluster.created_at + PENDING_TIME;
+                (now >= end, (now < end).then_some(end))
+            }
+            Status::Missing | Status::Lost => {
+                // A cluster that is LOST does not change its state any more.
+                let is_flapping = flapping && status != Status::Lost;
+                let suppression = self.suppression(cluster, is_flapping, now);
+                let is_kept = suppression == Some(DISRUPTION) && cluster.health.alerted;
+                (suppression.is_none() || is_kept, None)
+            }
+            Status::Healthy | Status::Recovering | Status::Late => (false, None),
+        }
+    }
+
+    /// Why a problem of the cluster is not notified.
+    fn suppression(&self, cluster: &Cluster, flapping: bool, now: LogTime) -> Option<&'static str> {
+        self.silenced_by(cluster, now)
+            .or(flapping.then_some("flapping"))
+            .or(self.disruptions.is_disrupted(cluster.region()).then_some(DISRUPTION))
+    }
+
+    /// Records an event of a heartbeat. A disruption hides the recoveries that need no notification.
+    pub(in crate::monitoring) fn record_at_level_2(&mut self, event: FleetEvent) {
+        let is_hidden = event.kind() == FleetEventKind::ClusterRecovered
+            && event.severity() == Severity::None
+            && self.disruptions.is_disrupted(&event.region);
+        if !is_hidden {
+            self.record_event(event);
+        }
+    }
+}
+
+impl Fleet {
+    /// Changes the health of a cluster to what it should be now, and records an event about it.
+    pub(in crate::monitoring) fn evaluate_at_level_2(&mut self, id: &str, now: LogTime) {
+        let Some(cluster) = self.get(id) else { return };
+        let (evaluation, _) = self.monitoring.evaluate(cluster, now);
+        if evaluation == cluster.health.evaluation() {
+            return;
+        }
+
+        let old = cluster.health.evaluation();
+        let suppression = self.monitoring.suppression(cluster, evaluation.flapping, now);
+        let is_disrupted = self.monitoring.disruptions.is_disrupted(cluster.region());
+        self.modify(id, |cluster| cluster.health.apply(evaluation, now));
+        let Some((id, cluster)) = self.get_shared(id) else { return };
+
+        if evaluation.flapping != old.flapping {
+            let other = self.monitoring.suppression(&cluster, false, now);
+            let (kind, severity) = if evaluation.flapping {
+                (FleetEventKind::ClusterFlappingStarted, Severity::Warning)
+            } else {
+                (FleetEventKind::ClusterFlappingEnded, Severity::Info)
+            };
+            let severity = if other.is_none() { severity } else { Severity::None };
+            self.monitoring.record_event(FleetEvent {
+                severity: severity.into(),
+                suppressed: other.unwrap_or_default().to_owned(),
+                ..cluster_event(kind, &id, &cluster)
+            });
+        }
+        if old.in_maintenance && !evaluation.in_maintenance && evaluation.status >= Status::Late {
+            // The overrun has no severity, because the event of the cluster's state is notified.
+            let overrun = cluster_event(FleetEventKind::MaintenanceOverrun, &id, &cluster);
+            self.monitoring.record_event(overrun);
+        }
+
+        let is_newly_alerted = evaluation.alerted && !old.alerted;
+        let is_new_state =
+            evaluation.status != old.status && evaluation.status != Status::Recovering;
+        let ends_recovery =
+            old.status == Status::Recovering && evaluation.status == Status::Healthy;
+        let is_hidden = is_disrupted && !evaluation.alerted;
+        if (!is_new_state && !is_newly_alerted) || ends_recovery || is_hidden {
+            return;
+        }
+
+        let is_problem = evaluation.status >= Status::Missing;
+        let severity = if evaluation.alerted {
+            severity(evaluation.status, cluster.tier())
+        } else {
+            Severity::None
+        };
+        let suppressed = if is_problem && !evaluation.alerted { suppression } else { None };
+        self.monitoring.record_event(FleetEvent {
+            previous: old.status.name().to_owned(),
+            current: evaluation.status.name().to_owned(),
+            reason: cluster.problem().to_owned(),
+            severity: severity.into(),
+            suppressed: suppressed.unwrap_or_default().to_owned(),
+            ..cluster_event(event_kind(evaluation.status), &id, &cluster)
+        });
+    }
+
+    /// Records a heartbeat with a wrong secret, at most once per hour.
+    pub(in crate::monitoring) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
+        let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
+        let is_due =
+            |last: LogTime| last == LogTime::NEVER || last + Duration::from_hours(1) <= now;
+        if !self.monitoring.is_enabled || !last.is_some_and(is_due) {
+            return;
+        }
+        self.modify(id, |cluster| {
+            cluster.health.irregular.get_or_insert_default().secret_rejected = now;
+        });
+        let Some(cluster) = self.get(id) else { return };
+        let suppression = self.monitoring.suppression(cluster, cluster.health.flapping, now);
+        let severity = if suppression.is_none() { Severity::Warning } else { Severity::None };
+        let event = FleetEvent {
+            severity: severity.into(),
+            suppressed: suppression.unwrap_or_default().to_owned(),
+            ..cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster)
+        };
+        self.monitoring.record_event(event);
+    }
+}
+
+fn severity(status: Status, tier: &str) -> Severity {
+    match status {
+        Status::Lost => loss_severity(tier),
+        Status::Missing => Severity::Warning,
+        Status::Pending | Status::Healthy | Status::Recovering | Status::Late => Severity::None,
+    }
+}

@@ -1,0 +1,186 @@
+//! Regions in which most clusters have problems at the same time. The cause is probably the network
+//! to this server, so one event replaces the events of the clusters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Severity};
+
+use crate::monitoring::Monitoring;
+use crate::monitoring::cluster_health::counts::ClusterCounts;
+use crate::monitoring::cluster_health::status::Status;
+use crate::time::{DurationExt as _, LogTime};
+
+/// Smaller regions are never disrupted.
+const CLUSTERS_MIN: u64 = 10;
+/// Grace periods with few problems before a disruption ends.
+const RECOVERY_PERIODS: u64 = 5;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::monitoring) struct Disruptions {
+    by_region: Arc<BTreeMap<String, Disruption>>,
+    /// Since when all regions are disrupted; zero = they are not.
+    fleet: LogTime,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct RegionCounts {
+    clusters: u64,
+    /// The clusters that should send heartbeats. A cluster that is silent during its maintenance
+    /// shows nothing about the network.
+    expected: u64,
+    problems: u64,
+}
+
+impl RegionCounts {
+    fn is_disrupted(self) -> bool {
+        self.expected >= CLUSTERS_MIN && self.problems > self.expected / 2
+    }
+
+    fn is_recovered(self) -> bool {
+        self.clusters < CLUSTERS_MIN
+            || self.problems == 0
+            || self.problems.saturating_mul(10) < self.expected.saturating_mul(3)
+    }
+}
+
+impl Disruptions {
+    pub(in crate::monitoring) fn is_disrupted(&self, region: &str) -> bool {
+        self.by_region.contains_key(region)
+    }
+
+    /// Ordered by region; the empty region stands for the clusters without a region.
+    pub(in crate::monitoring) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
+        self.by_region.iter().map(|(region, it)| (region.as_str(), it.since()))
+    }
+
+    /// Since when all regions are disrupted.
+    pub(in crate::monitoring) fn fleet(&self) -> Option<LogTime> {
+        (self.fleet != LogTime::NEVER).then_some(self.fleet)
+    }
+
+    pub(in crate::monitoring) fn load(record: &MonitoringRecord) -> Disruptions {
+        let regions = record.disruptions.iter();
+        Disruptions {
+            by_region: Arc::new(regions.map(|it| (it.region.clone(), it.clone())).collect()),
+            fleet: record.fleet_disrupted(),
+        }
+    }
+
+    pub(in crate::monitoring) fn records(&self) -> (Vec<Disruption>, u64) {
+        (self.by_region.values().cloned().collect(), self.fleet.as_micros())
+    }
+}
+
+impl Monitoring {
+    /// Starts and ends disruptions. Returns whether a disruption ended: then the remaining problems
+    /// must be notified.
+    pub(in crate::monitoring) fn update_disruptions(
+        &mut self,
+        counts: &ClusterCounts,
+        now: LogTime,
+    ) -> bool {
+        let regions = count_by_region(counts);
+
+        let mut events = Vec::new();
+        let mut disruptions = self.disruptions.by_region.as_ref().clone();
+        for (region, counts) in &regions {
+            if counts.is_disrupted() && !self.disruptions.is_disrupted(region) {
+                let started = Disruption {
+                    region: (*region).to_owned(),
+                    since_us: now.as_micros(),
+                    ..Disruption::default()
+                };
+                disruptions.insert((*region).to_owned(), started);
+                events.push(region_event(FleetEventKind::RegionDisrupted, region, counts.problems));
+            }
+        }
+
+        let recovery = self.grace().times(RECOVERY_PERIODS);
+        let mut ended = Vec::new();
+        for (region, disruption) in &mut disruptions {
+            let counts = regions.get(region.as_str()).copied().unwrap_or_default();
+            if !counts.is_recovered() {
+                disruption.recovering_since_us = 0;
+            } else if disruption.recovering_since_us == 0 {
+                disruption.recovering_since_us = now.as_micros();
+            } else if now >= disruption.recovering_since() + recovery {
+                ended.push((region.clone(), counts.problems, disruption.since_us));
+            }
+        }
+        for (region, problems, since_us) in &ended {
+            disruptions.remove(region);
+            let event = region_event(FleetEventKind::RegionRecovered, region, *problems);
+            events.push(FleetEvent {
+                duration_us: now.as_micros().saturating_sub(*since_us),
+                ..event
+            });
+        }
+
+        if disruptions != *self.disruptions.by_region {
+            self.disruptions.by_region = Arc::new(disruptions);
+        }
+        self.update_fleet_disruption(&regions, events, now);
+        !ended.is_empty()
+    }
+
+    /// Records the `events` of regions, and an event for the fleet if all regions are disrupted.
+    /// With only one region, the fleet's event replaces the region's event. Small regions do not
+    /// count, but they show that one large region is not the whole fleet.
+    fn update_fleet_disruption(
+        &mut self,
+        regions: &BTreeMap<&str, RegionCounts>,
+        mut events: Vec<FleetEvent>,
+        now: LogTime,
+    ) {
+        let large = regions.iter().filter(|(_, it)| it.clusters >= CLUSTERS_MIN);
+        let large: Vec<&str> = large.map(|(region, _)| *region).collect();
+        let is_fleet = large.len() > 1 || (large.len() == 1 && regions.len() == 1);
+        let is_disrupted = is_fleet && large.iter().all(|it| self.disruptions.is_disrupted(it));
+
+        if is_disrupted != self.disruptions.fleet().is_some() {
+            let kind = if is_disrupted {
+                FleetEventKind::FleetDisrupted
+            } else {
+                FleetEventKind::FleetRecovered
+            };
+            let problems = regions.values().map(|it| it.problems).sum();
+            let since = self.disruptions.fleet.as_micros();
+            let duration_us = if is_disrupted { 0 } else { now.as_micros().saturating_sub(since) };
+            if regions.len() <= 1 {
+                events.clear();
+            }
+            events.push(FleetEvent { duration_us, ..region_event(kind, "", problems) });
+            self.disruptions.fleet = if is_disrupted { now } else { LogTime::NEVER };
+        }
+
+        for event in events {
+            self.record_event(event);
+        }
+    }
+}
+
+fn count_by_region(counts: &ClusterCounts) -> BTreeMap<&str, RegionCounts> {
+    let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
+    for (region, _, group) in counts.groups() {
+        let region = regions.entry(region).or_default();
+        region.clusters += group.total();
+        let working = group.by_status().filter(|(status, _)| *status < Status::Late);
+        region.expected += working.map(|(_, count)| count).sum::<u64>() + group.problems;
+        region.problems += group.problems;
+    }
+    regions
+}
+
+fn region_event(kind: FleetEventKind, region: &str, problems: u64) -> FleetEvent {
+    let is_start = matches!(kind, FleetEventKind::RegionDisrupted | FleetEventKind::FleetDisrupted);
+    let severity = if is_start { Severity::Critical } else { Severity::Info };
+    FleetEvent {
+        kind: kind.into(),
+        subject: region.to_owned(),
+        region: region.to_owned(),
+        count: problems,
+        severity: severity.into(),
+        ..FleetEvent::default()
+    }
+}

@@ -1,0 +1,90 @@
+//! Events about regions, replicas, a restore and the license.
+
+use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, Severity};
+
+use crate::State;
+use crate::fleet::Fleet;
+use crate::monitoring::Monitoring;
+use crate::monitoring::muster_health::disconnection::{disconnected, region_event};
+use crate::monitoring::muster_health::group::{license_notices, member_event, quota_event};
+use crate::time::DurationExt as _;
+
+impl State {
+    pub(in crate::monitoring) fn evaluate_group_at_level_2(&mut self) {
+        let Fleet { monitoring, counts, .. } = &mut self.fleet;
+        let has_disruption_ended = monitoring.update_disruptions(counts, self.time);
+        monitoring.event_windows.end_windows(&mut monitoring.events, self.time, self.index);
+        monitoring.report_restore(self.quarantine.is_active());
+        if has_disruption_ended {
+            self.fleet.all_changed();
+        }
+
+        let notices = license_notices(self);
+        let number = u32::try_from(notices.len()).unwrap_or(0);
+        let last = std::mem::replace(&mut self.fleet.monitoring.license_notices, number);
+        let license = if number > last { notices.into_iter().next_back() } else { None };
+        let quota = quota_event(self, self.fleet.monitoring.quota_near);
+        let was_near = std::mem::replace(&mut self.fleet.monitoring.quota_near, quota.is_some());
+        let quota = if was_near { None } else { quota };
+
+        for event in license.into_iter().chain(quota) {
+            self.fleet.monitoring.record_event(event);
+        }
+    }
+}
+
+impl Monitoring {
+    /// Records when a quarantine after a restore starts and ends.
+    fn report_restore(&mut self, is_quarantined: bool) {
+        if is_quarantined == self.quarantined {
+            return;
+        }
+        self.quarantined = is_quarantined;
+        let (kind, severity) = if is_quarantined {
+            (FleetEventKind::RestoreQuarantined, Severity::Critical)
+        } else {
+            (FleetEventKind::RestoreConfirmed, Severity::Info)
+        };
+        self.record_event(FleetEvent {
+            kind: kind.into(),
+            severity: severity.into(),
+            ..FleetEvent::default()
+        });
+    }
+
+    /// Records which regions have disconnected or reconnected, before they are stored.
+    pub(in crate::monitoring) fn record_regions_at_level_2(&mut self) {
+        let members = self.members.clone();
+        let before = self.disconnected_regions.clone();
+        let regions = disconnected(&members);
+        for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
+            self.record_event(FleetEvent {
+                duration_us: (self.now() - old.since()).to_micros(),
+                ..region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
+            });
+        }
+        for region in regions.iter().filter(|it| !before.iter().any(|old| old.region == **it)) {
+            let kind = FleetEventKind::RegionDisconnected;
+            self.record_event(region_event(kind, Severity::Critical, region));
+        }
+    }
+
+    /// Records whether a replica has become unreachable or reachable since the `known` report.
+    pub(in crate::monitoring) fn record_reachability_at_level_2(
+        &mut self,
+        member: &GroupMemberState,
+        known: &[GroupMemberState],
+    ) {
+        // The event of a disconnected region replaces the events of its replicas.
+        let region = member.region.as_str();
+        let was_unreachable = known.iter().any(|old| old.id == member.id && old.unreachable)
+            && !disconnected(known).contains(region);
+        if member.unreachable && !was_unreachable && !disconnected(&self.members).contains(region) {
+            let kind = FleetEventKind::MemberUnreachable;
+            self.record_event(member_event(kind, Severity::Warning, member));
+        } else if was_unreachable && !member.unreachable {
+            let kind = FleetEventKind::MemberReachable;
+            self.record_event(member_event(kind, Severity::Info, member));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The incident of a cluster follows from its state alone.
+
+use muster_log::{FleetEventKind, IncidentKind, Severity};
+
+use crate::fleet::{Cluster, Fleet};
+use crate::incidents::IncidentExt as _;
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::alarms::paging::{Alarm, Stage, Trouble};
+use crate::monitoring::cluster_health::evaluation::{Evaluation, loss_severity};
+use crate::monitoring::cluster_health::status::Status;
+use crate::time::LogTime;
+
+impl Monitoring {
+    /// Whether the cluster needs an incident about its missing heartbeats.
+    pub(in crate::monitoring) fn is_unheard(&self, cluster: &Cluster, new: &Evaluation) -> bool {
+        let is_covered = new.flapping && self.flapping_covers(cluster) && !cluster.health.alerted;
+        let is_missing = new.status == Status::Missing && !is_covered;
+        new.overdue || new.status == Status::Lost || is_missing
+    }
+
+    /// The type and severity of that incident, if the cluster needs one.
+    pub(in crate::monitoring) fn unheard_problem(
+        &self,
+        id: &str,
+        cluster: &Cluster,
+    ) -> Option<(FleetEventKind, Severity)> {
+        let health = &cluster.health;
+        let loss = loss_severity(cluster.tier());
+        if health.status == Status::Lost {
+            return Some((FleetEventKind::ClusterLost, loss));
+        }
+        if health.overdue && health.status == Status::Pending {
+            return Some((FleetEventKind::ClusterSilent, loss));
+        }
+        if health.overdue {
+            return Some((FleetEventKind::ClusterUnobserved, loss));
+        }
+
+        let is_covered = health.flapping
+            && self.flapping_covers(cluster)
+            && self.incidents.find_open(IncidentKind::ClusterUnheard, id).is_none();
+        if health.status != Status::Missing || is_covered {
+            return None;
+        }
+        Some((FleetEventKind::ClusterMissing, Severity::Warning))
+    }
+
+    /// Whether the incident about flapping stands for the times in which the cluster is MISSING.
+    fn flapping_covers(&self, cluster: &Cluster) -> bool {
+        !self.has(Feature::Probes) || cluster.problem().is_empty()
+    }
+}
+
+impl Fleet {
+    /// At the upgrade to feature level 8: keeps these incidents open, without notifying anybody again.
+    pub(crate) fn add_alarms_to_open_incidents(&mut self, now: LogTime) {
+        let open = self.monitoring.incidents.open_of(IncidentKind::ClusterUnheard);
+        for incident in open.cloned().collect::<Vec<_>>() {
+            let Some(cluster) = self.get(&incident.subject) else { continue };
+            let trouble = Trouble::of_problem(&self.monitoring.cause(cluster, now).problem);
+            let is_warning = incident.problem().kind() == FleetEventKind::ClusterMissing;
+            let stage = if is_warning { Stage::Warning } else { Stage::Urgent };
+            let alarm = Alarm { trouble, stage, is_watched: true };
+
+            self.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
+            self.monitoring.incidents.add_troubles(incident.id, [trouble.name()]);
+        }
+    }
+}

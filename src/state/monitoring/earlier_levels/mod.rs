@@ -1,0 +1,4 @@
+//! The rules of earlier feature levels. They replay old logs and serve deferred upgrades, so they must not change.
+
+pub(super) mod level2;
+pub(super) mod level7;

@@ -1,0 +1,408 @@
+//! The effect of heartbeats on the health of clusters.
+//!
+//! A cluster can have two senders: pachd, and an agent, whose heartbeats carry a *report*. A
+//! heartbeat passes three steps here. `merge_senders` adds what only the other sender knows, and
+//! `observe_heartbeat` updates the health. If more than the time has changed, `finish_heartbeat`
+//! then updates the counts, the timeline and the incidents.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_log::{AgentReport, Beat, FleetEvent, FleetEventKind, Severity};
+
+use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
+use crate::monitoring::attributes::Report;
+use crate::monitoring::availability::timeline::Liveness;
+use crate::monitoring::cluster_health::counts::CountedBy;
+use crate::monitoring::cluster_health::record::GapKind;
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::evidence::causes::Cause;
+use crate::monitoring::sentences::UNOBSERVED;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::secret;
+use crate::time::{DurationExt as _, LogTime};
+
+/// How long a cluster counts as locked out after a rejected heartbeat, if only its agent sends
+/// valid ones: until the next hourly heartbeat of pachd is missing. After an upgrade, pachd may
+/// send none any more.
+const LOCKED_OUT_TIME: Duration = Duration::from_mins(75);
+
+/// How long region and labels outlast their agent, while pachd sends heartbeats: longer than a
+/// maintenance of the agent.
+pub(crate) const REPORT_LIFETIME: Duration = Duration::from_hours(24);
+
+/// The time of a wrong secret is stored at most this often, as anybody can send one.
+const REJECTION_INTERVAL: Duration = Duration::from_mins(1);
+
+/// What a heartbeat changed, except for the times of heartbeats.
+#[derive(Clone, Debug)]
+pub(crate) struct HeartbeatChange {
+    /// How the cluster was counted before the heartbeat.
+    counted_by: CountedBy,
+    /// There was a notification about the cluster's problem.
+    notified: bool,
+    was_overdue: bool,
+    /// The time since the cluster was last seen working.
+    absence: Duration,
+    /// The previous version, if it changed.
+    version: Option<String>,
+    auth_changed: bool,
+}
+
+impl Monitoring {
+    /// Completes a heartbeat of pachd with the report of the agent, and one of the agent with what
+    /// only pachd knows.
+    pub(crate) fn merge_senders<'a>(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &'a Beat,
+        now: LogTime,
+    ) -> Cow<'a, Beat> {
+        let Some(report) = &heartbeat.report else {
+            return self.complete_pachd_heartbeat(cluster, heartbeat, now);
+        };
+
+        if self.has(Feature::Timelines)
+            && let Some(report) = self.correct_report(cluster, report, now)
+        {
+            let corrected = Beat { report: Some(report.clone()), ..heartbeat.clone() };
+            let merged = complete_agent_heartbeat(cluster, &corrected, &report, now);
+            return Cow::Owned(merged.into_owned());
+        }
+        complete_agent_heartbeat(cluster, heartbeat, report, now)
+    }
+
+    /// Adds the stored report of the agent, so that a heartbeat of pachd does not remove it.
+    fn complete_pachd_heartbeat<'a>(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &'a Beat,
+        now: LogTime,
+    ) -> Cow<'a, Beat> {
+        cluster.health.change_irregular(|it| it.locked_out = LogTime::NEVER);
+        let Some(mut report) = cluster.report.as_ref().map(|it| it.to_proto()) else {
+            return Cow::Borrowed(heartbeat);
+        };
+
+        let irregular = cluster.health.irregular.get_or_insert_default();
+        if irregular.agent_seen == LogTime::NEVER {
+            irregular.agent_seen = cluster.last_heartbeat;
+        }
+        let agent_seen = irregular.agent_seen;
+        let is_agent_running = self.absence_since(cluster, agent_seen).status(now) < Status::Late;
+        if is_agent_running || self.waits_for_agent(cluster, now) {
+            return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
+        }
+
+        // The agent has stopped: from now on, only the heartbeats of pachd are expected.
+        cluster.health.reset_learned_interval();
+        if agent_seen + REPORT_LIFETIME < now {
+            cluster.health.change_irregular(|it| it.agent_seen = LogTime::NEVER);
+            return Cow::Borrowed(heartbeat);
+        }
+        report.interval_ms = 0;
+        report.problem = String::new();
+        report.probes.clear();
+        Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() })
+    }
+
+    /// Updates the health of a cluster before its heartbeat is stored. Returns `None` in the usual
+    /// case that only the time of the last heartbeat changes.
+    pub(crate) fn observe_heartbeat(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &Beat,
+        now: LogTime,
+    ) -> Option<Box<HeartbeatChange>> {
+        if !self.is_enabled {
+            let before = cluster.counted_by();
+            cluster.health.status = Status::Healthy;
+            let has_changed = before.status != Status::Healthy;
+            return has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)));
+        }
+
+        let is_first = cluster.last_heartbeat == LogTime::NEVER;
+        let mut change = None;
+        let mut is_faster = false;
+        let may_change = cluster.health.status != Status::Healthy
+            || cluster.health.overdue
+            || self.is_unsettled(cluster)
+            || heartbeat.report.is_some()
+            || cluster.report.is_some()
+            || cluster.version() != heartbeat.version
+            || cluster.auth_enabled != heartbeat.auth_enabled;
+        if may_change {
+            let before = cluster.counted_by();
+            let interval = self.interval(cluster);
+            change = self.observe_change(cluster, heartbeat, now, before);
+            is_faster = self.has_incidents && self.interval(cluster) < interval;
+        }
+
+        if is_faster {
+            // At the interval of a new agent, the earlier gaps would show as missed heartbeats.
+            cluster.health.forget_gaps();
+        } else if !is_first {
+            let has_changed = self.observe_gap(cluster, now);
+            if has_changed && change.is_none() {
+                change = Some(HeartbeatChange::new(cluster.counted_by(), cluster));
+            }
+        }
+        change.map(Box::new)
+    }
+
+    /// Whether any heartbeat can change the timeline or the alarm, even if it is like the previous one.
+    fn is_unsettled(&self, cluster: &Cluster) -> bool {
+        let health = &cluster.health;
+        self.has(Feature::Timelines)
+            && (health.timeline().liveness() != Liveness::Up || health.alarm().is_some())
+    }
+
+    /// Stores the time since the previous heartbeat. Returns whether the cluster must be evaluated
+    /// again.
+    fn observe_gap(&self, cluster: &mut Cluster, now: LogTime) -> bool {
+        let gap = now - cluster.last_heartbeat;
+        let was_available =
+            self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
+        let is_regular = gap >= self.grace().divided_by(2) && was_available;
+        let kind = if is_regular { GapKind::Regular } else { GapKind::Irregular };
+
+        let has_new_interval = cluster.health.add_gap(gap, kind);
+        // An outage stops being an excuse when the agent reports a problem.
+        let ends_excuse = !was_available && !cluster.problem().is_empty();
+        has_new_interval
+            || self.restarts_until(cluster).is_some() != cluster.health.restarting
+            || ends_excuse
+    }
+
+    /// Stores the report of a heartbeat, and updates the state. Returns what has changed.
+    fn observe_change(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &Beat,
+        now: LogTime,
+        before: CountedBy,
+    ) -> Option<HeartbeatChange> {
+        let notified = cluster.health.notified;
+        let was_overdue = cluster.health.overdue;
+        let absence = now - cluster.last_seen();
+        let is_first = cluster.last_heartbeat == LogTime::NEVER;
+        let old_interval = self.interval(cluster);
+        let was_available = cluster.health.available_until() == LogTime::NEVER;
+
+        let report = heartbeat.report.as_ref().map(Report::load);
+        if cluster.report.as_deref() != report.as_ref() {
+            cluster.report = report.map(Arc::new);
+        }
+        let has_problem = !cluster.problem().is_empty();
+        if self.waits_for_agent(cluster, now) {
+            // The state continues to count from the last good heartbeat of the agent.
+            let last_seen = cluster.last_seen();
+            cluster.health.irregular.get_or_insert_default().available_until = last_seen;
+        } else if has_problem {
+            self.observe_problem(cluster, now);
+        } else {
+            self.observe_working(cluster, now);
+        }
+
+        let version_changed = cluster.version() != heartbeat.version;
+        let auth_changed = cluster.auth_enabled != heartbeat.auth_enabled;
+        let availability_changed = was_available == has_problem;
+        let has_changed = before != cluster.counted_by()
+            || was_overdue != cluster.health.overdue
+            || availability_changed
+            || self.is_unsettled(cluster)
+            || cluster.needs_probe_warning() != cluster.health.has_probe_warning
+            || old_interval != self.interval(cluster)
+            || version_changed
+            || auth_changed;
+        if !has_changed {
+            return None;
+        }
+
+        Some(HeartbeatChange {
+            counted_by: before,
+            notified,
+            was_overdue,
+            absence,
+            version: (!is_first && version_changed).then(|| cluster.version().to_owned()),
+            auth_changed: !is_first && auth_changed,
+        })
+    }
+
+    /// The state of a cluster with a problem counts from its last good heartbeat.
+    fn observe_problem(&self, cluster: &mut Cluster, now: LogTime) {
+        let is_new_problem = cluster.health.available_until() == LogTime::NEVER;
+        if is_new_problem {
+            // The agent may be new, and then the last heartbeat was sent at another interval.
+            let interval = self.interval(cluster);
+            let last_seen = cluster.last_heartbeat.max(now - interval);
+            cluster.health.irregular.get_or_insert_default().available_until = last_seen;
+        }
+
+        if cluster.last_heartbeat == LogTime::NEVER {
+            cluster.health.set_status(Status::Healthy, now);
+            cluster.health.overdue = false;
+            if self.has_incidents {
+                cluster.health.alerted = false;
+            }
+        }
+    }
+
+    /// A heartbeat without a problem ends the absence of a cluster.
+    fn observe_working(&self, cluster: &mut Cluster, now: LogTime) {
+        let health = &mut cluster.health;
+        health.change_irregular(|it| it.available_until = LogTime::NEVER);
+        let status = match health.status {
+            Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
+            Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
+        };
+        health.set_status(status, now);
+
+        health.alerted = false;
+        health.in_maintenance = false;
+        health.notified = false;
+        health.overdue = false;
+        if self.has_incidents && !self.has(Feature::Timelines) {
+            health.update_downtime(now, now, now, &Cause::default());
+        }
+    }
+}
+
+/// Adds the stored client ID. An agent that reports a problem cannot use its cluster, so the stored
+/// version and state of auth are then kept too.
+fn complete_agent_heartbeat<'a>(
+    cluster: &mut Cluster,
+    heartbeat: &'a Beat,
+    report: &AgentReport,
+    now: LogTime,
+) -> Cow<'a, Beat> {
+    cluster.health.change_irregular(|it| {
+        it.agent_seen = LogTime::NEVER;
+        if it.locked_out + LOCKED_OUT_TIME < now {
+            it.locked_out = LogTime::NEVER;
+        }
+    });
+    if report.problem.is_empty() && heartbeat.client_id == cluster.client_id() {
+        return Cow::Borrowed(heartbeat);
+    }
+
+    let mut merged = Beat { client_id: cluster.client_id().to_owned(), ..heartbeat.clone() };
+    if !report.problem.is_empty() && cluster.last_heartbeat != LogTime::NEVER {
+        cluster.version().clone_into(&mut merged.version);
+        merged.auth_enabled = cluster.auth_enabled;
+    }
+    Cow::Owned(merged)
+}
+
+impl HeartbeatChange {
+    fn new(counted_by: CountedBy, cluster: &Cluster) -> HeartbeatChange {
+        let notified = cluster.health.notified;
+        HeartbeatChange {
+            counted_by,
+            notified,
+            was_overdue: false,
+            absence: Duration::ZERO,
+            version: None,
+            auth_changed: false,
+        }
+    }
+}
+
+impl Fleet {
+    /// Updates counts and records events after a heartbeat changed more than its time.
+    pub(crate) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
+        let Some((id, cluster)) = self.get_shared(id) else { return };
+        self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
+
+        let fact = self.arrival_event(&id, &cluster, &change);
+        if self.monitoring.has(Feature::Timelines) {
+            self.evaluate_after_heartbeat(&id, fact);
+        } else if self.monitoring.has_incidents {
+            self.update_incidents(&id, fact.into_iter().collect());
+        } else if let Some(fact) = fact {
+            self.monitoring.record_at_level_2(fact);
+        }
+
+        let event = |kind| cluster_event(kind, &id, &cluster);
+        if let Some(previous) = change.version {
+            self.monitoring.record_event(FleetEvent {
+                previous,
+                current: cluster.version().to_owned(),
+                ..event(FleetEventKind::ClusterVersionChanged)
+            });
+        }
+        if change.auth_changed {
+            let name = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
+            self.monitoring.record_event(FleetEvent {
+                previous: name(!cluster.auth_enabled),
+                current: name(cluster.auth_enabled),
+                ..event(FleetEventKind::ClusterAuthChanged)
+            });
+        }
+    }
+
+    /// The event for a cluster's first heartbeat, or for a heartbeat that ends its absence.
+    fn arrival_event(
+        &self,
+        id: &str,
+        cluster: &Cluster,
+        change: &HeartbeatChange,
+    ) -> Option<FleetEvent> {
+        let old = change.counted_by.status;
+        let new = cluster.health.status;
+        if old == Status::Pending {
+            return Some(cluster_event(FleetEventKind::ClusterFirstHeartbeat, id, cluster));
+        }
+
+        let was_unobserved = change.was_overdue && !cluster.health.overdue;
+        let has_recovered = old >= Status::Late && new < Status::Late;
+        if !was_unobserved && !has_recovered {
+            return None;
+        }
+
+        // Webhooks also get the recovery of a cluster that was muted after their notification.
+        let severity = if change.notified { Severity::Info } else { Severity::None };
+        Some(FleetEvent {
+            previous: if was_unobserved { UNOBSERVED } else { old.name() }.to_owned(),
+            current: new.name().to_owned(),
+            severity: severity.into(),
+            duration_us: if self.monitoring.has_incidents { change.absence.to_micros() } else { 0 },
+            ..cluster_event(FleetEventKind::ClusterRecovered, id, cluster)
+        })
+    }
+
+    /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
+    /// send such heartbeats, so the state changes only for a secret that the cluster had.
+    pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
+        let id = heartbeat.id.as_str();
+        if !self.monitoring.has_incidents {
+            return self.record_rejection_at_level_2(id, now);
+        }
+        let Some(cluster) = self.get(id) else { return };
+
+        // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
+        let is_former_secret = heartbeat.report.is_none()
+            && secret::read("secret_digest", &heartbeat.secret_digest)
+                .is_ok_and(|secret| cluster.had_secret(&secret));
+        let last_rejection = cluster.health.secret_rejected();
+
+        if is_former_secret {
+            if !cluster.health.is_locked_out() {
+                let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
+                self.monitoring.record_event(event);
+            }
+            self.modify(id, |cluster| {
+                let last_seen = cluster.last_seen();
+                let irregular = cluster.health.irregular.get_or_insert_default();
+                irregular.locked_out = now;
+                irregular.available_until = last_seen;
+            });
+            self.monitoring.report_heartbeat(&self.counts, now);
+            self.evaluate(id, now);
+        } else if last_rejection == LogTime::NEVER || last_rejection + REJECTION_INTERVAL <= now {
+            self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! What heartbeats and their absence prove about a cluster, and how that enters its timeline.
+//!
+//! A reported problem proves that the cluster is down. Absence proves nothing, because the agent or the
+//! network may have failed. If a cluster has an agent, only the agent's reports count, because pachd
+//! sends its hourly heartbeat even while users cannot work.
+
+use muster_log::{AgentReport, Downtime, DowntimeCause, ProbeResult};
+use muster_types::component::Component;
+use muster_types::probe_details::{NO_URL, TURNED_OFF};
+use muster_types::v1::ProbeOutcome;
+
+use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::availability::timeline::{Liveness, excused_period};
+use crate::monitoring::cluster_health::evaluation::Earliest;
+use crate::monitoring::cluster_health::record::INTERVAL_DEFAULT_MS;
+use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::evidence::absence::Absence;
+use crate::monitoring::evidence::heartbeats::REPORT_LIFETIME;
+use crate::monitoring::muster_health::own_outages::Outage;
+use crate::time::{LogTime, TICK};
+
+const ISSUER_WAS_DOWN: &str = "it ran during an outage of Muster";
+
+impl Monitoring {
+    /// The last heartbeat that says whether the cluster works.
+    pub(crate) fn last_report(&self, cluster: &Cluster) -> LogTime {
+        if self.is_pachd_ignored(cluster) {
+            return cluster.health.agent_seen();
+        }
+        cluster.last_heartbeat
+    }
+
+    /// Whether the last heartbeat came from pachd, although Muster expects those of an agent. An
+    /// operator who removes the agent can end that by setting pachd's interval.
+    fn is_pachd_ignored(&self, cluster: &Cluster) -> bool {
+        self.has(Feature::Timelines)
+            && cluster.health.agent_seen() != LogTime::NEVER
+            && cluster.has_agent()
+            && self.interval_ms(cluster).0 < INTERVAL_DEFAULT_MS
+    }
+
+    /// Whether the agent is silent, so that a heartbeat of pachd changes nothing. An agent that only
+    /// monitors its cluster counts as removed after a day.
+    pub(crate) fn waits_for_agent(&self, cluster: &Cluster, now: LogTime) -> bool {
+        if !self.is_pachd_ignored(cluster) || !cluster.health.timeline().liveness().is_unknown() {
+            return false;
+        }
+        let is_managed = cluster.health.protection().is_some();
+        is_managed || now <= cluster.health.agent_seen() + REPORT_LIFETIME
+    }
+
+    /// The time since the last report.
+    pub(crate) fn report_absence(&self, cluster: &Cluster) -> Absence {
+        self.absence_since(cluster, self.last_report(cluster))
+    }
+
+    /// Whether a heartbeat has not arrived, even if an outage of Muster excuses that.
+    pub(crate) fn has_gap(&self, cluster: &Cluster, now: LogTime) -> bool {
+        if !self.has(Feature::Timelines) {
+            return false;
+        }
+        let last = self.last_report(cluster).max(cluster.created_at);
+        let interval = self.interval(cluster);
+        // This check is quick, and enough for a punctual heartbeat.
+        if now <= last + interval {
+            return false;
+        }
+        Absence::new(last, interval, self.grace(), Vec::new()).status(now) >= Status::Late
+    }
+
+    /// The liveness of a cluster at `now`. An excused gap is noticed only when it ends, so that an
+    /// outage of Muster does not cause a log entry for each cluster.
+    pub fn liveness(&self, cluster: &Cluster, now: LogTime) -> Liveness {
+        self.evaluate_liveness(cluster, now, &mut Earliest::default())
+    }
+
+    pub(crate) fn evaluate_liveness(
+        &self,
+        cluster: &Cluster,
+        now: LogTime,
+        next: &mut Earliest,
+    ) -> Liveness {
+        if cluster.health.is_locked_out() {
+            return Liveness::Down(Component::Registration);
+        }
+        if cluster.last_heartbeat == LogTime::NEVER {
+            return cluster.health.timeline().liveness();
+        }
+
+        let absence = self.report_absence(cluster);
+        let late = absence.next_status(Status::Healthy, LogTime::NEVER);
+        if late.is_some_and(|(_, at)| next.has_come(at, now)) {
+            return Liveness::Absent;
+        }
+
+        // Only a heartbeat ends the unknown time, not a later outage of Muster.
+        if let Some(current) = cluster.health.timeline().current()
+            && Liveness::of(current).is_unknown()
+            && current.start() > self.last_report(cluster)
+        {
+            return Liveness::of(current);
+        }
+        if cluster.health.overdue && self.has_gap(cluster, now) {
+            return Liveness::Excused;
+        }
+        Component::of_problem(cluster.problem()).map_or(Liveness::Up, Liveness::Down)
+    }
+
+    /// The periods that bring the timeline of a cluster to this liveness, oldest first.
+    fn periods_until(&self, cluster: &Cluster, liveness: Liveness, now: LogTime) -> Vec<Downtime> {
+        let stored = cluster.health.timeline().liveness();
+        let last_report = self.last_report(cluster).max(cluster.created_at);
+        let due = (last_report + self.interval(cluster)).min(now);
+        let cause = self.cause(cluster, now);
+        let is_planned = self.maintenance_end(cluster, now).is_some();
+        let period = |start: LogTime, is_planned| Downtime {
+            start_us: start.as_micros(),
+            end_us: 0,
+            is_planned,
+            cause: cause.kind.into(),
+            problem: cause.problem.clone(),
+        };
+
+        match liveness {
+            Liveness::Up => Vec::new(),
+            Liveness::Excused if cluster.last_heartbeat == LogTime::NEVER => {
+                vec![excused_period(DowntimeCause::NotStarted, last_report)]
+            }
+            Liveness::Excused => vec![excused_period(DowntimeCause::Excused, due)],
+            Liveness::Absent if stored != Liveness::Absent => {
+                let start = self.report_absence(cluster).unexcused_at(1).min(now);
+                // An excused period without any duration is dropped.
+                let mut periods = vec![excused_period(DowntimeCause::Excused, due)];
+                // The time before the start of a maintenance stays unplanned.
+                let planned_since = self.maintenance.start_for(cluster, now);
+                if is_planned && start < planned_since && planned_since <= now {
+                    periods.extend([period(start, false), period(planned_since, true)]);
+                } else {
+                    periods.push(period(start, is_planned));
+                }
+                periods
+            }
+            Liveness::Down(_) | Liveness::Absent => vec![period(now, is_planned)],
+        }
+    }
+
+    /// Corrects what an agent could not know. Returns `None` if the report stays as it is.
+    pub(crate) fn correct_report(
+        &self,
+        cluster: &mut Cluster,
+        report: &AgentReport,
+        now: LogTime,
+    ) -> Option<AgentReport> {
+        let mut corrected = None;
+
+        let blames_muster = self.blames_own_outage(cluster, report, now);
+        if blames_muster {
+            cluster.health.irregular.get_or_insert_default().has_ignored_report = true;
+            corrected = Some(without_failure(report));
+        } else {
+            cluster.health.change_irregular(|it| it.has_ignored_report = false);
+        }
+
+        // A probe that cannot run, as after a restart of the agent, does not show that its warning is over.
+        let earlier = cluster.report.iter().flat_map(|earlier| &earlier.probes);
+        for warning in earlier.filter(|probe| has_outcome(probe, ProbeOutcome::Warning)) {
+            let is_open = |probe: &ProbeResult| probe.name == warning.name && is_undecided(probe);
+            let Some(position) = report.probes.iter().position(is_open) else { continue };
+            let probes = &mut corrected.get_or_insert_with(|| report.clone()).probes;
+            if let Some(probe) = probes.get_mut(position) {
+                probe.clone_from(warning);
+            }
+        }
+        corrected
+    }
+
+    /// Whether the only problem is the issuer, which is usually Muster, and Muster has had an outage
+    /// since the previous report. The next report is believed in any case, so that frequent elections
+    /// cannot hide a real failure.
+    fn blames_own_outage(&self, cluster: &Cluster, report: &AgentReport, now: LogTime) -> bool {
+        let Some(component) = Component::of_problem(&report.problem) else { return false };
+        let failed = report.probes.iter().filter(|it| has_outcome(it, ProbeOutcome::Failed));
+        if !component.may_be(Component::Issuer) || failed.count() > 1 {
+            return false;
+        }
+
+        let is_known = cluster.health.alarm().is_some_and(|it| it.trouble.may_be(component));
+        let was_ignored = cluster.health.irregular.as_ref().is_some_and(|it| it.has_ignored_report);
+        let since = self.last_report(cluster).max(cluster.created_at) + TICK;
+        let had_outage = !self.outages.is_available(cluster.region(), since, now)
+            || self.outages.has_unreported_gap(since);
+        !is_known && !was_ignored && had_outage
+    }
+}
+
+impl Fleet {
+    /// Brings the timeline of a cluster to this liveness.
+    pub(crate) fn record_liveness(&mut self, id: &str, liveness: Liveness, now: LogTime) {
+        let Some(cluster) = self.get(id) else { return };
+        if liveness == Liveness::Up && cluster.health.timeline().current().is_none() {
+            return;
+        }
+
+        let periods = self.monitoring.periods_until(cluster, liveness, now);
+        self.modify(id, |cluster| {
+            let timeline = cluster.health.timeline_mut();
+            if liveness == Liveness::Up {
+                timeline.end(now);
+            }
+            for period in periods {
+                timeline.begin(period);
+            }
+        });
+    }
+
+    /// Records the time since the previous heartbeat as unknown, before the next one is stored.
+    pub(crate) fn record_gap(&mut self, id: &str, now: LogTime) {
+        let Some(cluster) = self.get(id) else { return };
+        let liveness = match self.monitoring.liveness(cluster, now) {
+            // The rejected heartbeats have filled the gap.
+            _ if cluster.health.is_locked_out() => return,
+            Liveness::Absent => Liveness::Absent,
+            Liveness::Up | Liveness::Down(_) | Liveness::Excused => Liveness::Excused,
+        };
+        self.record_liveness(id, liveness, now);
+    }
+
+    /// An absence that began in a declared outage is excused afterwards.
+    pub(crate) fn excuse_absences(&mut self, region: &str, outage: Outage) {
+        let affected = self.iter().filter(|(_, cluster)| {
+            cluster.health.timeline().has_absence_in(outage)
+                && (region.is_empty() || cluster.region() == region)
+        });
+        let affected: Vec<_> = affected
+            .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster)))
+            .collect();
+
+        let now = self.monitoring.now();
+        for (id, interval) in affected {
+            self.modify(&id, |cluster| cluster.health.timeline_mut().excuse(outage, interval, now));
+        }
+    }
+}
+
+fn has_outcome(probe: &ProbeResult, outcome: ProbeOutcome) -> bool {
+    probe.outcome == i32::from(outcome)
+}
+
+/// Whether the probe has not run, although the operator wants it to.
+fn is_undecided(probe: &ProbeResult) -> bool {
+    has_outcome(probe, ProbeOutcome::NotChecked)
+        && ![TURNED_OFF, NO_URL].contains(&probe.detail.as_str())
+}
+
+fn without_failure(report: &AgentReport) -> AgentReport {
+    let mut report = AgentReport { problem: String::new(), ..report.clone() };
+    for probe in &mut report.probes {
+        if has_outcome(probe, ProbeOutcome::Failed) {
+            probe.outcome = ProbeOutcome::NotChecked.into();
+            ISSUER_WAS_DOWN.clone_into(&mut probe.detail);
+        }
+    }
+    report
+}

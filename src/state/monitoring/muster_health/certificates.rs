@@ -1,0 +1,61 @@
+//! Reports about certificates that expire, whether they belong to replicas, to the public address or to connectors.
+
+use std::cmp::Reverse;
+
+use muster_log::{FleetEventKind, RecordServerEvent, Severity};
+
+use crate::State;
+use crate::incidents::IncidentExt as _;
+use crate::level::Feature;
+use crate::monitoring::muster_health::group::server_incident;
+
+/// The state of a certificate that must be renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Renewal {
+    pub severity: Severity,
+    pub has_expired: bool,
+    /// In seconds since the Unix epoch. Replicas of older releases do not report it.
+    pub expires_at: Option<i64>,
+}
+
+impl Renewal {
+    /// The more urgent renewal has the greater key.
+    pub fn urgency(&self) -> impl Ord + use<> {
+        (self.has_expired, self.severity, self.expires_at.map(Reverse))
+    }
+}
+
+/// The report that brings the incident about a certificate up to date, if one is needed. `replica` is
+/// empty unless the certificate belongs to one replica. Without a `renewal`, the report ends the incident.
+pub fn due_report(
+    state: &State,
+    replica: &str,
+    name: &str,
+    renewal: Option<Renewal>,
+) -> Option<RecordServerEvent> {
+    let mut report = RecordServerEvent {
+        kind: FleetEventKind::CertificateExpiring.into(),
+        replica: replica.to_owned(),
+        name: name.to_owned(),
+        ..RecordServerEvent::default()
+    };
+    let (kind, subject) = server_incident(&report)?;
+    let incident = state.incidents().find_open(kind, &subject);
+    let Some(renewal) = renewal else { return incident.map(|_| report) };
+
+    report.set_severity(renewal.severity);
+    if state.has(Feature::ExpiryDates) {
+        let date = renewal.expires_at.and_then(|seconds| muster_text::format_time(seconds, 0));
+        report.expires_at = date.unwrap_or_default();
+        if renewal.has_expired {
+            report.set_kind(FleetEventKind::CertificateExpired);
+        }
+    }
+
+    let is_known = incident.map(|incident| incident.current_problem()).is_some_and(|known| {
+        known.kind == report.kind
+            && known.severity == report.severity
+            && known.reason == report.expires_at
+    });
+    (!is_known).then_some(report)
+}

@@ -1,0 +1,8 @@
+//! The health of Muster itself: its outages, replicas, certificates and license.
+
+pub mod certificates;
+pub(super) mod disconnection;
+pub mod group;
+pub mod own_outages;
+pub(super) mod own_timeline;
+pub(super) mod replica_problems;

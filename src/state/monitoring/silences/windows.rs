@@ -1,0 +1,287 @@
+//! Named maintenance windows, and the commands that change them.
+//!
+//! A window selects clusters by a selector or by a list of IDs. It is *waiting* before its start,
+//! and between the occurrences of a schedule.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use muster_log::{
+    EndMaintenance, MaintenanceWindow, Rejection, RejectionKind, StartMaintenance, reply,
+};
+
+use crate::access::{AccessRule, INCIDENT_RESPONSE};
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::{Cluster, cluster_unknown};
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::monitoring::sentences::format_seconds;
+use crate::names::{NoteRule, check_visible};
+use crate::selector::Selector;
+use crate::selector::index::{SELECTORS_MAX, SelectorIndex};
+use crate::snapshot::StateLoadError;
+use crate::time::{DurationExt as _, LogTime};
+use crate::{State, limits, rejection, versions};
+
+/// The size limit of a cron expression, which suffices to list all minutes of an hour.
+pub const SCHEDULE_BYTES_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default)]
+pub struct MaintenanceWindows {
+    windows: OrdMap<String, Arc<ParsedWindow>>,
+    /// The selectors of the running windows, with their starts and ends.
+    index: SelectorIndex<(LogTime, LogTime)>,
+}
+
+const _: () = assert!(limits::MAINTENANCE_WINDOWS_MAX <= SELECTORS_MAX);
+
+#[derive(Clone, Debug)]
+pub struct ParsedWindow {
+    pub window: MaintenanceWindow,
+    pub selector: Selector,
+    /// The position in the index. A window that is waiting or has IDs is not indexed.
+    position: Option<usize>,
+}
+
+impl ParsedWindow {
+    /// Whether the window applies to a cluster, even if the window is not running.
+    pub fn selects(&self, id: &str, cluster: &Cluster) -> bool {
+        let ids = &self.window.clusters;
+        if ids.is_empty() {
+            cluster.matches(id, &self.selector)
+        } else {
+            ids.iter().any(|listed| listed == id)
+        }
+    }
+}
+
+impl MaintenanceWindows {
+    /// Adds a window, or replaces the one with its name.
+    pub(crate) fn insert(&mut self, window: MaintenanceWindow, selector: Selector) {
+        self.remove(&window.name);
+        let period = (window.start(), window.end());
+        let is_indexed = !window.is_waiting && window.clusters.is_empty();
+        // The index has room for the maximum number of windows.
+        let position = if is_indexed { self.index.insert(&selector, period) } else { None };
+        self.windows
+            .insert(window.name.clone(), Arc::new(ParsedWindow { window, selector, position }));
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Arc<ParsedWindow>> {
+        let removed = self.windows.remove(name)?;
+        if let Some(position) = removed.position {
+            self.index.remove(&removed.selector, position);
+        }
+        Some(removed)
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Arc<ParsedWindow>> {
+        self.windows.get(name)
+    }
+
+    /// Ordered by name.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<ParsedWindow>> {
+        self.windows.values()
+    }
+
+    /// The running and waiting windows that have the ID of the cluster.
+    pub fn naming(&self, cluster: &Cluster) -> impl Iterator<Item = &MaintenanceWindow> {
+        let names = cluster.attributes.iter().flat_map(|it| &it.maintenance_windows);
+        names.filter_map(|name| self.get(name)).map(|it| &it.window)
+    }
+
+    /// The starts and ends of all maintenance of the cluster that is not waiting.
+    fn periods_of(&self, cluster: &Cluster) -> impl Iterator<Item = (LogTime, LogTime)> {
+        let by_id = self.naming(cluster).filter(|it| !it.is_waiting);
+        let by_id = by_id.map(|it| (it.start(), it.end()));
+        let in_attributes =
+            cluster.attributes.as_ref().map(|it| (it.maintenance_since, it.maintenance_until));
+        self.index.matching(cluster.selectable_labels()).chain(by_id).chain(in_attributes)
+    }
+
+    /// The latest end of any maintenance of the cluster, which may be in the past.
+    pub(crate) fn end_for(&self, cluster: &Cluster) -> Option<LogTime> {
+        if self.windows.is_empty() {
+            return cluster.attributes.as_ref().map(|it| it.maintenance_until);
+        }
+        self.periods_of(cluster).map(|(_, end)| end).max()
+    }
+
+    /// The earliest start of the maintenance in which the cluster is at `now`; [`LogTime::NEVER`] if
+    /// it is not known.
+    pub(crate) fn start_for(&self, cluster: &Cluster, now: LogTime) -> LogTime {
+        let running = self.periods_of(cluster).filter(|(_, end)| *end > now);
+        running.map(|(start, _)| start).min().unwrap_or(LogTime::NEVER)
+    }
+
+    pub(crate) fn load(
+        windows: &[MaintenanceWindow],
+    ) -> Result<MaintenanceWindows, StateLoadError> {
+        let mut loaded = MaintenanceWindows::default();
+        for window in windows {
+            let selector = Selector::parse(&window.selector)
+                .map_err(|_| StateLoadError::FieldDamaged("selector"))?;
+            loaded.insert(window.clone(), selector);
+        }
+        Ok(loaded)
+    }
+}
+
+fn required(window: Option<&MaintenanceWindow>) -> Result<&MaintenanceWindow, Rejection> {
+    window.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "window"))
+}
+
+fn check_window_names(window: &MaintenanceWindow, notes: NoteRule) -> Result<(), Rejection> {
+    check_visible("name", &window.name)?;
+    notes.check("reason", &window.reason)
+}
+
+/// Checks the name and the reason of a maintenance.
+pub(crate) fn check_texts(name: &str, reason: &str, notes: NoteRule) -> Result<(), Rejection> {
+    check_visible("name", name)?;
+    notes.check("reason", reason)?;
+    limits::check_text("name", name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
+    limits::check_text("reason", reason, limits::MAINTENANCE_REASON_BYTES_MAX)
+}
+
+/// Whether the window has a field that requires [`Feature::Incidents`].
+pub fn is_extended(window: &MaintenanceWindow) -> bool {
+    window.is_waiting
+        || window.duration_us > 0
+        || !(window.schedule.is_empty() && window.time_zone.is_empty())
+        || !window.clusters.is_empty()
+}
+
+/// The selector or the IDs; empty = all clusters.
+pub(crate) fn clusters_text(window: &MaintenanceWindow) -> String {
+    if window.clusters.is_empty() { window.selector.clone() } else { window.clusters.join(", ") }
+}
+
+/// Checks that a maintenance can be started at `now`, and returns its selector.
+fn check_window(
+    window: &MaintenanceWindow,
+    state: &State,
+    now: LogTime,
+) -> Result<Selector, Rejection> {
+    check_window_names(window, NoteRule::of(state))?;
+    if window.name.is_empty() {
+        return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
+    }
+    check_texts(&window.name, &window.reason, NoteRule::of(state))?;
+
+    let selector = Selector::parse_labels(&window.selector)?;
+    if window.end() <= now {
+        return Err(invalid("end", "it is in the past"));
+    }
+    if is_extended(window) {
+        check_extensions(window, state)?;
+    }
+
+    let windows = &state.fleet.monitoring.maintenance.windows;
+    if windows.len() >= limits::MAINTENANCE_WINDOWS_MAX && !windows.contains_key(&window.name) {
+        return Err(rejection::too_many("maintenance windows", limits::MAINTENANCE_WINDOWS_MAX));
+    }
+    Ok(selector)
+}
+
+fn check_extensions(window: &MaintenanceWindow, state: &State) -> Result<(), Rejection> {
+    if !state.has(Feature::Incidents) {
+        return Err(rejection::new(RejectionKind::CommandIncomplete));
+    }
+
+    limits::check_text("schedule", &window.schedule, SCHEDULE_BYTES_MAX)?;
+    limits::check_text("time zone", &window.time_zone, SCHEDULE_BYTES_MAX)?;
+    if window.is_waiting && window.start_us >= window.end_us {
+        return Err(invalid("end", "it must be after the start"));
+    }
+    if window.schedule.is_empty() != (window.duration_us == 0) {
+        return Err(invalid("duration", "it must be given if and only if there is a schedule"));
+    }
+
+    if !window.clusters.is_empty() && !window.selector.is_empty() {
+        return Err(invalid("selector", "it cannot be combined with IDs"));
+    }
+    limits::check_text("list of IDs", &clusters_text(window), limits::SELECTOR_BYTES_MAX)?;
+    let unknown = window.clusters.iter().find(|id| state.fleet.get(id).is_none());
+    unknown.map_or(Ok(()), |id| Err(cluster_unknown(id)))
+}
+
+/// Starts or schedules a maintenance, or replaces the one with the same name.
+impl ReplicatedCommand for StartMaintenance {
+    const ACCESS: AccessRule = INCIDENT_RESPONSE;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        let window = self.window.clone().unwrap_or_default();
+        Some(format!("maintenance:{} of {}", window.name, clusters_text(&window)))
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let window = self.window.as_ref()?;
+        let (duration, when) = if !window.schedule.is_empty() {
+            let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
+            (window.duration(), format!(" on the schedule {} in {zone}", window.schedule))
+        } else if window.is_waiting && window.start() > state.time {
+            let start = window.start().to_proto()?;
+            (window.end() - window.start(), format!(" from {start}"))
+        } else {
+            (window.end() - state.time, String::new())
+        };
+        Some(format!("for {}{when}", format_seconds(duration.started_seconds())))
+    }
+
+    fn check_names(&self, state: &State) -> Result<(), Rejection> {
+        check_window_names(required(self.window.as_ref())?, NoteRule::of(state))
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        let window = required(self.window.as_ref())?;
+        let now = state.time;
+        let stored = state.fleet.monitoring.maintenance.get(&window.name);
+        versions::check("silence", stored.map(|it| &it.window), &self.if_version)?;
+        let selector = check_window(window, state, now)?;
+
+        let start_us =
+            if window.is_waiting { window.start_us.max(now.as_micros()) } else { now.as_micros() };
+        let new = (MaintenanceWindow { start_us, ..window.clone() }, selector);
+        state.fleet.replace_window(&window.name, Some(new), caller.name(), now);
+        Ok(DONE)
+    }
+}
+
+/// Deletes a maintenance, or ends only the running occurrence of a recurring one.
+impl ReplicatedCommand for EndMaintenance {
+    const ACCESS: AccessRule = StartMaintenance::ACCESS;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("maintenance:{}", self.name))
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let window = &state.fleet.monitoring.maintenance.get(&self.name)?.window;
+        let change =
+            if self.deletes_schedule { "deletes the schedule" } else { "ends one occurrence" };
+        (!window.schedule.is_empty()).then(|| change.to_owned())
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        limits::check_text("name", &self.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
+        let unknown = || rejection::with_subject(RejectionKind::MaintenanceUnknown, &self.name);
+        let old = state.fleet.monitoring.maintenance.get(&self.name).ok_or_else(unknown)?;
+        let recurs = !old.window.schedule.is_empty() && !self.deletes_schedule;
+        if recurs && old.window.is_waiting {
+            return Err(invalid("maintenance", "it is not running, and can only be deleted"));
+        }
+
+        let now = state.time;
+        let ended_window = MaintenanceWindow {
+            start_us: now.as_micros(),
+            end_us: now.as_micros(),
+            ..old.window.clone()
+        };
+        let new = recurs.then(|| (ended_window, old.selector.clone()));
+        state.fleet.replace_window(&self.name, new, caller.name(), now);
+        Ok(DONE)
+    }
+}
