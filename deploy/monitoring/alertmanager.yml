@@ -22,7 +22,14 @@ route:
     # The exceptions can fire without an alert of Muster. If only some groups send theirs, add a matcher for `job`.
     # - matchers: ['replaceable!=""', 'replaceable!~"receiver|replica|retention|secret"']
     #   receiver: none
-    # A second lost cluster is as urgent as the first.
+    # An outage fires further alerts as it lasts. Without `alertname` in the group, they are one page.
+    - matchers: ['muster=""', 'alertname=~"MusterClusters(Down|Missing|Lost)|Muster(Region|Fleet)Disrupted"']
+      group_by: [severity, job, region]
+    # Muster sets `component` if a further component fails, which needs a page of its own.
+    - matchers: ['alertname=~"MusterCluster(Down|Missing|Lost)|Muster(Region|Fleet)Disrupted"']
+      group_by: [severity, muster, region, component]
+      group_interval: 1m
+    # A second critical problem is as urgent as the first.
     - matchers: ['muster!=""', 'severity="critical"']
       group_interval: 1m
 

@@ -4,6 +4,7 @@ rule_files:
   - alerts.rules.yml
 
 evaluation_interval: 15s
+group_eval_order: [muster-fleet, muster-problems, muster-heartbeats, muster-group, muster-heartbeats-slo, muster-clusters, muster-license, muster-backups, muster-audit, muster-notifications]
 
 tests:
   - name: only the leader's numbers count
@@ -42,12 +43,12 @@ tests:
       - series: 'muster_clusters_alerted{job="muster",instance="b",state="lost",region="eu",tier="production"}'
         values: 2x60 0x60
     promql_expr_test:
-      # Pending for 5 minutes, and then always firing until the recovery.
+      # Always firing until the recovery.
       - expr: count_over_time(ALERTS{alertname="MusterClustersLost",alertstate="firing"}[30m])
         eval_time: 30m
         exp_samples:
           - labels: '{alertname="MusterClustersLost",alertstate="firing",job="muster",region="eu",replaceable="lost",severity="critical",state="lost",tier="production"}'
-            value: 41
+            value: 61
       - expr: changes(ALERTS_FOR_STATE{alertname="MusterClustersLost"}[30m])
         eval_time: 30m
         exp_samples:
@@ -143,7 +144,7 @@ tests:
         exp_samples: [{labels: '{severity="critical"}', value: 1}]
       - {expr: 'ALERTS{alertname="MusterClusterUnprotected"}', eval_time: 18m, exp_samples: []}
 
-  - name: a dead bucket fires one rule, which names it, and does not hide a silent cluster
+  - name: a dead bucket fires a rule that names it, and the rules for its state
     interval: 1m
     input_series:
       - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x40}
@@ -154,12 +155,52 @@ tests:
     promql_expr_test:
       - expr: count by (alertname, severity, component) (ALERTS{alertstate="firing"})
         eval_time: 15m
-        exp_samples: [{labels: '{alertname="MusterClustersDown",severity="critical",component="object store"}', value: 1}]
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 30m
         exp_samples:
-          - {labels: '{alertname="MusterClustersDown"}', value: 1}
-          - {labels: '{alertname="MusterClustersLost"}', value: 1}
+          - {labels: '{alertname="MusterClustersDown",severity="critical",component="object store"}', value: 1}
+          - {labels: '{alertname="MusterClustersLost",severity="critical"}', value: 1}
+          - {labels: '{alertname="MusterClustersMissing",severity="warning"}', value: 1}
+
+  - name: a disruption has the severity of its incident
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x10}
+      - {series: 'muster_region_disrupted{job="muster",instance="a",region="lab"}', values: 1x10}
+      - {series: 'muster_region_disrupted{job="muster",instance="a",region="eu"}', values: 1x10}
+      - {series: 'muster_disruptions{job="muster",instance="a",scope="region",region="lab",severity="warning"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (region, severity) (ALERTS{alertname="MusterRegionDisrupted",alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{region="lab",severity="warning"}', value: 1}
+          - {labels: '{region="eu",severity="critical"}', value: 1}
+
+  - name: a transfer and a rolling restart are no flapping, but as many elections are
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_leader_changes_total{job="restarted",instance="a"}', values: 0x20 1 2 0 1 2x20}
+      - {series: 'muster_start_timestamp_seconds{job="restarted",instance="a"}', values: 0x22 1370x22}
+      - {series: 'muster_start_timestamp_seconds{job="restarted",instance="b"}', values: 0x23 1430x21}
+      - {series: 'muster_start_timestamp_seconds{job="restarted",instance="c"}', values: 0x24 1490x20}
+      - {series: 'muster_raft_leader_changes_total{job="unstable",instance="a"}', values: 0x20 1 2 2 3 4x20}
+      - {series: 'muster_start_timestamp_seconds{job="unstable",instance="a"}', values: 0x45}
+    promql_expr_test:
+      - expr: count by (job) (count_over_time(ALERTS{alertname="MusterLeaderFlapping"}[45m]))
+        eval_time: 45m
+        exp_samples: [{labels: '{job="unstable"}', value: 1}]
+
+  - name: critical incidents about Muster itself fire critical rules at once
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x10}
+      - {series: 'muster_raft_has_leader{job="muster",instance="a"}', values: 1x10}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterAuditLag",severity="critical"}', values: 1x10}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterNotificationsFailing",severity="critical"}', values: 1x10}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterReplicaProblem",severity="critical"}', values: 1x10}
+      - {series: 'muster_incidents{job="muster",instance="a",alert="MusterRestoreQuarantine",severity="critical"}', values: 1x10}
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing",severity="critical"})
+        eval_time: 1m
+        exp_samples: [{value: 4}]
 
   - name: a problem has one alert, which is critical if all replicas have it
     interval: 1m

@@ -39,6 +39,7 @@ macro_rules! time_fields {
 }
 
 time_fields! {
+    AbsentMajority { since_us => since: LogTime }
     AccessPolicy { end_us => end: LogTime }
     Account {
         claimed_us => claimed: LogTime,

@@ -5,7 +5,8 @@
 //! share a page, and an incident gets another page when its severity rises.
 //!
 //! A page names its open incidents. It is acknowledged when all of them are acknowledged, and it is
-//! resolved when none is left.
+//! resolved when none is left. People also resolve pages at the pager, where a trigger then opens a new
+//! one. So only a start or a relapse sends a trigger, and a recovery never does.
 //!
 //! A [`Notice`] is here one update of an incident, and a [`Chain`] has the waiting notices about one
 //! subject, such as a cluster. A [`Delivery`] *covers* the notices that wait no longer after it.
@@ -24,7 +25,7 @@ use super::packing::{Delivery, group_first_notices};
 /// The open incidents of a page.
 #[derive(Default)]
 struct PageMembers {
-    /// The starts that the pager has accepted for this page, by the ID of their incident.
+    /// The starts that the pager has accepted for this page, by the ID of their incident. Clusters that work again are left out.
     shown: BTreeMap<u64, Notice>,
     has_unacknowledged: bool,
 }
@@ -84,8 +85,7 @@ pub(super) fn pack(chains: &[Chain], incidents: &Incidents, pager: Recipient) ->
 ///
 /// 1. A page without open incidents gets the action as it is.
 /// 2. A trigger names the new incidents, and then the incidents that the page shows already.
-/// 3. After a resolution, the page is triggered again with the incidents that remain.
-/// 4. After a resolution or an acknowledgement, the page is acknowledged if all its incidents are.
+/// 3. The page is acknowledged when its last unacknowledged incident is acknowledged or resolved.
 fn page_messages(
     action: PageAction,
     key: &str,
@@ -95,21 +95,21 @@ fn page_messages(
     let page = |action, notices| Message::Page { action, key: key.to_owned(), notices };
     let Some(members) = members else { return vec![page(action, notices.to_vec())] };
 
-    let mut shown = members.shown.clone();
     if action == PageAction::Trigger {
+        let mut shown = members.shown.clone();
         shown.retain(|id, _| notices.iter().all(|notice| notice.event().incident != *id));
         let all_notices = notices.iter().cloned().chain(shown.into_values()).collect();
         return vec![page(action, all_notices)];
     }
 
-    let mut messages = Vec::new();
-    if action == PageAction::Resolve && !shown.is_empty() {
-        messages.push(page(PageAction::Trigger, shown.into_values().collect()));
+    // A repeated acknowledgement could silence the page of a relapse.
+    let mut incidents = notices.iter().filter_map(Notice::incident);
+    let is_news =
+        action == PageAction::Acknowledge || incidents.any(|it| it.acknowledgement().is_none());
+    if is_news && !members.has_unacknowledged {
+        return vec![page(PageAction::Acknowledge, notices.to_vec())];
     }
-    if !members.has_unacknowledged {
-        messages.push(page(PageAction::Acknowledge, notices.to_vec()));
-    }
-    messages
+    Vec::new()
 }
 
 /// Finds the open incidents of the pages with these `keys`. A page without any gets no entry.
@@ -129,7 +129,7 @@ fn members_by_page<'a>(
 
             let members = pages.entry(key).or_default();
             members.has_unacknowledged |= incident.acknowledgement().is_none();
-            if pager.has_accepted(update) {
+            if pager.has_accepted(update) && incident.calm_since().is_none() {
                 members.shown.insert(incident.id, Notice::Update(Arc::clone(incident), position));
             }
         }

@@ -29,8 +29,8 @@ pub struct ProblemDescription {
 const CHECK_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster.";
 const CHECK_PACHD: &str = "The agent reaches Muster, but the cluster is down. Check the component that the agent \
      reports as failing.";
-const CHECK_AGENT: &str = "Check that the agent and its node are running, and that it reaches Muster. \
-    pachd may still be serving users.";
+const CHECK_AGENT: &str = "The cluster may be down. Check that its nodes, pachd and the agent are running, \
+    and that the agent reaches Muster.";
 const REGISTER_AGAIN: &str = "Register the cluster again.";
 const REPAIR_CLIENT: &str = "Give the agent a new enrollment token, which repairs the OIDC client of \
      the cluster. If you have enrolled the cluster by hand, repeat that.";
@@ -221,7 +221,7 @@ impl ProblemDescription {
         } else if is_silent && is_missing_or_lost && problem.reason.is_empty() {
             let FleetEvent { subject, current, .. } = problem;
             let duration = format_seconds(absence.as_secs());
-            let note = silent_sender_note(problem.cause());
+            let note = silent_sender_note(problem);
             format!("cluster {subject} is {current}: no heartbeat for {duration}{note}")
         } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
             event_sentence(&FleetEvent { duration_us: absence.to_micros(), ..problem.clone() })

@@ -156,6 +156,7 @@ impl ClockReset {
         record.outages.clear();
         record.longest_gap = None;
         record.disruptions.clear();
+        record.absent_majorities.clear();
         record.event_limits.clear();
     }
 

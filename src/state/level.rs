@@ -130,6 +130,9 @@ pub enum Feature {
     ConditionalChanges,
     /// The selectors of policies and receivers can name clusters by their IDs.
     NamedClusters,
+    /// Only elapsed downtime pages, an incident ends after three good minutes, a relapse repeats its
+    /// page, and a disruption depends on the duration and the tiers.
+    ElapsedDowntime,
 }
 
 impl Feature {
@@ -184,6 +187,7 @@ impl Feature {
             | Self::ExpiryDates
             | Self::ConditionalChanges
             | Self::NamedClusters => 8,
+            Self::ElapsedDowntime => 9,
         }
     }
 }

@@ -64,7 +64,7 @@ class Monitoring:
             (FILES / "alerts.rules.yml").read_text(),
             (r"keep_firing_for: \w+", "keep_firing_for: 20s"),
             # The other rules keep their times, which are longer than the outage.
-            (r"(alert: Muster(NoLeader|ClustersMissing|ClustersLost|AlertReplaced)\n(.*\n)+? +for:) \w+", r"\1 2s"),
+            (r"(alert: Muster(NoLeader|AlertReplaced)\n(.*\n)+? +for:) \w+", r"\1 2s"),
         )
         email = {
             "to": OPERATORS,
@@ -114,7 +114,8 @@ class Monitoring:
 
     def alerts(self):
         """The status and the name in each mail of Alertmanager, such as `[FIRING:1] MusterNoLeader`."""
-        return [" ".join(mail["Subject"].split()[:2]) for mail in self.mail.inbox(OPERATORS)]
+        subjects = (mail["Subject"] for mail in self.mail.inbox(OPERATORS))
+        return [" ".join(re.findall(r"^\[\S+\]|Muster[A-Z]\w+", subject)) for subject in subjects]
 
     def subjects(self):
         """Those of Muster's own e-mail."""
@@ -208,12 +209,13 @@ def recover_cluster(group, monitoring, processes, earlier, ends):
 
 def only_prometheus(group, monitoring, processes):
     lose_cluster(group, monitoring, processes)
-    monitoring.wait("[FIRING:1] MusterClustersLost", "[RESOLVED] MusterClustersMissing")
+    monitoring.wait("[FIRING:1] MusterClustersLost")
     escalation = monitoring.alerts()
-    assert len(escalation) == 3 and escalation[0] == "[FIRING:1] MusterClustersMissing", escalation
+    assert len(escalation) == 2 and escalation[0] == "[FIRING:1] MusterClustersMissing", escalation
     group.restart(lose_majority(group, monitoring))
     earlier = [*escalation, "[FIRING:1] MusterNoLeader", "[RESOLVED] MusterNoLeader"]
-    recover_cluster(group, monitoring, processes, earlier, ["[RESOLVED] MusterClustersLost"])
+    ends = ["[RESOLVED] MusterClustersMissing", "[RESOLVED] MusterClustersLost"]
+    recover_cluster(group, monitoring, processes, earlier, ends)
     check_scrape(group)
 
 

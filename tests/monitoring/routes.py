@@ -31,7 +31,9 @@ def rule(name, severity="warning", **labels):
 
 class Webhook(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
-        self.server.alerts += json.loads(self.rfile.read(int(self.headers["Content-Length"])))["alerts"]
+        message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        self.server.pages.add(message["groupKey"])
+        self.server.alerts += message["alerts"]
         self.send_response(200)
         self.end_headers()
 
@@ -44,6 +46,7 @@ class Alertmanager:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-routes-")))
         self.webhook = stack.enter_context(http.server.HTTPServer(("127.0.0.1", 0), Webhook))
         self.webhook.alerts = []
+        self.webhook.pages = set()
         threading.Thread(target=self.webhook.serve_forever).start()
         stack.callback(self.webhook.shutdown)
         configuration = replaced(
@@ -130,6 +133,19 @@ def rules_end_and_start_beside_other_alerts(manager):
     assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="lost")) == ["none"]
 
 
+def one_outage_is_one_page_and_a_further_component_is_another(manager):
+    manager.start(rule("MusterClustersDown", "critical", region="eu", component="pachd"))
+    manager.start(*(rule(name, "critical", region="eu") for name in ("MusterClustersLost", "MusterRegionDisrupted")))
+    assert len(manager.webhook.pages) == 1
+
+    manager.webhook.pages.clear()
+    manager.start(own("MusterClusterMissing", "critical", cluster_id="payroll"))
+    manager.start(own("MusterClusterLost", "critical", cluster_id="payroll"))
+    assert len(manager.webhook.pages) == 1
+    manager.start(own("MusterClusterLost", "critical", cluster_id="payroll", component="etcd"))
+    assert len(manager.webhook.pages) == 2
+
+
 def the_optional_route_drops_only_duplicates(manager):
     assert manager.receivers(rule("MusterClustersLost", "critical", replaceable="lost")) == ["none"]
     assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="receiver")) == ["none"]
@@ -154,6 +170,7 @@ def main():
     run(lost_disrupted_recovered_lost_again, configuration)
     run(lost_recovered_missing_again, configuration)
     run(rules_end_and_start_beside_other_alerts, configuration)
+    run(one_outage_is_one_page_and_a_further_component_is_another, configuration)
     run(the_optional_route_drops_only_duplicates, replaced(configuration, ONLY_MUSTER))
 
 

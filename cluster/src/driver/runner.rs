@@ -46,6 +46,8 @@ pub(super) struct Runner<M: StateMachine> {
     pub(crate) last_tick: Instant,
     pub(crate) last_leader_contact: Option<Instant>,
     pub(crate) leaderless_ticks: u64,
+    /// The last term in which this process has known a leader.
+    pub(crate) last_led_term: Option<u64>,
     /// Unfinished writes with their start times.
     pub(crate) writes: VecDeque<(u64, Instant)>,
     pub(crate) stall: StallMonitor,
@@ -231,11 +233,12 @@ impl<M: StateMachine> Runner<M> {
             role = ?leadership.role,
             "leadership changed"
         );
-        let previous = self.shared.leadership.send_replace(leadership);
-        if leadership.leader.is_some() && leadership.leader != previous.leader {
-            metrics::counter!("muster_raft_leader_changes_total").increment(1);
-        }
+        self.shared.leadership.send_replace(leadership);
         if leadership.leader.is_some() {
+            let previous_term = self.last_led_term.replace(leadership.term);
+            if previous_term.is_some_and(|term| term != leadership.term) {
+                metrics::counter!("muster_raft_leader_changes_total").increment(1);
+            }
             self.leaderless_ticks = 0;
             self.shared.leaderless.store(false, Ordering::Relaxed);
         }

@@ -221,6 +221,7 @@ fn spawn_threads<M: StateMachine>(
         last_tick: Instant::now(),
         last_leader_contact: None,
         leaderless_ticks: 0,
+        last_led_term: None,
         writes: VecDeque::new(),
         stall: StallMonitor::default(),
         stall_action: StallAction::Continue,

@@ -4,14 +4,8 @@ use std::collections::BTreeMap;
 
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
-use muster_log::{FleetEventKind, IncidentKind};
-use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::availability::timeline::Liveness;
-use muster_state::monitoring::events::severity_name;
 use muster_state::{LogTime, State};
-use muster_types::component::Component;
-
-use super::state_label;
 
 /// The label values of one series, with its number of clusters.
 type Counts<Value, const N: usize> = BTreeMap<[Value; N], u64>;
@@ -24,18 +18,6 @@ pub(super) fn publish_conditions(state: &State, now: LogTime) {
             "condition" => condition,
             "component" => component,
             "region" => region,
-        )
-        .set(to_f64(clusters));
-    }
-
-    for ([state, region, tier, component, severity], clusters) in outages(state) {
-        gauge!(
-            "muster_clusters_down",
-            "state" => state,
-            "region" => region,
-            "tier" => tier,
-            "component" => component,
-            "severity" => severity,
         )
         .set(to_f64(clusters));
     }
@@ -53,30 +35,6 @@ fn conditions(state: &State, now: LogTime) -> Counts<&str, 3> {
             Liveness::Absent | Liveness::Excused => ("unknown", ""),
         };
         let labels = [condition, component, cluster.region()];
-        *counts.entry(labels).or_default() += 1;
-    }
-    counts
-}
-
-/// The clusters whose incident is about a failure that their agent has reported.
-fn outages(state: &State) -> Counts<String, 5> {
-    let mut counts = Counts::new();
-    for incident in state.incidents().open_of(IncidentKind::ClusterUnheard) {
-        let Some(cluster) = state.fleet().get(&incident.subject) else { continue };
-        let problem = incident.current_problem();
-        let component = match Component::of_problem(&problem.reason) {
-            Some(component) => component,
-            None if problem.kind() == FleetEventKind::ClusterDown => Component::Pachd,
-            None => continue,
-        };
-
-        let labels = [
-            state_label(cluster.health.status),
-            cluster.region().to_owned(),
-            cluster.tier().to_owned(),
-            component.name().to_owned(),
-            severity_name(incident.severity()).to_owned(),
-        ];
         *counts.entry(labels).or_default() += 1;
     }
     counts

@@ -5,6 +5,7 @@ mod conditions;
 mod former_labels;
 mod group_labels;
 mod incidents;
+mod outages;
 pub mod replaced_series;
 pub mod scan;
 mod version_counts;
@@ -16,7 +17,7 @@ use muster_state::monitoring::cluster_health::status::Status;
 use muster_state::monitoring::cluster_health::transitions::Transitions;
 use parking_lot::Mutex;
 pub use replaced_series::render;
-pub use scan::FleetScanner;
+pub use scan::{FleetScanner, ScannedGauges};
 
 use self::group_labels::GroupLabels;
 use self::replaced_series::Source;
@@ -35,6 +36,7 @@ impl FleetGauges {
         replaced_series::replace(Source::Scrape, || {
             self.update_clusters(state);
             self.update_disruptions(state);
+            outages::publish_disruptions(state);
         });
         let events = state.fleet().monitoring().events().last();
         gauge!("muster_fleet_events").set(to_f64(events));

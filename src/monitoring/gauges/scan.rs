@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::conditions::publish_conditions;
 use super::group_labels::{Group, GroupLabels};
 use super::incidents::publish_incidents;
+use super::outages::publish_outages;
 use super::replaced_series::{self, Source};
 use super::state_label;
 use super::version_counts::VersionLabels;
@@ -44,41 +45,49 @@ const ALERTED: [Status; 3] = [Status::Lost, Status::Missing, Status::Pending];
 #[derive(Clone)]
 pub struct FleetScanner {
     reader: Reader,
-    labels: Arc<ScanLabels>,
+    gauges: Arc<ScannedGauges>,
 }
 
 impl FleetScanner {
     pub fn new(reader: Reader) -> FleetScanner {
-        FleetScanner { reader, labels: Arc::default() }
+        FleetScanner { reader, gauges: Arc::default() }
     }
 
     /// Scans the fleet regularly; never returns.
     pub async fn run(self) -> ! {
         loop {
             let started = Instant::now();
+            let is_current = self.reader.has_caught_up();
             let state = self.reader.local();
             let now = LogTime::from_micros(SystemClock.now().0);
-            let labels = Arc::clone(&self.labels);
-            supervisor::blocking(move || {
-                publish_incidents(&state);
-                replaced_series::replace(Source::Scan, || {
-                    scan(&state, now).publish(&labels);
-                    publish_conditions(&state, now);
-                    labels.versions.refresh(&state);
-                });
-            })
-            .await;
+            let gauges = Arc::clone(&self.gauges);
+            supervisor::blocking(move || gauges.update(&state, now, is_current)).await;
             let pause = started.elapsed().saturating_mul(PAUSE_FACTOR);
             tokio::time::sleep(pause.max(PAUSE_MIN)).await;
         }
     }
 }
 
+/// Remembers the labels of earlier scans.
 #[derive(Debug, Default)]
-struct ScanLabels {
+pub struct ScannedGauges {
     regions: GroupLabels,
     groups: GroupLabels,
     versions: VersionLabels,
+}
+
+impl ScannedGauges {
+    /// A state is not current while a replica replays its log after a start.
+    pub fn update(&self, state: &State, now: LogTime, is_current: bool) {
+        replaced_series::replace(Source::Scan, || {
+            gauge!("muster_fleet_metrics_current").set(u8::from(is_current));
+            publish_incidents(state);
+            publish_outages(state);
+            publish_conditions(state, now);
+            scan(state, now).publish(self);
+            self.versions.refresh(state);
+        });
+    }
 }
 
 /// Numbers of clusters.
@@ -150,7 +159,7 @@ impl FleetScan {
         }
     }
 
-    fn publish(self, labels: &ScanLabels) {
+    fn publish(self, labels: &ScannedGauges) {
         let brackets = AGE_BRACKETS.iter().map(ToString::to_string);
         let brackets: Vec<String> =
             brackets.chain(["older".to_owned(), "never".to_owned()]).collect();

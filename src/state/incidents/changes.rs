@@ -70,12 +70,37 @@ impl Monitoring {
             (id, IncidentChange::Opened)
         };
 
-        let update = IncidentUpdate { has_new_trouble, ..update_of(change) };
+        let page = self.page_for(id, &event, cluster, has_new_trouble).unwrap_or_default();
+        let update = IncidentUpdate { page, has_new_trouble, ..update_of(change) };
         self.add_update(id, update, event);
         if let Some(inherited) = inherited {
             self.acknowledge(id, &inherited.principal, &inherited.reason);
         }
         self.incidents.unrouted.push_back(id);
+    }
+
+    /// The existing page for an opening or an escalation: that of the incident, or that of a disruption.
+    fn page_for(
+        &self,
+        id: u64,
+        event: &FleetEvent,
+        cluster: Option<&Cluster>,
+        has_new_trouble: bool,
+    ) -> Option<String> {
+        let incident = self.incidents.get(id)?;
+        if !has_new_trouble && let Some(own) = page_with_severity(incident, event.severity) {
+            return Some(own.to_owned());
+        }
+
+        if incident.kind() != IncidentKind::ClusterUnheard {
+            None
+        } else if self.has(Feature::ElapsedDowntime) {
+            self.disruption_page(cluster?, event.severity())
+        } else if has_new_trouble {
+            None
+        } else {
+            self.disruption_page_at_level_8(incident, event.severity())
+        }
     }
 
     /// Stores a new incident without updates, and returns its ID.
@@ -188,19 +213,11 @@ impl Monitoring {
         let change = update.change();
         let audience = incident.audience();
         let mut update = IncidentUpdate { addressed: audience, pending: audience, ..update };
-        if update.is_start() {
-            let known_page = if update.has_new_trouble {
-                None
+        if update.is_start() && update.page.is_empty() {
+            update.page = if incident.is_about_cluster() {
+                self.incidents.cluster_page(&event, self.grace(), self.grouping_window())
             } else {
-                let own = page_with_severity(incident, event.severity).map(str::to_owned);
-                own.or_else(|| self.disruption_page(incident, event.severity()))
-            };
-            update.page = match known_page {
-                Some(page) => page,
-                None if incident.is_about_cluster() => {
-                    self.incidents.cluster_page(&event, self.grace(), self.grouping_window())
-                }
-                None => event_id(&event),
+                event_id(&event)
             };
         }
         if mutant!(EndUnsent) && change == IncidentChange::Resolved {
@@ -219,25 +236,6 @@ impl Monitoring {
             incident.updates.reserve_exact(1);
             incident.updates.push(update);
         });
-    }
-
-    /// The page that a cluster shares with an open disruption, if it had stopped working when that began.
-    /// A warning has another page, so that its escalation still notifies.
-    fn disruption_page(&self, incident: &Incident, severity: Severity) -> Option<String> {
-        if !self.has(Feature::Timelines) || incident.kind() != IncidentKind::ClusterUnheard {
-            return None;
-        }
-        let of_fleet = self.incidents.find_open(IncidentKind::FleetDisrupted, "");
-        let of_region = self.incidents.find_open(IncidentKind::RegionDisrupted, &incident.region);
-        let disruption = of_region.or(of_fleet)?;
-        // A cluster that stays down while most others are back has a cause of its own.
-        let is_over = disruption.calm_since().is_some();
-        if is_over || incident.last_seen().is_none_or(|seen| seen > disruption.opened()) {
-            return None;
-        }
-
-        let page = &disruption.updates.first()?.page;
-        Some(if severity == Severity::Critical { page.clone() } else { format!("{page}-warning") })
     }
 
     fn grouping_window(&self) -> GroupingWindow {

@@ -62,6 +62,8 @@ pub struct Incidents {
     bursts: Vec<IncidentBurst>,
     /// The open incidents that must be routed before the current log entry is finished.
     unrouted: Vector<u64>,
+    /// The open incidents whose problem has returned in the current log entry.
+    relapsed: Vector<u64>,
 }
 
 impl Incidents {
@@ -224,14 +226,7 @@ impl Incidents {
         self.change(id, |incident| {
             let last_start = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
             for update in incident.updates.iter_mut().skip(last_start) {
-                update.addressed |= receivers;
-                update.pending |= receivers;
-                for progress in
-                    update.progress.iter_mut().filter(|progress| progress.receiver & receivers != 0)
-                {
-                    progress.accepted = 0;
-                    progress.skipped = 0;
-                }
+                progress::queue_update(update, receivers);
             }
         });
     }

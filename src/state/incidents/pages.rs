@@ -11,9 +11,9 @@
 
 use std::time::Duration;
 
-use muster_log::{FleetEvent, IncidentBurst};
+use muster_log::{FleetEvent, IncidentBurst, IncidentKind};
 
-use super::progress::progress_mut;
+use super::progress::{progress_mut, queue_update};
 use super::{Incidents, UpdateExt as _, bits};
 use crate::LogTime;
 use crate::monitoring::events::event_id;
@@ -70,6 +70,26 @@ impl Incidents {
             }
         };
         self.bursts.get_mut(at)
+    }
+
+    /// Notes that the problem of an open incident has returned.
+    pub(crate) fn note_relapse(&mut self, kind: IncidentKind, subject: &str) {
+        let Some(id) = self.find_open(kind, subject).map(|incident| incident.id) else { return };
+        self.relapsed.push_back(id);
+        self.unrouted.push_back(id);
+    }
+
+    /// Sends `pagers` the last start of each relapsed incident again, because somebody may have resolved
+    /// its page there. An open page absorbs the repetition. An acknowledgement is not repeated, as it
+    /// would silence a new page.
+    pub(crate) fn repeat_relapsed_pages(&mut self, pagers: u64) {
+        for id in std::mem::take(&mut self.relapsed) {
+            self.change(id, |incident| {
+                if let Some(start) = incident.updates.iter_mut().rfind(|it| it.is_start()) {
+                    queue_update(start, start.addressed & pagers);
+                }
+            });
+        }
     }
 
     /// Whether further incidents can join the page.

@@ -173,6 +173,16 @@ impl Recipient {
     }
 }
 
+/// Makes an update pending for these receivers, also if they have got it before.
+pub(super) fn queue_update(update: &mut IncidentUpdate, receivers: u64) {
+    update.addressed |= receivers;
+    update.pending |= receivers;
+    for progress in update.progress.iter_mut().filter(|it| it.receiver & receivers != 0) {
+        progress.accepted = 0;
+        progress.skipped = 0;
+    }
+}
+
 /// Finds or adds the record of a receiver's progress.
 #[expect(clippy::indexing_slicing, reason = "it was just found or added")]
 pub(super) fn progress_mut(update: &mut IncidentUpdate, receiver: u64) -> &mut UpdateProgress {

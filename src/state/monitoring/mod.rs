@@ -76,6 +76,8 @@ pub struct Monitoring {
     members: Vec<GroupMemberState>,
     /// Ordered by region.
     disconnected_regions: Vec<log::Disruption>,
+    /// Oldest first.
+    absent_majorities: Vec<log::AbsentMajority>,
     /// The index and time of the log entry that is being applied. `MonitoringRecord` has neither.
     entry_index: u64,
     entry_time: LogTime,
@@ -177,6 +179,7 @@ impl Monitoring {
             quarantined: self.quarantined,
             members: self.members.clone(),
             disconnected_regions: self.disconnected_regions.clone(),
+            absent_majorities: self.absent_majorities.clone(),
             license_notices: self.license_notices,
             quota_near: self.quota_near,
         };
@@ -204,6 +207,7 @@ impl Monitoring {
             quarantined: record.quarantined,
             members: record.members,
             disconnected_regions: record.disconnected_regions,
+            absent_majorities: record.absent_majorities,
             license_notices: record.license_notices,
             quota_near: record.quota_near,
             entry_index: self.entry_index,

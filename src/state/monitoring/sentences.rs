@@ -28,9 +28,9 @@ pub fn event_sentence(event: &FleetEvent) -> String {
     let are = if *count > 1 { "are" } else { "is" };
     let duration = format_seconds(event.duration().as_secs());
     let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    let silent = silent_sender_note(event.cause());
+    let silent = silent_sender_note(event);
     let hint = match event.unreachable.as_str() {
-        "" => silent.to_owned(),
+        "" => silent,
         names => {
             format!("{silent}; it may use only the address of an unreachable replica ({names})")
         }
@@ -224,18 +224,22 @@ fn certificate_sentence(event: &FleetEvent) -> String {
 }
 
 /// Follows the statement that heartbeats are missing.
-pub fn silent_sender_note(cause: DowntimeCause) -> &'static str {
-    match cause {
+pub fn silent_sender_note(event: &FleetEvent) -> String {
+    let note = match event.cause() {
         DowntimeCause::ManagingAgentSilent => {
-            "; its agent is silent, so locks and policies do not arrive"
+            "; its agent is silent, so the cluster may be down, and locks and policies do not arrive"
         }
-        DowntimeCause::AgentSilent => "; its agent is silent",
+        DowntimeCause::AgentSilent => "; its agent is silent, so the cluster may be down",
         DowntimeCause::Unspecified
         | DowntimeCause::Problem
         | DowntimeCause::PachdSilent
         | DowntimeCause::Excused
         | DowntimeCause::NotStarted => "",
+    };
+    if event.last_problem.is_empty() {
+        return note.to_owned();
     }
+    format!("{note}; its last reported problem was: {}", event.last_problem)
 }
 
 /// Empty if the cause was not recorded.

@@ -165,6 +165,7 @@ impl State {
         let pagers =
             routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
         let pager_bits = pagers.fold(0, |bits, (bit, _)| bits | bit);
+        self.fleet.monitoring.incidents.repeat_relapsed_pages(pager_bits);
 
         while let Some(id) = next {
             let receivers = self.matching_receivers(id, &routes);

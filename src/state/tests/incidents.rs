@@ -190,7 +190,7 @@ fn disruptions_are_known_at_both_levels() {
             write!(script, "\n1 heartbeat c{number}/s every=60 region=eu").unwrap();
         }
         for level in [2, level::NEWEST] {
-            let state = monitored_at(level, &script, 4).state;
+            let state = monitored_at(level, &script, 5).state;
             assert_eq!(state.is_fleet_disrupted(), is_fleet, "{level} {region}");
             assert!(is_fleet || state.disrupted_regions().eq(regions.iter().copied()), "{level}");
         }
@@ -468,11 +468,12 @@ fn the_last_problem_of_a_silent_agent_is_not_reported_as_current() {
     let updates = &replica.state.incidents().get(1).unwrap().updates;
     let sentences: Vec<String> = updates.iter().map(|it| event_sentence(it.event())).collect();
     assert!(sentences[0].ends_with("the agent runs, but reports: etcd"), "{sentences:?}");
-    assert!(sentences[1].ends_with("its agent is silent"), "{sentences:?}");
+    let silent = "so the cluster may be down; its last reported problem was: etcd";
+    assert!(sentences[1].ends_with(silent), "{sentences:?}");
 }
 
 #[test]
 fn flapping_does_not_hide_a_reported_outage() {
     let outage = ["", "problem=etcd", "problem=etcd", "problem=etcd", ""];
-    assert_eq!(timelines(&with_agent(&outage.repeat(4), 20)), ["a Warning: 7 ClusterDown"]);
+    assert_eq!(timelines(&with_agent(&outage.repeat(4), 20)), ["a Warning: 12 ClusterDown"]);
 }

@@ -98,7 +98,7 @@ fn an_operator_who_removes_an_agent_sets_the_interval_of_pachd() {
 #[test]
 fn frequent_elections_do_not_hide_a_failing_issuer() {
     let mut replica = monitored(&format!("{PRODUCTION}\n1 heartbeat a/s every=60"), 1);
-    for term in 2..12 {
+    for term in 2..17 {
         for _ in 0..4 {
             replica.now += 15;
             evaluate(&mut replica, term);
@@ -120,5 +120,39 @@ fn the_upgrade_keeps_an_open_incident_and_notifies_nobody_again() {
     assert_eq!(timelines(&replica), before);
 
     send(&mut replica, 7, "");
-    assert_eq!(timelines(&replica), [format!("{}, 24 ClusterRecovered", before[0])]);
+    assert_eq!(timelines(&replica), [format!("{}, 22 ClusterRecovered", before[0])]);
+}
+
+#[test]
+fn a_restart_after_an_outage_is_no_new_outage() {
+    let parts = [(1, ""), (9, "down=database"), (4, ""), (2, "down=pachd"), (2, "")];
+    let replica = monitored(&format!("{PRODUCTION}{}", reports(1, &parts)), 18);
+    assert_eq!(timelines(&replica), ["a Critical: 5 ClusterMissing, 14 ClusterRecovered"]);
+}
+
+#[test]
+fn missed_heartbeats_at_a_long_interval_do_not_add_up() {
+    let mut script = PRODUCTION.to_owned();
+    for minute in [1, 16, 31, 46] {
+        write!(script, "\n{minute} heartbeat a/s every=300").unwrap();
+    }
+    let found = timelines(&monitored(&script, 47));
+    assert!(!found.is_empty() && found.iter().all(|it| it.starts_with("a Warning")), "{found:?}");
+}
+
+#[test]
+fn a_disruption_is_a_warning_only_if_no_cluster_may_be_in_production() {
+    for (tier, severity) in
+        [("tier=lab", "Warning"), ("tier=production", "Critical"), ("", "Critical")]
+    {
+        let mut script = String::new();
+        for number in 0..10 {
+            let tier = if number == 0 { tier } else { "tier=development" };
+            writeln!(script, "1 add c{number} x secret=s\n1 attributes c{number} {tier}").unwrap();
+            writeln!(script, "1 heartbeat c{number}/s every=60").unwrap();
+        }
+        let found = timelines(&monitored(script.trim_end(), 6));
+        let disruption = found.iter().find(|it| it.contains("FleetDisrupted")).unwrap();
+        assert!(disruption.contains(severity), "{tier}: {disruption}");
+    }
 }

@@ -87,7 +87,7 @@ fn a_cluster_that_is_down_has_one_incident_and_pachd_does_not_vouch_for_the_agen
     assert_eq!(world.pass(65, &[]), "MISSING ended, MISSING open");
     world.replica.now += 600;
     assert!(world.pass(10, &[]).ends_with(" open"));
-    assert!(!world.pass(10, RUNNING).contains("open"));
+    assert!(!world.pass(210, RUNNING).contains("open"));
 }
 
 #[test]

@@ -2,68 +2,50 @@
 //! interval, so each guarantee allows that much for each episode. Nothing can be observed during an
 //! outage of Muster, or until the agents have reconnected.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
-use muster_log::{Incident, IncidentKind, IncidentUpdate, Severity};
 use muster_state::State;
-use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
-use muster_types::component::Component;
 
-use super::run::{INTERVAL, log_time, second_of};
-use super::world::{Cluster, Episode, Fault, MINUTE, Story, World};
+use super::pager::{Page, Pager};
+use super::run::{INTERVAL, Outcome, RECONNECT, log_time};
+use super::world::{Cluster, CommonCause, Episode, Expectation, Fault, MINUTE, Story, World};
 
-/// An outage of this length must be critical, also if it is spread over [`WINDOW`].
-const CRITICAL_AFTER: u64 = 3 * MINUTE;
+/// The three rules: down in a row, down within the window, and down or absent within the window.
+const DOWN_IN_A_ROW: u64 = 3 * MINUTE;
+const DOWN_IN_WINDOW: u64 = 6 * MINUTE;
+const NOT_UP_IN_WINDOW: u64 = 10 * MINUTE;
 const WINDOW: u64 = 15 * MINUTE;
-const LONGEST_RESTART: u64 = 2 * MINUTE;
-/// The delays for a pause or a silence.
-const WARNING_AFTER: u64 = 3 * MINUTE;
-const LOST_AFTER: u64 = 10 * MINUTE;
-/// The longest time until an agent tries again to reach Muster.
-const RECONNECT: u64 = 45;
-/// The leader needs a moment to evaluate a cluster.
+/// By how much "about 3 minutes" may differ.
+const ABOUT: u64 = 30;
+/// An outage is over when the cluster has worked for about this long.
+const STABLE_AFTER: u64 = 3 * MINUTE;
+/// The leader needs a moment to evaluate a cluster, and pages wait briefly for each other.
 const EVALUATION: u64 = 3;
-
-/// An opening or an escalation.
-struct Notification<'a> {
-    second: u64,
-    incident: &'a Incident,
-    update: &'a IncidentUpdate,
-}
-
-impl Notification<'_> {
-    fn is_critical(&self) -> bool {
-        self.update.event().severity() == Severity::Critical
-    }
-
-    fn component(&self) -> Option<Component> {
-        Component::of_problem(&self.update.event().reason)
-    }
-}
+const DELIVERY: u64 = 12;
 
 struct StoryCheck<'a> {
     world: &'a World,
     state: &'a State,
     cluster: &'a Cluster,
     story: &'a Story,
-    notifications: Vec<Notification<'a>>,
+    /// The pages of this chapter that name the cluster.
+    pages: Vec<&'a Page>,
 }
 
-pub(super) fn violations(world: &World, state: &State) -> Vec<String> {
+pub(super) fn violations(world: &World, Outcome { state, pager }: &Outcome) -> Vec<String> {
     let mut found = Vec::new();
     for cluster in &world.clusters {
         for story in &cluster.stories {
-            let mut notifications = notifications_in(state, &story.chapter);
-            notifications.retain(|it| it.incident.subject == cluster.id);
-            let check = StoryCheck { world, state, cluster, story, notifications };
+            let mut pages = pages_in(pager, &story.chapter);
+            pages.retain(|page| page.mentions_of(&cluster.id).next().is_some());
+            let check = StoryCheck { world, state, cluster, story, pages };
 
             let results = [
-                check.pages_for_failures(),
-                check.pages_for_silence(),
-                check.names_each_cause(),
+                check.meets_its_expectation(),
+                check.has_an_open_page_when_needed(),
+                check.wakes_for_each_new_outage(),
                 check.has_no_false_page(),
-                check.has_one_incident(),
+                check.pages_once_for_each_outage(),
                 check.availability(),
             ];
             for violation in results.into_iter().filter_map(Result::err) {
@@ -76,44 +58,49 @@ pub(super) fn violations(world: &World, state: &State) -> Vec<String> {
             }
         }
     }
-    found.extend(check_disruptions(world, state).err());
+    found.extend(check_disruptions(world, pager).err());
     found
 }
 
-fn notifications_in<'a>(state: &'a State, time: &Range<u64>) -> Vec<Notification<'a>> {
-    let mut found = Vec::new();
-    for incident in state.incidents().iter() {
-        for update in incident.updates.iter().filter(|update| update.is_start()) {
-            let second = second_of(update.event().time_us);
-            if time.contains(&second) {
-                found.push(Notification { second, incident, update });
-            }
-        }
-    }
-    found
+fn pages_in<'a>(pager: &'a Pager, time: &Range<u64>) -> Vec<&'a Page> {
+    pager.pages.iter().filter(|page| time.contains(&page.open.start)).collect()
 }
 
-/// A common cause has one page, which quotes it. Nothing else disrupts the fleet.
-fn check_disruptions(world: &World, state: &State) -> Result<(), String> {
-    let chapter = world.common_cause.as_ref().map_or(0..0, |(chapter, _)| chapter.clone());
-    for notification in notifications_in(state, &(0..world.end)) {
-        if !notification.incident.is_about_cluster() && !chapter.contains(&notification.second) {
-            let kind = notification.incident.kind();
-            return Err(format!("false page: {kind:?} at {}", notification.second));
+/// A common cause has one page, which quotes it. Nothing else pages for the fleet.
+fn check_disruptions(world: &World, pager: &Pager) -> Result<(), String> {
+    for page in pager.pages.iter().filter(|page| page.mentions_of("").next().is_some()) {
+        if !world.common_causes.iter().any(|it| it.episode.time.contains(&page.open.start)) {
+            return Err(format!("false page for the fleet at {}", page.open.start));
         }
     }
 
-    let Some((_, component)) = world.common_cause else { return Ok(()) };
-    let notifications = notifications_in(state, &chapter);
-    let pages: BTreeSet<&str> = notifications.iter().map(|it| it.update.page.as_str()).collect();
-    if pages.len() > 1 {
-        return Err(format!("false page: one cause has {} pages", pages.len()));
-    }
-    let mut disruptions = notifications.iter().filter(|it| !it.incident.is_about_cluster());
-    if !disruptions.any(|it| it.component() == Some(component)) {
-        return Err(format!("missed page: no disruption quotes {component:?}"));
+    for CommonCause { chapter, episode } in &world.common_causes {
+        let pages = pages_in(pager, chapter);
+        if pages.len() > 1 {
+            return Err(format!("false page: {} pages for {episode:?}", pages.len()));
+        }
+        let component =
+            if let Fault::Broken(component) = episode.fault { Some(component) } else { None };
+        let due = episode.time.start + DOWN_IN_A_ROW + INTERVAL + DELIVERY;
+        let mut mentions = pages.iter().flat_map(|page| page.mentions_of(""));
+        if !mentions.any(|it| it.component == component && it.second <= due) {
+            return Err(format!("missed page for the fleet: {episode:?}"));
+        }
     }
     Ok(())
+}
+
+/// The least time of these episodes that heartbeats have shown within the window.
+fn observed_at_least(times: &[Range<u64>], now: u64) -> u64 {
+    let window = now.saturating_sub(WINDOW - INTERVAL)..now;
+    times.iter().map(|time| overlap(time, &window).saturating_sub(INTERVAL)).sum()
+}
+
+/// The most time that heartbeats can have shown.
+fn observed_at_most(times: &[Range<u64>], now: u64) -> u64 {
+    let window = now.saturating_sub(WINDOW + INTERVAL + DELIVERY)..now + 1;
+    let lengths = times.iter().map(|time| overlap(time, &window)).filter(|length| *length > 0);
+    lengths.map(|length| length + INTERVAL).sum()
 }
 
 fn overlap(a: &Range<u64>, b: &Range<u64>) -> u64 {
@@ -124,7 +111,7 @@ fn is_failure(fault: Fault) -> bool {
     matches!(fault, Fault::Broken(_))
 }
 
-fn is_silence(fault: Fault) -> bool {
+fn is_absence(fault: Fault) -> bool {
     matches!(fault, Fault::AgentDead | Fault::NodeDead)
 }
 
@@ -154,114 +141,12 @@ impl StoryCheck<'_> {
         times
     }
 
-    /// When these failures have certainly been observed for long enough.
-    fn deadline(&self, failures: Vec<Range<u64>>) -> Option<u64> {
-        if self.story.maintenance.is_some() {
-            return None;
-        }
-        let failures = self.observable(failures);
-        failures.iter().cloned().flatten().find(|now| {
-            let window = now.saturating_sub(WINDOW - INTERVAL)..*now;
-            let observed =
-                failures.iter().map(|time| overlap(time, &window).saturating_sub(INTERVAL));
-            observed.sum::<u64>() >= CRITICAL_AFTER
-        })
-    }
-
-    fn is_critical_at(&self, second: u64) -> bool {
-        self.notifications.iter().any(|it| {
-            let end = it.incident.resolution().map_or(u64::MAX, |end| second_of(end.time_us));
-            it.is_critical() && (it.second..end).contains(&second)
-        })
-    }
-
-    fn pages_for_failures(&self) -> Result<(), String> {
-        match self.deadline(self.times_of(is_failure)) {
-            Some(deadline) if !self.is_critical_at(deadline) => {
-                Err(format!("missed page for an outage, due at {deadline}"))
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    /// The incident must also stay open until the silence or the pause is over.
-    fn pages_for_silence(&self) -> Result<(), String> {
-        if self.story.maintenance.is_some() {
-            return Ok(());
-        }
-        let times = self.times_of(|fault| is_silence(fault) || fault == Fault::Paused);
-        for time in self.observable(times) {
-            let mut due = time.start + LOST_AFTER + INTERVAL + EVALUATION..time.end;
-            if let Some(second) = due.find(|second| !self.is_critical_at(*second)) {
-                return Err(format!("missed page for a silence or a pause, due at {second}"));
-            }
-        }
-        Ok(())
-    }
-
-    /// A component that fails by itself for long enough is named in a critical notification, which no
-    /// earlier acknowledgement covers.
-    fn names_each_cause(&self) -> Result<(), String> {
-        let mut pages = BTreeSet::new();
-        for Episode { time, fault } in &self.story.episodes {
-            let Fault::Broken(component) = *fault else { continue };
-            let Some(deadline) = self.deadline(vec![time.clone()]) else { continue };
-
-            let mut earlier = self.notifications.iter().filter(|it| it.second <= deadline);
-            let Some(named) =
-                earlier.rfind(|it| it.is_critical() && it.component() == Some(component))
-            else {
-                // An outage of Muster can hide the first cause until both are confirmed together.
-                if self.has_outage_of_muster() {
-                    continue;
-                }
-                return Err(format!("missed page for {component:?}, due at {deadline}"));
-            };
-            pages.insert((named.update.page.as_str(), component));
-        }
-
-        let keys: BTreeSet<&str> = pages.iter().map(|(page, _)| *page).collect();
-        if keys.len() < pages.len() {
-            return Err("missed page: a new cause has the page of an earlier one".to_owned());
-        }
-        Ok(())
+    fn may_page(&self) -> bool {
+        self.cluster.is_production && self.story.maintenance.is_none()
     }
 
     fn has_outage_of_muster(&self) -> bool {
         self.world.outages.iter().any(|outage| overlap(outage, &self.story.chapter) > 0)
-    }
-
-    fn has_no_false_page(&self) -> Result<(), String> {
-        // Nobody can start a maintenance while Muster is down.
-        let is_planned = self.story.maintenance.is_some() && !self.has_outage_of_muster();
-        for notification in &self.notifications {
-            if is_planned || !self.justifies(notification) {
-                let kind = notification.update.event().kind();
-                return Err(format!("false page: {kind:?} at {}", notification.second));
-            }
-        }
-        Ok(())
-    }
-
-    fn justifies(&self, notification: &Notification<'_>) -> bool {
-        let now = notification.second;
-        let recent = now.saturating_sub(WINDOW + INTERVAL)..now + 1;
-
-        let mut failures = self.times_of(is_failure);
-        failures.retain(|time| overlap(time, &recent) > 0);
-        let is_restart = matches!(&*failures, [only] if overlap(only, &recent) <= LONGEST_RESTART);
-        let has_pause = !self.times_of(|fault| fault == Fault::Paused).is_empty();
-        if !failures.is_empty() && !is_restart && !has_pause {
-            return true;
-        }
-
-        // The delays count from the last good heartbeat. A pause includes the restarts around it.
-        let delay = if notification.is_critical() { LOST_AFTER } else { WARNING_AFTER };
-        let troubles = self.times_of(|fault| has_pause || is_silence(fault));
-        troubles.iter().any(|time| {
-            let last_good = time.start.saturating_sub(INTERVAL + self.blind_time());
-            now >= last_good + delay && now < time.end + INTERVAL + self.blind_time()
-        })
     }
 
     /// For how long the outages of Muster in this chapter keep heartbeats from arriving.
@@ -270,32 +155,145 @@ impl StoryCheck<'_> {
         outages.map(|outage| outage.end - outage.start + RECONNECT + INTERVAL).sum()
     }
 
-    /// One story has one incident, which pages once for each cause and ends before the next story.
-    fn has_one_incident(&self) -> Result<(), String> {
-        let incidents: BTreeSet<u64> = self.notifications.iter().map(|it| it.incident.id).collect();
-        // After an outage of Muster, the cluster may look stable although it has failed meanwhile.
-        let allowed = if self.has_outage_of_muster() { 2 } else { 1 };
-        let is_other = |it: &Notification<'_>| it.incident.kind() != IncidentKind::ClusterUnheard;
-        if incidents.len() > allowed || self.notifications.iter().any(is_other) {
-            return Err(format!("false page: one story has the incidents {incidents:?}"));
+    fn meets_its_expectation(&self) -> Result<(), String> {
+        // Nobody can start a maintenance while Muster is down, or see how long a fault lasts.
+        if self.has_outage_of_muster() {
+            return Ok(());
+        }
+        let expectation = if self.may_page() { self.story.expectation } else { Expectation::Quiet };
+        match (expectation, self.pages.first()) {
+            (Expectation::Quiet, Some(page)) => Err(format!("false page at {}", page.open.start)),
+            (Expectation::OnePage, None) => Err("missed page".to_owned()),
+            _ => Ok(()),
+        }
+    }
+
+    /// While one of the three rules certainly holds, a page is open, whatever the engineer has done before.
+    fn has_an_open_page_when_needed(&self) -> Result<(), String> {
+        if !self.may_page() {
+            return Ok(());
+        }
+        let failures = self.observable(self.times_of(is_failure));
+        let troubles = self.observable(self.times_of(|_| true));
+
+        for now in troubles.iter().cloned().flatten() {
+            let in_a_row = |times: &[Range<u64>]| {
+                let current = times.iter().find(|time| time.contains(&now));
+                current.map_or(0, |time| (now - time.start).saturating_sub(INTERVAL + DELIVERY))
+            };
+            let rule_holds = in_a_row(&failures) >= DOWN_IN_A_ROW
+                || (in_a_row(&failures) > 0
+                    && observed_at_least(&self.current_outage(&failures, now), now - DELIVERY)
+                        >= DOWN_IN_WINDOW)
+                || (in_a_row(&troubles) > ABOUT
+                    && observed_at_least(&self.current_outage(&troubles, now), now - DELIVERY)
+                        >= NOT_UP_IN_WINDOW);
+            if rule_holds && !self.pages.iter().any(|page| page.open.contains(&now)) {
+                return Err(format!("missed page: none is open at {now}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The times since the cluster may last have counted as stable.
+    fn current_outage(&self, times: &[Range<u64>], now: u64) -> Vec<Range<u64>> {
+        let start = self.possible_outage_starts().into_iter().rfind(|start| *start <= now);
+        times.iter().filter(|time| Some(time.start) >= start).cloned().collect()
+    }
+
+    fn possible_outage_starts(&self) -> Vec<u64> {
+        let mut starts = Vec::new();
+        let mut previous_end = None;
+        for time in self.observable(self.times_of(|_| true)) {
+            // Muster learns of a fault only with the next heartbeat.
+            if previous_end.is_none_or(|end| time.start + INTERVAL >= end + STABLE_AFTER) {
+                starts.push(time.start);
+            }
+            previous_end = Some(time.end);
+        }
+        starts
+    }
+
+    /// A lasting failure of another component, or one after a repair, wakes the engineer again.
+    fn wakes_for_each_new_outage(&self) -> Result<(), String> {
+        if !self.may_page() || self.has_outage_of_muster() {
+            return Ok(());
         }
 
+        let mut previous: Option<&Episode> = None;
+        for episode in &self.story.episodes {
+            let Episode { time, fault } = episode;
+            let is_new = previous.replace(episode).is_none_or(|earlier| {
+                earlier.fault != *fault
+                    || time.start > earlier.time.end + STABLE_AFTER + ABOUT + INTERVAL
+            });
+            let due = time.start + DOWN_IN_A_ROW + INTERVAL + DELIVERY;
+            let Fault::Broken(component) = *fault else { continue };
+            if !is_new || time.end < due {
+                continue;
+            }
+
+            let new_pages = self.pages.iter().filter(|page| page.open.start >= time.start);
+            let mut mentions = new_pages.flat_map(|page| page.mentions_of(&self.cluster.id));
+            if !mentions.any(|it| it.second <= due && it.component == Some(component)) {
+                return Err(format!("missed page: nobody was woken for {component:?} by {due}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Each trigger comes while the cluster has trouble, and each page needs one of the three rules.
+    fn has_no_false_page(&self) -> Result<(), String> {
+        let failures = self.times_of(is_failure);
+        let troubles = self.times_of(|_| true);
+        for page in &self.pages {
+            for now in page.mentions_of(&self.cluster.id).map(|mention| mention.second) {
+                let recent = now.saturating_sub(INTERVAL + DELIVERY + self.blind_time())..now + 1;
+                if troubles.iter().all(|time| overlap(time, &recent) == 0) {
+                    return Err(format!("false page: a trigger at {now}, after the recovery"));
+                }
+            }
+
+            let Some(first) = page.mentions_of(&self.cluster.id).next() else { continue };
+            let now = first.second;
+            let down = observed_at_most(&failures, now);
+            let in_a_row = failures.iter().map(|time| overlap(time, &(0..now + 1))).max();
+            // An outage of Muster can hide the time between two failures.
+            let may_look_unbroken = self.has_outage_of_muster() && failures.len() > 1;
+            let is_justified = in_a_row >= Some(DOWN_IN_A_ROW - ABOUT)
+                || may_look_unbroken
+                || down >= DOWN_IN_WINDOW - ABOUT
+                || observed_at_most(&troubles, now) + self.blind_time() >= NOT_UP_IN_WINDOW;
+            if !is_justified {
+                return Err(format!("false page at {now}"));
+            }
+            if page.acknowledged == Some(page.open.start) {
+                return Err(format!("missed page: that of {now} was acknowledged at once"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A crash loop pages once, and Muster resolves each page when the cluster is stable.
+    fn pages_once_for_each_outage(&self) -> Result<(), String> {
         let mut faults: Vec<Fault> = self.story.episodes.iter().map(|it| it.fault).collect();
         faults.sort_by_key(|fault| format!("{fault:?}"));
         faults.dedup();
-        let critical = self.notifications.iter().filter(|it| it.is_critical());
-        let pages: BTreeSet<&str> = critical.map(|it| it.update.page.as_str()).collect();
-        if pages.len() > faults.len() * allowed {
-            return Err(format!("false page: {} pages for {} causes", pages.len(), faults.len()));
+        let outages = if self.story.engineer.resolves || self.has_outage_of_muster() {
+            self.story.episodes.len()
+        } else if self.story.expectation == Expectation::OnePage {
+            1
+        } else {
+            self.possible_outage_starts().len()
+        };
+        if self.pages.len() > faults.len() * outages {
+            return Err(format!("false page: {} pages for {outages} outages", self.pages.len()));
         }
 
         let last_fault = self.story.episodes.last().map_or(0, |it| it.time.end);
-        let latest_end = last_fault + WINDOW + 2 * INTERVAL + self.blind_time();
-        for notification in &self.notifications {
-            let end = notification.incident.resolution().map(|end| second_of(end.time_us));
-            if end.is_none_or(|end| end > latest_end) {
-                return Err(format!("false page: the incident ends at {end:?}"));
-            }
+        let latest_end = last_fault + STABLE_AFTER + ABOUT + 2 * INTERVAL + self.blind_time();
+        if self.pages.iter().any(|page| page.open.end > latest_end) {
+            return Err(format!("late end: a page is still open at {latest_end}"));
         }
         Ok(())
     }
@@ -318,7 +316,7 @@ impl StoryCheck<'_> {
             if holds { Ok(()) } else { Err(format!("wrong availability: {what}: {totals:?}")) }
         };
 
-        // No time in which the cluster failed or was silent may count as up. A silence is noticed only
+        // No time in which the cluster failed or was silent may count as up. An absence is noticed only
         // once its heartbeat is overdue.
         let faults = self.times_of(|_| true);
         let overdue = INTERVAL / 4 + EVALUATION;
@@ -333,13 +331,13 @@ impl StoryCheck<'_> {
             return require(self.has_outage_of_muster() || down + silent == 0, "it was planned");
         }
 
-        let outages = self.times_of(|fault| !is_silence(fault));
+        let outages = self.times_of(|fault| !is_absence(fault));
         let observable = self.observable(outages.clone());
         require(down <= length(&outages) + slack(&outages), "too much is down")?;
         require(down + slack(&observable) >= length(&observable), "too little is down")?;
-        let silences = self.times_of(is_silence);
-        // A silence continues through an outage of Muster.
-        let hidden = if silences.is_empty() { 0 } else { self.blind_time() };
-        require(silent <= length(&silences) + slack(&silences) + hidden, "too much is silent")
+        let absences = self.times_of(is_absence);
+        // An absence continues through an outage of Muster.
+        let hidden = if absences.is_empty() { 0 } else { self.blind_time() };
+        require(silent <= length(&absences) + slack(&absences) + hidden, "too much is silent")
     }
 }

@@ -1,10 +1,14 @@
-//! Compares the incidents and the availability of a few clusters with what has really happened to them.
+//! Compares the pages and the availability of a few clusters with what has really happened to them.
 //!
 //! `world` generates the ground truth, `run` lets agents report it to the real rules, and `checks` has
-//! the guarantees of the manual. The checks read only the ground truth and the results.
+//! the guarantees of the manual. The checks read only the ground truth, the model of the `pager`, and
+//! the availability.
 
 mod checks;
+mod histories;
+mod pager;
 mod run;
+mod scrapes;
 mod world;
 
 use clap::Args;
@@ -27,15 +31,23 @@ pub(crate) struct OutagesArgs {
     /// Use the rules of this feature level.
     #[arg(long, value_name = "N", default_value_t = level::NEWEST)]
     level: u32,
+    /// Instead of checking anything, print the metrics of the first seed for every 30 seconds.
+    #[arg(long)]
+    metrics: bool,
 }
 
 /// The violated guarantees.
 fn run_seed(seed: u64, level: u32) -> Vec<String> {
     let world = World::generate(seed);
-    checks::violations(&world, &run::run(&world, seed, level))
+    checks::violations(&world, &run::run(&world, seed, level, |_, _| ()))
 }
 
 pub(crate) fn run(args: &OutagesArgs) -> TestResult {
+    if args.metrics {
+        scrapes::print(args.from, args.level);
+        return TestResult::Passed;
+    }
+
     let mut failed = 0;
     for seed in args.from..args.from.saturating_add(args.seeds) {
         let violations = run_seed(seed, args.level);
@@ -56,6 +68,14 @@ mod tests {
     fn pages_and_availability_agree_with_the_ground_truth() {
         for seed in 1..=6 {
             assert_eq!(run_seed(seed, level::NEWEST), Vec::<String>::new(), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn the_rules_of_level_8_miss_pages_and_send_false_ones() {
+        let found = (1..=10).flat_map(|seed| run_seed(seed, 8)).collect::<Vec<_>>().join("\n");
+        for kind in ["missed page", "false page"] {
+            assert!(found.contains(kind), "{kind}: {found}");
         }
     }
 

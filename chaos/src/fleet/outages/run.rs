@@ -1,13 +1,15 @@
 //! Lets agents, pachd and an operator act on the ground truth, and applies their commands to the state.
+//! The real dispatcher sends the pages.
 
 use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, ActivateLicense, AddCluster, AgentReport, Beat, Caller, Command,
-    EvaluateFleet, IncidentKind, Internal, License, ProbeResult, RecordHeartbeats,
-    SetClusterAttributes, Severity,
+    EvaluateFleet, IncidentKind, Internal, License, ProbeResult, ReceiverKind, ReceiverSettings,
+    RecordHeartbeats, SetClusterAttributes, SetReceiver, Severity,
 };
 use muster_monitoring::schedule::EvaluationSchedule;
+use muster_notifications::dispatcher::Dispatcher;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State};
@@ -15,6 +17,7 @@ use muster_types::component::{Component, PAUSED};
 use muster_types::v1::ProbeOutcome;
 use prost_types::Timestamp;
 
+use super::pager::Pager;
 use super::world::{Cluster, Fault, MINUTE, World};
 use crate::random::SeededRng;
 
@@ -22,18 +25,20 @@ use crate::random::SeededRng;
 pub(super) const INTERVAL: u64 = MINUTE;
 /// For how long an agent tries to connect to Muster.
 const DIAL_SECONDS: u64 = 30;
+/// The longest time until an agent tries again to reach Muster.
+pub(super) const RECONNECT: u64 = 45;
 const PACHD_INTERVAL: u64 = 60 * MINUTE;
 /// The leader reports at this interval, also if no cluster is due.
 const REPORT_SECONDS: u64 = 5;
+
+/// The engineer needs this long to react to a page.
+const REACTION: u64 = 20;
+const RECEIVER: &str = "on-call";
 
 const EPOCH_SECONDS: u64 = 1_000_000;
 
 pub(super) fn log_time(second: u64) -> LogTime {
     LogTime::from_seconds(EPOCH_SECONDS + second)
-}
-
-pub(super) fn second_of(time_us: u64) -> u64 {
-    (time_us / 1_000_000).saturating_sub(EPOCH_SECONDS)
 }
 
 struct Agent {
@@ -47,12 +52,24 @@ struct Agent {
 struct Group {
     state: State,
     schedule: EvaluationSchedule,
+    dispatcher: Dispatcher,
     term: u64,
     index: u64,
 }
 
-/// Returns the state at the end.
-pub(super) fn run(world: &World, seed: u64, level: u32) -> State {
+pub(super) struct Outcome {
+    pub(super) state: State,
+    pub(super) pager: Pager,
+}
+
+/// `observe` gets each second with its state.
+pub(super) fn run(
+    world: &World,
+    seed: u64,
+    level: u32,
+    mut observe: impl FnMut(u64, &State),
+) -> Outcome {
+    let mut pager = Pager::default();
     let mut rng = SeededRng::stream(seed, "agents");
     let mut group = Group::new(world, level);
     let agent = |_| Agent {
@@ -63,6 +80,7 @@ pub(super) fn run(world: &World, seed: u64, level: u32) -> State {
     let mut agents: Vec<Agent> = world.clusters.iter().map(agent).collect();
 
     for now in 0..world.end {
+        observe(now, &group.state);
         let is_muster_down = world.is_muster_down(now);
         for (cluster, agent) in world.clusters.iter().zip(&mut agents) {
             if let Some(report) = agent.act(cluster, is_muster_down, now, &mut rng) {
@@ -76,14 +94,41 @@ pub(super) fn run(world: &World, seed: u64, level: u32) -> State {
 
         if is_muster_down {
             group.term += 1;
+            group.dispatcher = Dispatcher::default();
             continue;
         }
         group.evaluate(now);
+        group.deliver(&mut pager, now);
+        handle_pages(world, &mut pager, now);
         for cluster in &world.clusters {
             group.operate(cluster, now);
         }
     }
-    group.state
+    Outcome { state: group.state, pager }
+}
+
+/// What the engineer does at the pager, which Muster never learns.
+fn handle_pages(world: &World, pager: &mut Pager, now: u64) {
+    for page in pager.open_pages(now).filter(|page| now >= page.open.start + REACTION) {
+        let is_about_fleet = page.mentions_of("").next().is_some();
+        let mut clusters = world
+            .clusters
+            .iter()
+            .filter(|it| is_about_fleet || page.mentions_of(&it.id).next().is_some());
+        let Some(story) = clusters.clone().find_map(|it| it.story_at(now)) else { continue };
+
+        // The engineer waits until a heartbeat can have shown the recovery.
+        let works = |cluster: &Cluster| {
+            (now - INTERVAL..=now)
+                .rev()
+                .all(|second| cluster.fault_at(second).is_none() && !world.is_muster_down(second))
+        };
+        if story.engineer.resolves && clusters.all(works) {
+            page.open.end = now;
+        } else if story.engineer.acknowledges_in_pager {
+            page.acknowledged = page.acknowledged.or(Some(now));
+        }
+    }
 }
 
 fn is_pachd_working(fault: Option<Fault>) -> bool {
@@ -124,7 +169,7 @@ impl Agent {
         if now < deadline {
             self.dialing = Some((deadline, early_report));
         } else {
-            self.next_attempt = now + rng.between(15, 45);
+            self.next_attempt = now + rng.between(15, RECONNECT);
         }
         None
     }
@@ -164,7 +209,13 @@ impl Group {
     fn new(world: &World, level: u32) -> Group {
         let mut state = State::default();
         state.raise_level(level);
-        let mut group = Group { state, schedule: EvaluationSchedule::default(), term: 1, index: 0 };
+        let mut group = Group {
+            state,
+            schedule: EvaluationSchedule::default(),
+            dispatcher: Dispatcher::default(),
+            term: 1,
+            index: 0,
+        };
 
         let license = License {
             activation_code: "code".to_owned(),
@@ -172,7 +223,7 @@ impl Group {
             ..License::default()
         };
         group.apply(Kind::ActivateLicense(ActivateLicense { license: Some(license) }), 0);
-        for Cluster { id, .. } in &world.clusters {
+        for Cluster { id, is_production, .. } in &world.clusters {
             let add = AddCluster {
                 id: id.clone(),
                 address: "grpc://cluster.example:30650".to_owned(),
@@ -180,11 +231,40 @@ impl Group {
                 ..AddCluster::default()
             };
             group.apply(Kind::AddCluster(add), 0);
-            let tier = Some("production".to_owned());
+            let tier = Some(if *is_production { "production" } else { "development" }.to_owned());
             let set = SetClusterAttributes { clusters: vec![id.clone()], tier, ..<_>::default() };
             group.apply(Kind::SetClusterAttributes(set), 0);
         }
+
+        let settings = ReceiverSettings {
+            name: RECEIVER.to_owned(),
+            kind: ReceiverKind::Pagerduty.into(),
+            urls: vec!["https://pager.example".to_owned()],
+            min_severity: Severity::Critical.into(),
+            ..ReceiverSettings::default()
+        };
+        group.apply(
+            Kind::SetReceiver(SetReceiver { settings: Some(settings), ..SetReceiver::default() }),
+            0,
+        );
         group
+    }
+
+    fn deliver(&mut self, pager: &mut Pager, now: u64) {
+        let Some(receiver) = self.state.receivers().get(RECEIVER) else { return };
+        let time = log_time(now);
+        let plan = self.dispatcher.plan(&self.state, receiver, time);
+
+        let mut records = Vec::from_iter(plan.record);
+        for delivery in &plan.deliveries {
+            for message in &delivery.messages {
+                pager.receive(message, now);
+            }
+            records.push(self.dispatcher.finish(&self.state, receiver, delivery, &Ok(()), time));
+        }
+        for record in records {
+            self.apply(Kind::RecordDeliveries(record), now);
+        }
     }
 
     fn apply(&mut self, kind: Kind, now: u64) {
@@ -233,11 +313,12 @@ impl Group {
             self.apply(Kind::SetClusterAttributes(set), now);
         }
 
-        if story.is_acknowledged
+        if story.engineer.acknowledges_in_muster
             && let Some(open) =
                 self.state.incidents().find_open(IncidentKind::ClusterUnheard, &cluster.id)
             && open.severity() == Severity::Critical
             && open.acknowledgement().is_none()
+            && (log_time(now) - open.problem().time()).as_secs() >= REACTION
         {
             let command = AcknowledgeIncidents { ids: vec![open.id], note: String::new() };
             self.apply(Kind::AcknowledgeIncidents(command), now);

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use muster_types::component::Component;
 
+use super::histories::HISTORIES;
 use crate::random::SeededRng;
 
 pub(super) const MINUTE: u64 = 60;
@@ -12,6 +13,8 @@ const CHAPTER: u64 = 100 * MINUTE;
 const CHAPTERS: u64 = 3;
 /// A fleet of this size can be disrupted.
 const LARGE_FLEET: usize = 12;
+/// In some large fleets, this majority is not in production.
+const DEVELOPMENT_CLUSTERS: usize = 8;
 const SMALL_FLEET: usize = 3;
 
 const COMPONENTS: [Component; 5] = [
@@ -32,6 +35,8 @@ pub(super) enum Fault {
     NodeDead,
 }
 
+pub(super) const CRASHED: Fault = Fault::Broken(Component::Pachd);
+
 #[derive(Clone, Debug)]
 pub(super) struct Episode {
     pub(super) time: Range<u64>,
@@ -46,25 +51,61 @@ pub(super) struct Story {
     /// In order, without overlaps.
     pub(super) episodes: Vec<Episode>,
     pub(super) maintenance: Option<Range<u64>>,
-    /// An operator acknowledges each critical incident at once.
-    pub(super) is_acknowledged: bool,
+    pub(super) expectation: Expectation,
+    pub(super) engineer: Engineer,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Expectation {
+    Quiet,
+    /// Unless the engineer resolves it, or Muster has an outage.
+    OnePage,
+    /// The lengths of the episodes decide.
+    #[default]
+    ByDuration,
+}
+
+/// The habits of the person on call.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Engineer {
+    pub(super) acknowledges_in_muster: bool,
+    pub(super) acknowledges_in_pager: bool,
+    /// Resolves a page at the pager as soon as its clusters work.
+    pub(super) resolves: bool,
+}
+
+impl Engineer {
+    fn generate(rng: &mut SeededRng) -> Engineer {
+        Engineer {
+            acknowledges_in_muster: rng.coin(),
+            acknowledges_in_pager: rng.coin(),
+            resolves: rng.coin(),
+        }
+    }
+}
+
+/// A chapter in which all clusters have one trouble for long enough to page.
+#[derive(Clone, Debug)]
+pub(super) struct CommonCause {
+    pub(super) chapter: Range<u64>,
+    pub(super) episode: Episode,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
     pub(super) id: String,
+    pub(super) is_production: bool,
     pub(super) stories: Vec<Story>,
     /// An agent of release 0.7.0 runs its probes before it connects to Muster.
     pub(super) probes_first: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct World {
     pub(super) clusters: Vec<Cluster>,
     /// The times in which Muster, which is also the issuer, is down.
     pub(super) outages: Vec<Range<u64>>,
-    /// The chapter in which one component fails for all clusters.
-    pub(super) common_cause: Option<(Range<u64>, Component)>,
+    pub(super) common_causes: Vec<CommonCause>,
     pub(super) end: u64,
 }
 
@@ -75,11 +116,12 @@ impl World {
         let size = if is_large { LARGE_FLEET } else { SMALL_FLEET };
         let cluster = |number| Cluster {
             id: format!("c{number}"),
+            is_production: !seed.is_multiple_of(10) || number >= DEVELOPMENT_CLUSTERS,
             stories: Vec::new(),
             probes_first: rng.coin(),
         };
         let clusters = (0..size).map(cluster).collect();
-        let mut world = World { clusters, outages: Vec::new(), common_cause: None, end: 0 };
+        let mut world = World { clusters, ..World::default() };
 
         if is_large {
             world.add_fleet_chapters(&mut rng);
@@ -112,38 +154,66 @@ impl World {
         self.outages.push(start..start + rng.between(5, longest));
     }
 
-    /// An outage of Muster, an upgrade of all clusters, and a failure that all of them have in common.
+    /// An outage of Muster, routine work on all clusters, and failures that all of them have in common.
     fn add_fleet_chapters(&mut self, rng: &mut SeededRng) {
         let chapter = self.next_chapter(20 * MINUTE);
         self.add_outage(rng, 3 * MINUTE..5 * MINUTE);
-        self.add_to_all("quiet", &chapter, &[]);
+        self.add_to_all(&Story { name: "quiet", chapter, ..Story::default() });
 
-        let chapter = self.next_chapter(20 * MINUTE);
-        let restart = chapter.start + MINUTE..chapter.start + MINUTE + rng.between(30, 2 * MINUTE);
-        let episode = Episode { time: restart, fault: Fault::Broken(Component::Pachd) };
-        self.add_to_all("upgrade", &chapter, &[episode]);
+        for (name, fault) in [("upgrade", CRASHED), ("restart of all agents", Fault::AgentDead)] {
+            let mut story = self.next_fleet_story(name, fault, rng.between(30, 2 * MINUTE));
+            story.expectation = Expectation::Quiet;
+            self.add_to_all(&story);
+        }
 
-        let chapter = self.next_chapter(30 * MINUTE);
-        let component =
-            rng.pick(&[Component::Issuer, Component::ObjectStore]).unwrap_or(Component::Issuer);
-        let time = chapter.start + MINUTE..chapter.start + rng.between(7 * MINUTE, 15 * MINUTE);
-        self.add_to_all(
-            "common cause",
-            &chapter,
-            &[Episode { time, fault: Fault::Broken(component) }],
-        );
-        self.common_cause = Some((chapter, component));
+        let component = if rng.coin() { Component::Issuer } else { Component::ObjectStore };
+        for (name, fault) in
+            [("common cause", Fault::Broken(component)), ("network", Fault::AgentDead)]
+        {
+            let mut story =
+                self.next_fleet_story(name, fault, rng.between(6 * MINUTE, 14 * MINUTE));
+            story.engineer = Engineer::generate(rng);
+            self.add_to_all(&story);
+            for episode in story.episodes {
+                self.common_causes.push(CommonCause { chapter: story.chapter.clone(), episode });
+            }
+        }
+
+        self.add_night(rng);
     }
 
-    fn add_to_all(&mut self, name: &'static str, chapter: &Range<u64>, episodes: &[Episode]) {
+    /// The development clusters are switched off, and then the bucket of the last cluster fails.
+    fn add_night(&mut self, rng: &mut SeededRng) {
+        let night = self.next_fleet_story("night", Fault::NodeDead, 16 * MINUTE);
+        let start = night.chapter.start + MINUTE + rng.between(30, 5 * MINUTE);
+        let mut failure = Some(Episode {
+            time: start..start + 8 * MINUTE,
+            fault: Fault::Broken(Component::ObjectStore),
+        });
+        for cluster in self.clusters.iter_mut().rev() {
+            let mut story = night.clone();
+            if cluster.is_production {
+                story.episodes = Vec::from_iter(failure.take());
+            }
+            cluster.stories.push(story);
+        }
+    }
+
+    /// Its chapter is long enough that the trouble does not count in the next one.
+    fn next_fleet_story(&mut self, name: &'static str, fault: Fault, length: u64) -> Story {
+        let chapter = self.next_chapter(length + 17 * MINUTE);
+        let start = chapter.start + MINUTE;
+        Story {
+            name,
+            chapter,
+            episodes: vec![Episode { time: start..start + length, fault }],
+            ..Story::default()
+        }
+    }
+
+    fn add_to_all(&mut self, story: &Story) {
         for cluster in &mut self.clusters {
-            let episodes = episodes.to_vec();
-            cluster.stories.push(Story {
-                name,
-                chapter: chapter.clone(),
-                episodes,
-                ..Story::default()
-            });
+            cluster.stories.push(story.clone());
         }
     }
 
@@ -184,19 +254,35 @@ impl Writer<'_> {
 
 impl Story {
     fn generate(rng: &mut SeededRng, chapter: Range<u64>) -> Story {
+        let engineer = Engineer::generate(rng);
+        let start = chapter.start + rng.between(5 * MINUTE, 10 * MINUTE);
+        if rng.permille(400)
+            && let Some(history) = rng.pick(&HISTORIES)
+        {
+            return Story {
+                name: history.name,
+                chapter,
+                episodes: history.episodes(start),
+                maintenance: None,
+                expectation: history.expectation,
+                engineer,
+            };
+        }
+        Story { chapter, engineer, ..Story::with_random_lengths(rng, start) }
+    }
+
+    fn with_random_lengths(rng: &mut SeededRng, start: u64) -> Story {
         let mut components = COMPONENTS;
         rng.shuffle(&mut components);
         let [first, second, ..] = components.map(Fault::Broken);
-        let is_acknowledged = rng.coin();
-        let kind = rng.below(12);
-        let start = chapter.start + rng.between(5 * MINUTE, 10 * MINUTE);
+        let kind = rng.below(14);
 
         let mut story = Writer { rng, now: start, episodes: Vec::new() };
         let mut maintenance = None;
         let name = match kind {
             0 => "quiet",
             1 | 2 => {
-                story.fail(Fault::Broken(Component::Pachd), 5, 2 * MINUTE);
+                story.fail(CRASHED, 5, 2 * MINUTE);
                 "restart"
             }
             3 => {
@@ -205,7 +291,7 @@ impl Story {
             }
             4 => {
                 for _ in 0..4 {
-                    story.fail(Fault::Broken(Component::Pachd), 4 * MINUTE, 5 * MINUTE);
+                    story.fail(CRASHED, 4 * MINUTE, 5 * MINUTE);
                     story.work(30, 2 * MINUTE);
                 }
                 "crash loop"
@@ -230,9 +316,9 @@ impl Story {
                 "alternating causes"
             }
             8 => {
-                story.fail(Fault::Broken(Component::Pachd), 5, MINUTE);
+                story.fail(CRASHED, 5, MINUTE);
                 story.fail(Fault::Paused, 2 * MINUTE, 20 * MINUTE);
-                story.fail(Fault::Broken(Component::Pachd), 5, MINUTE);
+                story.fail(CRASHED, 5, MINUTE);
                 "pause"
             }
             9 => {
@@ -245,6 +331,17 @@ impl Story {
                 story.fail(first, 5 * MINUTE, 12 * MINUTE);
                 "failure after a dead agent"
             }
+            11 => {
+                story.fail(first, 5 * MINUTE, 14 * MINUTE);
+                story.work(MINUTE, 9 * MINUTE);
+                story.fail(first, 5 * MINUTE, 12 * MINUTE);
+                "repair that does not hold"
+            }
+            12 => {
+                story.fail(first, 5 * MINUTE, 8 * MINUTE);
+                story.fail(Fault::NodeDead, 5 * MINUTE, 20 * MINUTE);
+                "down, then dead"
+            }
             _ => {
                 story.work(10, 2 * MINUTE);
                 let fault = if story.rng.coin() { first } else { Fault::NodeDead };
@@ -254,6 +351,6 @@ impl Story {
                 "maintenance"
             }
         };
-        Story { name, chapter, episodes: story.episodes, maintenance, is_acknowledged }
+        Story { name, episodes: story.episodes, maintenance, ..Story::default() }
     }
 }

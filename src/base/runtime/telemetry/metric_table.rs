@@ -43,6 +43,7 @@ pub static METRICS: &[(&str, &[Metric])] = &[
     ("Replica", &[
         metric("muster_build_info", Gauge, &["version"], "Always 1; the label has the version"),
         metric("muster_config_reloads_total", Counter, &["result"], "Reloads of the configuration: `ok`, `failed`"),
+        metric("muster_start_timestamp_seconds", Gauge, &[], "When this process started"),
         metric("muster_config_restart_needed", Gauge, &[], "Changed settings that need a restart, as of the last reload"),
         metric("muster_replica_problem", Gauge, &["problem"], "1 for each problem that this replica has"),
         metric("muster_task_restarts_total", Counter, &["task"], "Restarts of a task after a panic"),
@@ -57,7 +58,7 @@ pub static METRICS: &[(&str, &[Metric])] = &[
     ("Group", &[
         metric("muster_raft_has_leader", Gauge, &[], "1 if this replica knows a leader"),
         metric("muster_raft_is_leader", Gauge, &[], "1 if this replica is the leader"),
-        metric("muster_raft_leader_changes_total", Counter, &[], "Leader changes that this replica has seen"),
+        metric("muster_raft_leader_changes_total", Counter, &[], "Leader changes that this replica has seen; the first leader after its start is no change"),
         metric("muster_leaderless_seconds_total", Counter, &[], "Time without a known leader"),
         metric("muster_raft_failure_tolerance", Gauge, &[], "Voters that can fail without a loss of the quorum; NaN except at the leader"),
         metric("muster_raft_members", Gauge, &["role", "state"], "Members by role (`voter`, `observer`) and state (`alive`, `silent`); complete only at the leader"),
@@ -94,12 +95,15 @@ pub static METRICS: &[(&str, &[Metric])] = &[
     ("Clusters", &[
         metric("muster_clusters", Gauge, &["state", "region", "tier"], "Registered clusters: `healthy`, `pending`, `recovering`, `late`, `missing`, `lost`"),
         metric("muster_clusters_alerted", Gauge, &["state", "region", "tier"], "Clusters with an incident because their heartbeats are missing: `missing`, `lost`, or `pending` for too long; not those that are muted or in maintenance"),
-        metric("muster_clusters_down", Gauge, &["state", "region", "tier", "component", "severity"], "Clusters with an incident about a failure that their agent reports. Those that are `missing` or `lost` also count in `muster_clusters_alerted`"),
+        metric("muster_clusters_down", Gauge, &["state", "region", "tier", "component", "severity"], "Clusters with an incident about a failure that their agent has reported, by the last `component` that notified. Those that are `missing` or `lost` also count in `muster_clusters_alerted`"),
+        metric("muster_clusters_absent", Gauge, &["region", "tier", "severity"], "Clusters with an incident about missing heartbeats, except those that are unobserved or count in `muster_clusters_down`"),
         metric("muster_cluster_conditions", Gauge, &["condition", "component", "region"], "Clusters that are `up`, `down` with a failing `component`, `unknown`, or not up during a maintenance (`planned`)"),
         metric("muster_clusters_overlay", Gauge, &["overlay"], "Clusters that are in `maintenance`, `muted` or `flapping`, or have a `suppressed` problem or a `rejected` secret"),
         metric("muster_cluster_transitions_total", Counter, &["from", "to"], "Changes of the state of clusters, by previous and new state"),
         metric("muster_region_disrupted", Gauge, &["region"], "1 while most clusters of the region have problems"),
         metric("muster_fleet_disrupted", Gauge, &[], "1 while most clusters of the fleet have problems"),
+        metric("muster_disruptions", Gauge, &["scope", "region", "severity"], "1 for each open disruption of the `fleet` or of a `region`"),
+        metric("muster_fleet_metrics_current", Gauge, &[], "0 after a start, while the numbers of clusters and incidents may be outdated"),
         metric("muster_fleet_events", Gauge, &[], "Sequence number of the newest event of the fleet"),
         metric("muster_cluster_versions", Gauge, &["version"], "Registered clusters by version: the 20 most frequent, and all others as `other`"),
         metric("muster_cluster_heartbeat_age_clusters", Gauge, &["bracket", "region"], "Clusters by the age of their last heartbeat; the bracket is the maximum age in seconds"),

@@ -18,6 +18,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
+use super::clock::{Clock as _, SystemClock};
+
 use super::supervisor::TaskGuard;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,6 +219,8 @@ fn start_counters() {
         counter!("muster_id_conflicts_total", "kind" => kind).increment(0);
     }
     counter!("muster_raft_leader_changes_total").increment(0);
+    metrics::gauge!("muster_start_timestamp_seconds")
+        .set(Duration::from_micros(SystemClock.now().0));
     counter!("muster_config_reloads_total", "result" => "failed").increment(0);
 }
 

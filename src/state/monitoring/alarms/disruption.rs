@@ -1,186 +1,212 @@
-//! Regions, or the whole fleet, in which most clusters have problems at the same time. They probably have
+//! Regions, or the whole fleet, in which most clusters have trouble at the same time. They probably have
 //! one cause, such as the network to this server or their common issuer. The clusters still get their own
-//! incidents, which share the page of the disruption.
+//! incidents. Those with the *common trouble* share the page of the disruption.
 //!
-//! Absence starts a disruption at once. Reported failures start one only when the outage of one of the
-//! clusters is confirmed, so that restarting all of them, as in an upgrade, notifies nobody.
+//! A disruption needs about three minutes of trouble, so that restarting all clusters or all agents
+//! notifies nobody. Reported failures start it when the outage of one cluster is confirmed. Absences start it
+//! when most clusters have been absent for as long as a confirmation takes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
-use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
-use muster_types::component::Component;
-
-use crate::fleet::{Cluster, Fleet, OWN_ID};
-use crate::level::Feature;
-use crate::monitoring::availability::timeline::Liveness;
-use crate::monitoring::cluster_health::counts::{CountedBy, GroupCounts};
+use crate::fleet::{Cluster, Fleet};
+use crate::incidents::{IncidentExt as _, UpdateExt as _};
+use crate::monitoring::Monitoring;
+use crate::monitoring::alarms::alarm::Trouble;
+use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
 use crate::monitoring::muster_health::disconnection::region_event;
-use crate::time::DurationExt as _;
-
-/// Smaller regions are never disrupted.
-const CLUSTERS_MIN: u64 = 10;
-/// Grace periods with few problems before a disruption ends.
-const RECOVERY_PERIODS: u64 = 5;
-/// The most unhealthy clusters that are searched for the common problem, which limits the time for one entry.
-const SEARCHED_MAX: usize = 10_000;
-
-/// How many watched clusters there are, and how many of them have problems.
-#[derive(Clone, Copy, Debug, Default)]
-struct Share {
-    clusters: u64,
-    absent: u64,
-    failing: u64,
-    /// The outage of one of them has just been confirmed.
-    has_confirmation: bool,
-}
-
-impl Share {
-    fn add(&mut self, group: &GroupCounts, has_timelines: bool) {
-        self.clusters += group.watched;
-        if has_timelines {
-            self.absent += group.watched_absent;
-            self.failing += group.watched_failing;
-        } else {
-            self.absent += group.watched_problems;
-        }
-    }
-
-    /// Removes a cluster that was added with its group.
-    fn remove(&mut self, cluster: &CountedBy) {
-        if cluster.is_watched() {
-            self.clusters -= 1;
-            self.absent -= u64::from(cluster.liveness == Liveness::Absent);
-            self.failing -= u64::from(cluster.liveness.failure().is_some());
-        }
-    }
-
-    fn problems(self) -> u64 {
-        self.absent + self.failing
-    }
-
-    fn is_majority(self) -> bool {
-        self.problems() > self.clusters / 2
-    }
-
-    /// Only the start needs a minimum size, so the maintenance of a few clusters ends no disruption.
-    fn starts_disruption(self) -> bool {
-        let counted = if self.has_confirmation { self.problems() } else { self.absent };
-        self.clusters >= CLUSTERS_MIN && counted > self.clusters / 2
-    }
-}
+use crate::time::LogTime;
 
 impl Fleet {
-    /// `confirmed` is the cluster whose outage has just been confirmed, if that is the occasion.
-    pub(crate) fn update_disruptions(&mut self, confirmed: Option<&str>) {
-        let has_timelines = self.monitoring.has(Feature::Timelines);
-        let confirmed_region = confirmed.and_then(|id| self.get(id)).map(Cluster::region);
-
-        let mut regions = BTreeMap::<String, Share>::new();
-        let mut all = Share { has_confirmation: confirmed.is_some(), ..Share::default() };
-        for (region, _, group) in self.counts.groups() {
-            let share = regions.entry(region.to_owned()).or_default();
-            share.has_confirmation = confirmed_region == Some(region);
-            share.add(group, has_timelines);
-            all.add(group, has_timelines);
+    /// Starts the disruptions of absent clusters, and ends those that are over.
+    pub(crate) fn update_disruptions(&mut self) {
+        let mut shares = self.shares();
+        let monitoring = &mut self.monitoring;
+        // A region may have lost all its clusters.
+        for incident in monitoring.incidents.open_of(IncidentKind::RegionDisrupted) {
+            shares.entry(Scope::Region(incident.subject.clone())).or_default();
         }
+        monitoring.absent_majorities.retain(|majority| {
+            let scope = majority.region.clone().map_or(Scope::Fleet, Scope::Region);
+            shares.get(&scope).is_some_and(|share| share.is_mostly_absent())
+        });
 
-        let own = self.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
-        if has_timelines && let Some(own) = own.map(Cluster::counted_by) {
-            all.remove(&own);
-            regions.entry(own.region.as_ref().to_owned()).or_default().remove(&own);
-        }
-
-        let worst = regions.values().max_by_key(|it| it.problems()).copied().unwrap_or_default();
-        self.update_fleet_incident(all, worst);
-        self.update_region_incidents(&regions);
-    }
-
-    fn has_fleet_incident(&self) -> bool {
-        self.monitoring.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some()
-    }
-
-    fn update_fleet_incident(&mut self, all: Share, worst_region: Share) {
-        // One large region does not disrupt the fleet while the other regions work.
-        let others = Share {
-            clusters: all.clusters - worst_region.clusters,
-            absent: all.absent - worst_region.absent,
-            failing: all.failing - worst_region.failing,
-            has_confirmation: false,
-        };
-        let is_widespread = others.clusters == 0 || others.is_majority();
-        let has_enough_problems =
-            if self.has_fleet_incident() { all.is_majority() } else { all.starts_disruption() };
-
-        let is_disrupted = has_enough_problems && is_widespread;
-        self.update_disruption(IncidentKind::FleetDisrupted, "", all, is_disrupted);
-    }
-
-    /// Updates the open incidents of regions. New ones open only while the fleet has no incident.
-    fn update_region_incidents(&mut self, regions: &BTreeMap<String, Share>) {
-        let kind = IncidentKind::RegionDisrupted;
-        let open = self.monitoring.incidents.open_of(kind);
-        let mut affected: BTreeSet<String> = open.map(|it| it.subject.clone()).collect();
-        if !self.has_fleet_incident() {
-            let starting = regions.iter().filter(|(_, share)| share.starts_disruption());
-            affected.extend(starting.map(|(region, _)| region.clone()));
-        }
-
-        for region in &affected {
-            let share = regions.get(region).copied().unwrap_or_default();
-            self.update_disruption(kind, region, share, share.is_majority());
-        }
-    }
-
-    /// Opens an incident at once, but resolves it only after [`RECOVERY_PERIODS`] without the problem.
-    fn update_disruption(
-        &mut self,
-        kind: IncidentKind,
-        region: &str,
-        share: Share,
-        is_disrupted: bool,
-    ) {
-        let (start, end) = if kind == IncidentKind::FleetDisrupted {
-            (FleetEventKind::FleetDisrupted, FleetEventKind::FleetRecovered)
-        } else {
-            (FleetEventKind::RegionDisrupted, FleetEventKind::RegionRecovered)
-        };
-        let event = |kind| FleetEvent {
-            count: share.problems(),
-            current: share.clusters.to_string(),
-            ..region_event(kind, Severity::Critical, region)
-        };
-
-        if !is_disrupted {
-            let monitoring = &mut self.monitoring;
-            let calm_time = monitoring.incidents.mark_calm(kind, region, monitoring.now());
-            if calm_time >= monitoring.grace().times(RECOVERY_PERIODS) {
-                monitoring.resolve(kind, region, event(end));
+        for (scope, share) in shares {
+            if share.is_mostly_absent() {
+                monitoring.observe_absent_majority(&scope, share);
             }
+            monitoring.end_disruption_if_stable(&scope, share);
+        }
+    }
+
+    /// Starts or escalates a disruption, if most clusters share the outage that has just been confirmed.
+    pub(crate) fn disrupt_by_outage(&mut self, id: &str, trouble: Trouble) {
+        let Some((_, cluster)) = self.get_shared(id) else { return };
+        let severity = disruption_severity(cluster.tier());
+        let shares = self.shares();
+
+        for scope in Scope::around(cluster.region()) {
+            let share = shares.get(&scope).copied().unwrap_or_default();
+            if let Some(open) = self.monitoring.disruption(&scope) {
+                if self.monitoring.is_part_of(open, &cluster, trouble) {
+                    let problem = open.problem().reason.clone();
+                    self.monitoring.raise_disruption(&scope, share, severity, problem);
+                }
+            } else if share.can_start_disruption()
+                && share.failing.clusters > share.absent.clusters
+                && !self.monitoring.is_covered_by_fleet(&scope)
+            {
+                let problem = self.most_common_problem(scope.region());
+                if !problem.is_empty() && Trouble::of_problem(&problem).resembles(trouble) {
+                    self.monitoring.raise_disruption(&scope, share, severity, problem);
+                }
+            }
+        }
+    }
+}
+
+impl Monitoring {
+    fn disruption(&self, scope: &Scope) -> Option<&Incident> {
+        self.incidents.find_open(scope.incident_kind(), scope.subject()).map(AsRef::as_ref)
+    }
+
+    fn absent_majority(&self, scope: &Scope) -> Option<&AbsentMajority> {
+        self.absent_majorities.iter().find(|it| it.region.as_deref() == scope.region())
+    }
+
+    /// A region gets no disruption while the fleet has one, or is about to get one.
+    fn is_covered_by_fleet(&self, scope: &Scope) -> bool {
+        let is_imminent = self.absent_majority(&Scope::Fleet).is_some_and(|it| !it.is_announced);
+        *scope != Scope::Fleet && (is_imminent || self.disruption(&Scope::Fleet).is_some())
+    }
+
+    fn observe_absent_majority(&mut self, scope: &Scope, share: Share) {
+        let Some(majority) = self.absent_majority(scope) else {
+            self.absent_majorities.push(AbsentMajority {
+                region: scope.region().map(str::to_owned),
+                since_us: self.now().as_micros(),
+                is_announced: false,
+            });
+            return;
+        };
+        if majority.is_announced || self.is_covered_by_fleet(scope) {
+            return;
+        }
+        let observed = self.outages.available_time(scope.subject(), majority.since(), self.now());
+        if observed < self.confirmation_time() {
             return;
         }
 
-        let mut opening = event(start);
-        let is_new = self.monitoring.incidents.find_open(kind, region).is_none();
-        if is_new && share.failing > share.absent {
-            let region = (kind == IncidentKind::RegionDisrupted).then_some(region);
-            opening.reason = self.most_common_problem(region);
+        for majority in &mut self.absent_majorities {
+            majority.is_announced |= majority.region.as_deref() == scope.region();
         }
-        self.monitoring.incidents.end_calm(kind, region);
-        self.monitoring.raise(kind, region, opening, None);
+        if self.disruption(scope).is_some_and(|open| open.severity() == share.absent.severity) {
+            self.incidents.note_relapse(scope.incident_kind(), scope.subject());
+        }
+        self.raise_disruption(scope, share, share.absent.severity, String::new());
     }
 
-    /// A problem of the component that most clusters blame, in a region or else in the whole fleet.
-    fn most_common_problem(&self, region: Option<&str>) -> String {
-        let mut by_component = BTreeMap::<Component, (u64, &str)>::new();
-        for (_, id) in self.counts.unhealthy_after(None).take(SEARCHED_MAX) {
-            let Some(cluster) = self.get(id) else { continue };
-            if cluster.is_muted() || region.is_some_and(|region| region != cluster.region()) {
+    /// Opens the incident, or raises its severity. `problem` is empty if the clusters are absent.
+    fn raise_disruption(
+        &mut self,
+        scope: &Scope,
+        share: Share,
+        severity: Severity,
+        problem: String,
+    ) {
+        if self.disruption(scope).is_some_and(|open| open.severity() >= severity) {
+            return;
+        }
+        let kind = match scope {
+            Scope::Fleet => FleetEventKind::FleetDisrupted,
+            Scope::Region(_) => FleetEventKind::RegionDisrupted,
+        };
+        let event =
+            FleetEvent { reason: problem, ..disruption_event(kind, severity, scope, share) };
+        self.raise(scope.incident_kind(), scope.subject(), event, None);
+    }
+
+    /// A critical disruption also ends if only clusters outside of production are left.
+    fn end_disruption_if_stable(&mut self, scope: &Scope, share: Share) {
+        let Some(open) = self.disruption(scope) else { return };
+        let severity = share.absent.severity.max(share.failing.severity);
+        if share.is_mostly_troubled() && severity >= open.severity() {
+            self.incidents.end_calm(scope.incident_kind(), scope.subject());
+            return;
+        }
+
+        let calm_time =
+            self.incidents.mark_calm(scope.incident_kind(), scope.subject(), self.now());
+        if calm_time >= self.stable_time() {
+            let kind = match scope {
+                Scope::Fleet => FleetEventKind::FleetRecovered,
+                Scope::Region(_) => FleetEventKind::RegionRecovered,
+            };
+            let end = disruption_event(kind, Severity::Info, scope, share);
+            self.resolve(scope.incident_kind(), scope.subject(), end);
+        }
+    }
+
+    /// Whether a cluster has the common trouble of a disruption, and had it when that began. Any other
+    /// cluster needs its own page, because that of the disruption may be acknowledged.
+    fn is_part_of(&self, disruption: &Incident, cluster: &Cluster, trouble: Trouble) -> bool {
+        if !Trouble::of_problem(&disruption.problem().reason).resembles(trouble) {
+            return false;
+        }
+        if trouble == Trouble::Absence {
+            // A cluster that stays away while most others are back has a cause of its own.
+            return disruption.calm_since().is_none()
+                && was_absent_at(cluster, disruption.opened());
+        }
+
+        let spells = self.recent_spells(cluster, self.now());
+        let mut own = spells.iter().filter(|it| !it.is_settled && it.trouble.resembles(trouble));
+        own.any(|spell| spell.start <= disruption.opened())
+    }
+
+    /// The page that the alarm of a cluster shares with a disruption. Each severity has its own page, so
+    /// that a critical cluster never disappears in a warning.
+    pub(crate) fn disruption_page(&self, cluster: &Cluster, severity: Severity) -> Option<String> {
+        let trouble = cluster.health.alarm()?.trouble;
+        for scope in Scope::around(cluster.region()) {
+            // The warnings about absent clusters come a little earlier than their disruption.
+            if trouble == Trouble::Absence
+                && severity == Severity::Warning
+                && let Some(majority) = self.absent_majority(&scope)
+                && was_absent_at(cluster, majority.since())
+            {
+                return Some(format!("absent-{}-{}", scope.subject(), majority.since_us));
+            }
+
+            let Some(disruption) = self.disruption(&scope) else { continue };
+            if !self.is_part_of(disruption, cluster, trouble) {
                 continue;
             }
-            if let Some(component) = cluster.health.timeline().unplanned_liveness().failure() {
-                by_component.entry(component).or_insert((0, cluster.problem())).0 += 1;
+            let mut starts = disruption.updates.iter().filter(|update| update.is_start());
+            if let Some(start) = starts.find(|start| start.event().severity() == severity) {
+                return Some(start.page.clone());
+            }
+            if severity == Severity::Warning {
+                return Some(format!("{}-warning", disruption.updates.first()?.page));
             }
         }
-        by_component.into_values().max().map(|(_, problem)| problem.to_owned()).unwrap_or_default()
+        None
+    }
+}
+
+/// Whether the last good heartbeat of an absent cluster precedes this time.
+fn was_absent_at(cluster: &Cluster, time: LogTime) -> bool {
+    cluster.last_seen().known().is_some_and(|seen| seen <= time)
+}
+
+fn disruption_event(
+    kind: FleetEventKind,
+    severity: Severity,
+    scope: &Scope,
+    share: Share,
+) -> FleetEvent {
+    FleetEvent {
+        count: share.troubled(),
+        current: share.clusters.to_string(),
+        ..region_event(kind, severity, scope.subject())
     }
 }

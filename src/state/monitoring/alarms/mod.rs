@@ -1,4 +1,8 @@
-//! Decides from the timelines when somebody is warned or paged.
+//! Decides from the timelines when somebody is warned or paged: `paging` for one cluster, and
+//! `disruption` for a region or the fleet.
 
-pub(super) mod disruption;
-pub(super) mod paging;
+pub(super) mod alarm;
+mod disruption;
+mod majority;
+mod paging;
+mod recent_trouble;

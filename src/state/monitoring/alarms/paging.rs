@@ -1,157 +1,49 @@
 //! When the timeline of a cluster is bad enough for an incident, and when it is good again.
 //!
-//! 1. Reported failures raise an alarm once they are *confirmed*: they add up to about three minutes
-//!    within a quarter of an hour, and cannot be one restart. That alarm is urgent at once, and lasts
-//!    until the cluster is *stable*.
-//! 2. Absence and a deliberate pause are less alarming. They raise a warning when the cluster becomes
-//!    MISSING, which is urgent from LOST on, and ends with the first good heartbeat.
+//! An outage is *confirmed*, which pages for a production cluster, in three situations:
 //!
-//! All times here are in grace periods, which last a minute by default.
+//! 1. The cluster has been down for about 3 minutes in a row.
+//! 2. It is down, and was down for about 6 of the last 15 minutes.
+//! 3. It has an agent, and was down or absent for 10 of the last 15 minutes.
+//!
+//! That alarm lasts until the cluster is *stable*: it has been up for about 3 minutes. The next
+//! outage is then a new incident, so an acknowledgement covers one outage.
+//!
+//! An unbroken absence and a deliberate pause follow the state of the cluster, which allows for long
+//! intervals. They raise a warning at MISSING, which is urgent from LOST on, and ends with the first good
+//! heartbeat.
+//!
+//! A minute is here a grace period, which lasts a minute by default.
 
 use std::time::Duration;
 
-use muster_log as log;
-use muster_log::{FleetEventKind, IncidentKind, Severity};
+use muster_log::Downtime;
 use muster_types::component::Component;
 
 use crate::fleet::Cluster;
-use crate::incidents::IncidentExt as _;
 use crate::monitoring::Monitoring;
+use crate::monitoring::alarms::alarm::{Alarm, Stage, Trouble};
+use crate::monitoring::alarms::recent_trouble::{Spell, total};
 use crate::monitoring::availability::timeline::Liveness;
-use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation, loss_severity};
-use crate::monitoring::cluster_health::record::ClusterHealth;
+use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
 use crate::monitoring::cluster_health::status::Status;
 use crate::time::{DurationExt as _, LogTime};
 
-/// Failures in this time add up.
-const WINDOW_PERIODS: u64 = 15;
+/// Trouble within this time adds up.
+const WINDOW: Duration = Duration::from_mins(15);
 
-/// Failures are confirmed after this many half periods. That is longer than a restart of two minutes.
-/// With a heartbeat every minute, the one that arrives after three minutes confirms them.
-const CONFIRMATION_HALF_PERIODS: u64 = 5;
+/// Rule 1. It is longer than a restart of two minutes, and the fourth failed heartbeat in a row reaches it.
+const DOWN_IN_A_ROW: Duration = Duration::from_secs(150);
 
-/// A cluster is stable after this time without a failure. A pod in a crash loop may run for a few minutes.
-const STABLE_PERIODS: u64 = 5;
+/// Rule 2. Six failed heartbeats reach it, also if each comes a few seconds early.
+const DOWN_IN_WINDOW: Duration = Duration::from_secs(330);
 
-/// The name of [`Trouble::Absence`] in stored alarms and incidents.
-const ABSENCE: &str = "silence";
+/// Rule 3. Like LOST, it also needs three intervals.
+const NOT_UP_IN_WINDOW: Duration = Duration::from_mins(10);
+const NOT_UP_INTERVALS: u64 = 3;
 
-/// What an alarm is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
-    Absence,
-    Down(Component),
-}
-
-impl Trouble {
-    /// Without a reported problem, the trouble is the absence.
-    pub(crate) fn of_problem(problem: &str) -> Trouble {
-        Component::of_problem(problem).map_or(Trouble::Absence, Trouble::Down)
-    }
-
-    pub(crate) fn named(name: &str) -> Trouble {
-        Component::named(name).map_or(Trouble::Absence, Trouble::Down)
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Trouble::Absence => ABSENCE,
-            Trouble::Down(component) => component.name(),
-        }
-    }
-
-    pub(crate) fn may_be(self, component: Component) -> bool {
-        matches!(self, Trouble::Down(own) if own.may_be(component))
-    }
-}
-
-/// How far an alarm has come. It never returns to an earlier stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
-    Warning,
-    /// The incident has the severity of the cluster's tier.
-    Urgent,
-    /// The agent has confirmed an outage, so the alarm lasts until the cluster is stable.
-    Confirmed,
-    /// The cluster has also recovered and failed again.
-    Intermittent,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Alarm {
-    /// The last trouble that has lasted long enough.
-    pub(crate) trouble: Trouble,
-    pub(crate) stage: Stage,
-    /// The cluster is not silenced.
-    pub(crate) is_watched: bool,
-}
-
-impl Alarm {
-    /// An alarm about this trouble, which has at least this stage.
-    pub(crate) fn raise(known: Option<Alarm>, trouble: Trouble, stage: Stage) -> Alarm {
-        match known {
-            Some(known) => Alarm { trouble, stage: known.stage.max(stage), ..known },
-            None => Alarm { trouble, stage, is_watched: false },
-        }
-    }
-
-    pub(crate) fn is_confirmed(self) -> bool {
-        self.stage >= Stage::Confirmed
-    }
-
-    pub(crate) fn severity(self, tier: &str) -> Severity {
-        if self.stage >= Stage::Urgent { loss_severity(tier) } else { Severity::Warning }
-    }
-
-    pub(crate) fn load(record: &log::Alarm) -> Alarm {
-        let stage = match record {
-            log::Alarm { is_intermittent: true, .. } => Stage::Intermittent,
-            log::Alarm { is_confirmed: true, .. } => Stage::Confirmed,
-            log::Alarm { is_urgent: true, .. } => Stage::Urgent,
-            log::Alarm { .. } => Stage::Warning,
-        };
-        Alarm { trouble: Trouble::named(&record.trouble), stage, is_watched: record.is_watched }
-    }
-
-    pub(crate) fn to_proto(self) -> log::Alarm {
-        log::Alarm {
-            trouble: self.trouble.name().to_owned(),
-            is_urgent: self.stage >= Stage::Urgent,
-            is_confirmed: self.stage >= Stage::Confirmed,
-            is_intermittent: self.stage >= Stage::Intermittent,
-            is_watched: self.is_watched,
-        }
-    }
-}
-
-impl ClusterHealth {
-    pub(crate) fn alarm(&self) -> Option<Alarm> {
-        self.irregular.as_ref()?.alarm
-    }
-
-    pub(crate) fn set_alarm(&mut self, alarm: Option<Alarm>) {
-        if alarm.is_some() {
-            self.irregular.get_or_insert_default().alarm = alarm;
-        } else {
-            self.change_irregular(|it| it.alarm = None);
-        }
-    }
-
-    /// Whether the agent has confirmed an outage, and the cluster is not stable yet.
-    pub fn has_confirmed_outage(&self) -> bool {
-        self.alarm().is_some_and(Alarm::is_confirmed)
-    }
-}
-
-/// A period in which a component had failed, cut to the window.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Failure {
-    pub(crate) component: Component,
-    start: LogTime,
-    end: LogTime,
-    /// The cluster has been up since then.
-    has_recovered: bool,
-}
+/// It needs a fourth good heartbeat, which may be a little late.
+const STABLE_AFTER: Duration = Duration::from_secs(195);
 
 impl Monitoring {
     /// The alarm that a cluster should have, given the rest of its `new` evaluation.
@@ -163,27 +55,40 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) -> Option<Alarm> {
-        let stored = cluster.health.alarm();
+        let mut alarm = cluster.health.alarm();
         if new.liveness == Liveness::Up && !new.overdue {
             // Without an open incident, there is nothing to keep open.
-            let alarm = stored.filter(|it| it.is_confirmed() && it.is_watched && is_watched)?;
-            return if self.is_stable(cluster, alarm, now, next) { None } else { Some(alarm) };
+            let alarm = alarm.filter(|it| it.is_confirmed() && it.is_watched && is_watched)?;
+            if self.is_stable(cluster, now, next) {
+                return None;
+            }
+            return Some(Alarm { has_recovered: true, ..alarm });
         }
 
-        let mut alarm = stored;
         if let Some(trouble) = self.lasting_trouble(cluster, new, now, next) {
-            let is_urgent = new.status == Status::Lost || new.overdue;
-            let stage = if is_urgent { Stage::Urgent } else { Stage::Warning };
-            alarm = Some(Alarm::raise(alarm, trouble, stage));
+            if new.status == Status::Lost || new.overdue {
+                alarm = Some(Alarm::raise(alarm, trouble, Stage::Urgent));
+            } else if !alarm.is_some_and(|alarm| alarm.has_recovered) {
+                // After a recovery, the reason for a mere warning would count as a relapse.
+                alarm = Some(Alarm::raise(alarm, trouble, Stage::Warning));
+            }
         }
-        if let Some(component) = new.liveness.failure() {
-            alarm = self.with_failure(cluster, alarm, component, new.status);
+
+        if let Some(mut trouble) = self.confirmed_trouble(cluster, new, now, next) {
+            // A further trouble needs its own confirmation, because a repair often restarts pachd.
+            if let Some(known) = alarm
+                && known.is_confirmed()
+                && !self.is_confirmed_alone(cluster, trouble)
+            {
+                trouble = known.trouble;
+            }
+            alarm = Some(Alarm::raise(alarm, trouble, Stage::Confirmed));
         }
         Some(Alarm { is_watched, ..alarm? })
     }
 
-    /// Rule 2: the trouble for which the state of the cluster raises the alarm.
-    fn lasting_trouble(
+    /// The trouble for which the state of the cluster raises the alarm.
+    pub(crate) fn lasting_trouble(
         &self,
         cluster: &Cluster,
         new: &Evaluation,
@@ -220,109 +125,98 @@ impl Monitoring {
         has_lasted.then_some(Trouble::Absence)
     }
 
-    /// Rule 1: the alarm of a cluster whose last report blames this component.
-    fn with_failure(
+    /// The current trouble of a cluster, if one of the three rules holds.
+    fn confirmed_trouble(
         &self,
         cluster: &Cluster,
-        alarm: Option<Alarm>,
-        component: Component,
-        status: Status,
-    ) -> Option<Alarm> {
-        let mut failures = self.recent_failures(cluster);
-        let has_relapsed = failures.iter().any(|failure| failure.has_recovered);
-
-        let mut alarm = alarm;
-        let was_confirmed = alarm.is_some_and(Alarm::is_confirmed);
-        if was_confirmed {
-            // A further component needs its own confirmation, because a repair often restarts pachd.
-            failures.retain(|failure| failure.component.may_be(component));
-        }
-        // An unbroken outage waits for MISSING, which is due about now, so that receivers get that event.
-        let is_due = status >= Status::Missing || has_relapsed || was_confirmed;
-        if is_due && self.are_confirmed(&failures, self.last_report(cluster)) {
-            alarm = Some(Alarm::raise(alarm, Trouble::Down(component), Stage::Confirmed));
-        }
-
-        let mut alarm = alarm?;
-        if alarm.is_confirmed() && has_relapsed {
-            alarm.stage = Stage::Intermittent;
-        }
-        Some(alarm)
-    }
-
-    /// The failures must add up to the time for a confirmation, and must also have been reported over
-    /// that time, so that a single restart is never enough.
-    fn are_confirmed(&self, failures: &[Failure], last_report: LogTime) -> bool {
-        let needed = self.grace().times(CONFIRMATION_HALF_PERIODS).divided_by(2);
-        let total: Duration = failures.iter().map(|it| it.end - it.start).sum();
-        let first = failures.last().map_or(last_report, |oldest| oldest.start);
-        total >= needed && last_report - first >= needed
-    }
-
-    /// The failures that count towards a confirmation, newest first. The last report counts until the
-    /// next one is due.
-    pub(crate) fn recent_failures(&self, cluster: &Cluster) -> Vec<Failure> {
-        let last_report = self.last_report(cluster);
-        let window_start = last_report - self.window();
-        let next_report = last_report + self.interval(cluster);
-
-        let mut failures = Vec::new();
-        let mut has_recovered = false;
-        let mut later_start = None;
-        for period in cluster.health.timeline().periods.iter().rev() {
-            let liveness = Liveness::of(period);
-            let end = period.end().unwrap_or(next_report);
-            // Pausing and resuming each restart pachd, and those two restarts must not add up.
-            if end <= window_start || liveness == Liveness::Down(Component::Paused) {
-                break;
-            }
-            has_recovered |= later_start.is_some_and(|start| Some(start) != period.end());
-            later_start = Some(period.start());
-
-            let Some(component) = liveness.failure() else { continue };
-            // Planned downtime counts only if the cluster has not come back from it.
-            if period.is_planned && has_recovered {
-                continue;
-            }
-            let mut start = period.start().max(window_start);
-            if component == Component::License {
-                start = start.max(self.license_expired_until());
-            }
-            if start < end {
-                failures.push(Failure { component, start, end, has_recovered });
-            }
-        }
-        failures
-    }
-
-    /// The expiry of Muster's own license has one incident for the whole fleet. Returns when that ended.
-    fn license_expired_until(&self) -> LogTime {
-        let mut incidents = self.incidents.of_subject(IncidentKind::License, "");
-        let expired = incidents.rfind(|it| it.problem().kind() == FleetEventKind::LicenseExpired);
-        let Some(incident) = expired else { return LogTime::NEVER };
-        incident.resolution().map_or(LogTime::MAX, log::FleetEvent::time)
-    }
-
-    /// A cluster that has failed again after a recovery must work for the whole window.
-    fn is_stable(
-        &self,
-        cluster: &Cluster,
-        alarm: Alarm,
+        new: &Evaluation,
         now: LogTime,
         next: &mut Earliest,
-    ) -> bool {
-        let recovered = cluster.health.timeline().last_failure().and_then(log::Downtime::end);
-        let needed = if alarm.stage == Stage::Intermittent {
-            self.window()
-        } else {
-            self.grace().times(STABLE_PERIODS)
-        };
-        // After an outage of Muster, the next heartbeat decides.
-        next.has_come(recovered.unwrap_or(LogTime::NEVER) + needed, now)
-            && !self.has_gap(cluster, now)
+    ) -> Option<Trouble> {
+        if new.liveness == Liveness::Absent {
+            let spells = self.recent_spells(cluster, now);
+            // Without a recovery in between, LOST says the same.
+            if spells.iter().all(|spell| spell.is_current) {
+                return None;
+            }
+            let time_left = self.time_left_until_rule_3(cluster, &spells)?;
+            return next.has_come(now + time_left, now).then_some(Trouble::Absence);
+        }
+
+        let trouble = Trouble::Down(new.liveness.failure()?);
+        // Nobody knows yet whether the failure has lasted beyond its last report.
+        let mut spells = self.recent_spells(cluster, self.last_report(cluster));
+        if spells.first().is_none_or(|newest| !newest.is_current) {
+            return None;
+        }
+        if self.time_left_until_rule_3(cluster, &spells) == Some(Duration::ZERO) {
+            return Some(trouble);
+        }
+
+        // An unbroken outage waits for MISSING, which is due about now, so that receivers get that event.
+        spells.retain(|spell| spell.trouble != Trouble::Absence);
+        let is_due = new.status >= Status::Missing || spells.iter().any(|spell| !spell.is_current);
+        (is_due && self.is_down_too_long(&spells)).then_some(trouble)
     }
 
-    fn window(&self) -> Duration {
-        self.grace().times(WINDOW_PERIODS)
+    fn is_confirmed_alone(&self, cluster: &Cluster, trouble: Trouble) -> bool {
+        let Trouble::Down(component) = trouble else { return false };
+        let mut spells = self.recent_spells(cluster, self.last_report(cluster));
+        spells.retain(|spell| spell.trouble.may_be(component));
+        self.is_down_too_long(&spells)
+    }
+
+    /// Rules 1 and 2.
+    fn is_down_too_long(&self, failures: &[Spell]) -> bool {
+        total(failures, |spell| spell.is_current) >= self.confirmation_time()
+            || self.time_left(failures, self.scaled(DOWN_IN_WINDOW)).is_zero()
+    }
+
+    /// How much more trouble rule 3 needs, if it applies to this cluster.
+    fn time_left_until_rule_3(&self, cluster: &Cluster, spells: &[Spell]) -> Option<Duration> {
+        // A loss has paged already, and the start of pachd at its end is no new outage.
+        let has_paged = cluster.health.alarm().is_some_and(|alarm| alarm.stage == Stage::Urgent);
+        if !cluster.has_agent() || has_paged {
+            return None;
+        }
+
+        let needed =
+            self.scaled(NOT_UP_IN_WINDOW).max(self.interval(cluster).times(NOT_UP_INTERVALS));
+        let unplanned: Vec<Spell> = spells.iter().filter(|it| !it.is_planned).copied().collect();
+        Some(self.time_left(&unplanned, needed))
+    }
+
+    /// How much the spells lack of the `needed` time. An outage that has paged and ended still counts,
+    /// but a single restart after it is not enough for another page.
+    fn time_left(&self, spells: &[Spell], needed: Duration) -> Duration {
+        let in_total = needed.saturating_sub(total(spells, |_| true));
+        let of_news = self.confirmation_time().saturating_sub(total(spells, |it| !it.is_settled));
+        in_total.max(of_news)
+    }
+
+    fn is_stable(&self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> bool {
+        let mut periods = cluster.health.timeline().periods.iter();
+        let last_trouble = periods.rfind(|period| Liveness::of(period) != Liveness::Excused);
+        let recovered = last_trouble.and_then(Downtime::end).unwrap_or(LogTime::NEVER);
+        // After an outage of Muster, the next heartbeat decides.
+        next.has_come(recovered + self.stable_time(), now) && !self.has_gap(cluster, now)
+    }
+
+    pub(super) fn window(&self) -> Duration {
+        self.scaled(WINDOW)
+    }
+
+    /// Trouble that has been observed for this long is more than a restart.
+    pub(super) fn confirmation_time(&self) -> Duration {
+        self.scaled(DOWN_IN_A_ROW)
+    }
+
+    pub(super) fn stable_time(&self) -> Duration {
+        self.scaled(STABLE_AFTER)
+    }
+
+    /// Converts a time for the default grace period to the configured one.
+    fn scaled(&self, time: Duration) -> Duration {
+        self.grace().times(time.as_secs()).divided_by(60)
     }
 }

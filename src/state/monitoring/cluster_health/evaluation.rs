@@ -14,7 +14,7 @@ use muster_log::{ConditionKind, FleetEventKind, Severity};
 use crate::fleet::Cluster;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::paging::Alarm;
+use crate::monitoring::alarms::alarm::Alarm;
 use crate::monitoring::availability::timeline::{CurrentDowntime, Liveness};
 use crate::monitoring::cluster_health::record::{
     GAPS, INTERVAL_DEFAULT_MS, IntervalSource, MaintenanceAbsence,
@@ -138,7 +138,11 @@ impl Monitoring {
         let needs_incident;
         if self.has(Feature::Timelines) {
             self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);
-            new.alarm = self.evaluate_alarm(cluster, &new, is_watched, now, &mut next);
+            new.alarm = if self.has(Feature::ElapsedDowntime) {
+                self.evaluate_alarm(cluster, &new, is_watched, now, &mut next)
+            } else {
+                self.evaluate_alarm_at_level_8(cluster, &new, is_watched, now, &mut next)
+            };
             // The incident about a confirmed outage covers its changes.
             new.flapping &= !new.alarm.is_some_and(Alarm::is_confirmed);
             needs_incident = new.alarm.is_some();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use muster_log as log;
 
-use crate::monitoring::alarms::paging::Alarm;
+use crate::monitoring::alarms::alarm::Alarm;
 use crate::monitoring::availability::timeline::Timeline;
 use crate::monitoring::cluster_health::evaluation::Evaluation;
 use crate::monitoring::cluster_health::status::Status;
@@ -83,6 +83,8 @@ pub(crate) struct Irregularities {
     pub(crate) maintenance_absence: MaintenanceAbsence,
     pub(crate) timeline: Timeline,
     pub(crate) alarm: Option<Alarm>,
+    /// When the last urgent alarm ended.
+    pub(crate) alarm_ended: LogTime,
     /// The failure in the last report was ignored, because it came from an outage of Muster.
     pub(crate) has_ignored_report: bool,
     pub(crate) protection: Option<Box<log::Protection>>,
@@ -332,6 +334,7 @@ impl ClusterHealth {
             agent_seen: record.agent_seen(),
             timeline: Timeline::load(record),
             alarm: record.alarm.as_ref().map(Alarm::load),
+            alarm_ended: LogTime::from_micros(record.alarm_ended_us),
             has_ignored_report: record.has_ignored_report,
             maintenance_absence: MaintenanceAbsence::load(record.maintenance_ended_us),
             protection: record.protection.clone().map(Box::new),
@@ -381,6 +384,7 @@ impl ClusterHealth {
             downtimes: irregular.timeline.periods,
             days: irregular.timeline.days,
             alarm: irregular.alarm.map(Alarm::to_proto),
+            alarm_ended_us: irregular.alarm_ended.as_micros(),
             has_ignored_report: irregular.has_ignored_report,
             maintenance_ended_us: irregular.maintenance_absence.to_proto(),
             downtimes_known_since_us: irregular.timeline.known_since.as_micros(),

@@ -11,6 +11,7 @@ use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
 use crate::level::Feature;
 use crate::management::conditions;
+use crate::monitoring::alarms::alarm::{Alarm, Stage};
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
 use crate::monitoring::cluster_health::status::Status;
@@ -53,12 +54,7 @@ impl Fleet {
             self.apply_at_level_7(id, new, now);
         }
 
-        // A disruption opens first, so that the incidents of its clusters share its page.
-        let is_confirmed =
-            |it: Evaluation| it.alarm.is_some_and(|alarm| alarm.is_confirmed() && alarm.is_watched);
-        if is_confirmed(new) && !is_confirmed(old) {
-            self.update_disruptions(Some(id));
-        }
+        self.follow_alarm(id, old.alarm, new.alarm, now);
 
         let mut facts = Vec::from_iter(arrival);
         if let Some(cluster) = self.get(id) {
@@ -67,6 +63,33 @@ impl Fleet {
         self.update_incidents(id, facts);
         if let Some(attributes) = unmuted {
             self.set_attributes(id, Arc::new(attributes), "", "unmuted, as the time is over");
+        }
+    }
+
+    /// Acts on a change of the alarm. This precedes the cluster's incident, which may share the page of
+    /// a disruption.
+    fn follow_alarm(&mut self, id: &str, old: Option<Alarm>, new: Option<Alarm>, now: LogTime) {
+        let is_paging = |alarm: &Alarm| alarm.is_confirmed() && alarm.is_watched;
+        let newly_confirmed =
+            if old.as_ref().is_some_and(is_paging) { None } else { new.filter(is_paging) };
+        if !self.monitoring.has(Feature::ElapsedDowntime) {
+            if newly_confirmed.is_some() {
+                self.update_disruptions_at_level_8(Some(id));
+            }
+            return;
+        }
+
+        if let Some(alarm) = newly_confirmed {
+            self.disrupt_by_outage(id, alarm.trouble);
+        }
+        match (old, new) {
+            (Some(old), None) if old.stage >= Stage::Urgent => {
+                self.modify(id, |it| it.health.irregular.get_or_insert_default().alarm_ended = now);
+            }
+            (Some(old), Some(new)) if old.has_recovered && !new.has_recovered && new.is_watched => {
+                self.monitoring.incidents.note_relapse(IncidentKind::ClusterUnheard, id);
+            }
+            _ => {}
         }
     }
 
@@ -153,7 +176,10 @@ impl Monitoring {
         let last_seen = cluster.last_seen().max(cluster.created_at);
         let cause = self.cause(cluster, self.now());
         let reason = if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() };
+        let quotes_last_problem = reason.is_empty() && self.has(Feature::ElapsedDowntime);
+        let last_problem = if quotes_last_problem { self.last_problem(cluster) } else { None };
         FleetEvent {
+            last_problem: last_problem.unwrap_or_default().to_owned(),
             previous: old.name().to_owned(),
             current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
             reason: reason.to_owned(),

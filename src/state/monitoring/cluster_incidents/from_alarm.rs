@@ -8,7 +8,8 @@ use muster_types::component::Component;
 
 use crate::fleet::Cluster;
 use crate::incidents::{IncidentExt as _, UpdateExt as _, resolution};
-use crate::monitoring::alarms::paging::{Alarm, Trouble};
+use crate::level::Feature;
+use crate::monitoring::alarms::alarm::{Alarm, Trouble};
 use crate::monitoring::availability::timeline::Liveness;
 use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::cluster_incidents::facts::take;
@@ -83,7 +84,13 @@ impl Monitoring {
         };
 
         let mut event = self.fact(kind, id, cluster, health.status);
-        if kind == Kind::ClusterDown {
+        let is_absent = health.timeline().liveness() == Liveness::Absent;
+        if kind == Kind::ClusterDown && is_absent && self.has(Feature::ElapsedDowntime) {
+            // Short absences have added up, and nobody has reported that the cluster is down.
+            event = self.fact(Kind::ClusterLate, id, cluster, health.status);
+            event.set_kind(Kind::ClusterMissing);
+            Status::Missing.name().clone_into(&mut event.current);
+        } else if kind == Kind::ClusterDown {
             let last_failure = health.timeline().last_failure().map_or("", |it| &it.problem);
             let reason = if is_down { cluster.problem() } else { last_failure };
             reason.clone_into(&mut event.reason);
@@ -98,7 +105,13 @@ impl Monitoring {
         let Some(incident) = self.incidents.find_open(INCIDENT, id) else { return };
         let mut names = vec![alarm.trouble.name()];
         if incident.troubles.is_empty() && alarm.is_confirmed() {
-            names.extend(self.recent_failures(cluster).iter().map(|it| it.component.name()));
+            if self.has(Feature::ElapsedDowntime) {
+                names.extend(self.contributing_troubles(cluster).into_iter().map(Trouble::name));
+            } else {
+                names.extend(
+                    self.recent_failures_at_level_8(cluster).iter().map(|it| it.component.name()),
+                );
+            }
         }
         self.incidents.add_troubles(incident.id, names);
     }

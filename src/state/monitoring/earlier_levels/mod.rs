@@ -2,3 +2,4 @@
 
 pub(super) mod level2;
 pub(super) mod level7;
+mod level8;

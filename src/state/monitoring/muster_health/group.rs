@@ -112,7 +112,11 @@ impl State {
         if self.has(Feature::PlannedRestarts) {
             self.fleet.monitoring.close_removed_regions();
         }
-        self.fleet.update_disruptions(None);
+        if self.has(Feature::ElapsedDowntime) {
+            self.fleet.update_disruptions();
+        } else {
+            self.fleet.update_disruptions_at_level_8(None);
+        }
         let monitoring = &mut self.fleet.monitoring;
         monitoring.update_member_incidents();
         monitoring.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {

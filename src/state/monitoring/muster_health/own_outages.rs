@@ -133,6 +133,17 @@ impl Outages {
         found
     }
 
+    /// The time from `start` to `end` in which the clusters of `region` could reach the group.
+    pub(crate) fn available_time(&self, region: &str, start: LogTime, end: LogTime) -> Duration {
+        let mut available = Duration::ZERO;
+        let mut counted_until = start;
+        for outage in self.since(region, start) {
+            available += outage.start.min(end) - counted_until;
+            counted_until = counted_until.max(outage.end);
+        }
+        available + (end - counted_until)
+    }
+
     fn ended_since(&self, region: &str, time: LogTime) -> Vec<Outage> {
         let outages = self.of_region(region).into_iter();
         let outages = outages.flat_map(|outages| outages.range(time..));

@@ -358,13 +358,13 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
             2    ClusterFirstHeartbeat: cluster near sent the first heartbeat
             2    ClusterFirstHeartbeat: cluster far sent the first heartbeat
             30   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused until one arrives [critical]
-            77   ClusterLate: cluster near is LATE: one heartbeat is missing; its agent is silent; it may use only the address of an unreachable replica (c, d)
-            137  ClusterMissing: cluster near is MISSING: two heartbeats are missing; its agent is silent; it may use only the address of an unreachable replica (c, d) [warning]
-            197  ClusterLost: cluster near is LOST: three heartbeats are missing; its agent is silent; it may use only the address of an unreachable replica (c, d) [warning]
+            77   ClusterLate: cluster near is LATE: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d)
+            137  ClusterMissing: cluster near is MISSING: two heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
+            197  ClusterLost: cluster near is LOST: three heartbeats are missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (c, d) [warning]
             257  ClusterUnobserved: cluster far is unobserved: no heartbeat for 4h15m, in which it may not have reached Muster [warning]
             400  RegionReconnected: region us is connected again after 6h10m [info]
             400  MemberUnreachable: replica d does not respond to the leader [warning]
-            475  ClusterLate: cluster far is LATE: one heartbeat is missing; its agent is silent; it may use only the address of an unreachable replica (d)
+            475  ClusterLate: cluster far is LATE: one heartbeat is missing; its agent is silent, so the cluster may be down; it may use only the address of an unreachable replica (d)
         "#]],
     );
 }

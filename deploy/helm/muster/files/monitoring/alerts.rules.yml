@@ -3,8 +3,8 @@
 # Replace https://git.example/muster with the URL of Muster's console, such as https://muster.example/console. Every
 # replica serves the runbooks below it, without a login.
 #
-# One cause fires one rule: where rules overlap, the less specific one has an `unless`. Rules that read
-# muster:incidents take their severity from Muster's own incidents.
+# Muster decides when a problem is an incident, and how severe it is. The rules that follow its incidents therefore have
+# no `for`. One outage can fire several rules, which alertmanager.yml groups into one page.
 #
 # The label `replaceable` marks the rules whose problems Muster also reports itself. alertmanager.yml has an optional
 # route for them. Like incidents, they end with the recovery, so they have no `keep_firing_for`.
@@ -68,7 +68,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaunreachable
       - alert: MusterRegionDisconnected
         expr: max by (job, severity) (muster:incidents{alert="MusterRegionDisconnected"}) > 0
-        for: 1m
         labels: {replaceable: disconnected}
         annotations:
           summary: The leader cannot reach a region
@@ -77,7 +76,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisconnected
       - alert: MusterConnectorFailing
         expr: max by (job, severity) (muster:incidents{alert="MusterConnectorFailing"}) > 0
-        for: 1m
         labels: {replaceable: connector}
         annotations:
           summary: Nobody can sign in through a connector
@@ -111,6 +109,17 @@ groups:
           description: >-
             {{ $labels.instance }} reports the problem {{ $labels.problem }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
+      # The incident also lasts while Prometheus cannot reach that replica.
+      - alert: MusterReplicaProblem
+        expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterReplicaProblem",severity="critical"}) > 0
+          unless on (job) ALERTS{alertname="MusterReplicaProblem",alertstate="firing",severity="critical",problem!=""}
+        labels: {replaceable: problem}
+        annotations:
+          summary: A replica reports a critical problem
+          description: >-
+            Run `muster incident list`, which names the problem.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
       - alert: MusterClockSkew
         expr: muster_replica_problem{problem="clock_off"} == 1
         for: 10m
@@ -119,8 +128,12 @@ groups:
           summary: The clock of a replica is wrong
           description: The clock of {{ $labels.instance }} differs from the time of the group by more than a second.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclockskew
+      # A replica that restarts hands over its leadership, so one change is expected for each that has started recently.
       - alert: MusterLeaderFlapping
-        expr: max by (job) (increase(muster_raft_leader_changes_total[15m])) > 3
+        expr: >-
+          max by (job) (increase(muster_raft_leader_changes_total[15m])) > 3
+          unless max by (job) (increase(muster_raft_leader_changes_total[15m]))
+          <= 3 + count by (job) (time() - muster_start_timestamp_seconds < 15 * 60)
         keep_firing_for: 15m
         labels: {severity: warning}
         annotations:
@@ -227,17 +240,15 @@ groups:
     rules:
       - alert: MusterClustersDown
         expr: sum by (job, region, tier, component, severity) (muster:clusters_down) > 0
-        for: 1m
         labels: {replaceable: down}
         annotations:
           summary: Clusters are down
           description: >-
-            The agents of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} reach Muster, and report a
+            The agents of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have reported a
             failure of the component "{{ $labels.component }}".
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersdown
       - alert: MusterClustersLost
-        expr: muster:clusters_silent{state="lost",tier="production"} > 0
-        for: 5m
+        expr: muster:clusters_alerted{state="lost",tier="production"} > 0
         labels: {severity: critical, replaceable: lost}
         annotations:
           summary: Production clusters are lost
@@ -246,8 +257,7 @@ groups:
             heartbeats.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
       - alert: MusterClustersLost
-        expr: muster:clusters_silent{state="lost",tier!="production"} > 0
-        for: 5m
+        expr: muster:clusters_alerted{state="lost",tier!="production"} > 0
         labels: {severity: warning, replaceable: lost}
         annotations:
           summary: Clusters are lost
@@ -255,19 +265,26 @@ groups:
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more heartbeats.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
       - alert: MusterClustersMissing
-        expr: >-
-          sum by (job, region, tier) (muster:clusters_silent{state="missing"} or (muster:clusters_silent{state="lost"}
-          unless on (job, region, tier) ALERTS{alertname="MusterClustersLost",alertstate="firing"})) > 0
-        for: 5m
+        expr: sum by (job, region, tier) (muster:clusters_alerted{state=~"missing|lost"}) > 0
         labels: {severity: warning, replaceable: missing}
         annotations:
           summary: Clusters send no heartbeats
           description: >-
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed two or more heartbeats.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
+      - alert: MusterClustersMissing
+        expr: >-
+          muster:clusters_absent{severity="critical"} > 0
+          unless on (job, region, tier) muster:clusters_alerted{state=~"lost|pending"} > 0
+        labels: {replaceable: missing_critical}
+        annotations:
+          summary: Production clusters keep missing heartbeats
+          description: >-
+            {{ $value }} production clusters{{ with $labels.region }} in {{ . }}{{ end }} were down or silent for 10 of 15
+            minutes, and may be down.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
       - alert: MusterClustersPending
-        expr: muster:clusters_silent{state="pending",tier="production"} > 0
-        for: 5m
+        expr: muster:clusters_alerted{state="pending",tier="production"} > 0
         labels: {severity: critical, replaceable: pending}
         annotations:
           summary: Production clusters never sent a heartbeat
@@ -275,8 +292,7 @@ groups:
             The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
       - alert: MusterClustersPending
-        expr: muster:clusters_silent{state="pending",tier!="production"} > 0
-        for: 5m
+        expr: muster:clusters_alerted{state="pending",tier!="production"} > 0
         labels: {severity: warning, replaceable: pending}
         annotations:
           summary: Registered clusters never sent a heartbeat
@@ -284,8 +300,7 @@ groups:
             The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
       - alert: MusterRegionDisrupted
-        expr: muster:region_disrupted == 1
-        for: 1m
+        expr: muster:region_disrupted == 1 unless on (job, region) muster:disruptions{scope="region",severity="warning"}
         labels: {severity: critical, replaceable: region}
         annotations:
           summary: Most clusters of a region have problems
@@ -293,12 +308,28 @@ groups:
             More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} are down or
             silent. Look for a cause that they have in common.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisrupted
+      - alert: MusterRegionDisrupted
+        expr: max by (job, region) (muster:disruptions{scope="region",severity="warning"})
+        labels: {severity: warning, replaceable: region}
+        annotations:
+          summary: Most non-production clusters of a region have problems
+          description: >-
+            More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} are down or
+            silent. Look for a cause that they have in common.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisrupted
       - alert: MusterFleetDisrupted
-        expr: muster:fleet_disrupted == 1
-        for: 1m
+        expr: muster:fleet_disrupted == 1 unless on (job) muster:disruptions{scope="fleet",severity="warning"}
         labels: {severity: critical, replaceable: fleet}
         annotations:
           summary: Most clusters have problems
+          description: >-
+            More than half of all clusters of {{ $labels.job }} are down or silent. Look for a cause that they have in common.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
+      - alert: MusterFleetDisrupted
+        expr: max by (job) (muster:disruptions{scope="fleet",severity="warning"})
+        labels: {severity: warning, replaceable: fleet}
+        annotations:
+          summary: Most non-production clusters have problems
           description: >-
             More than half of all clusters of {{ $labels.job }} are down or silent. Look for a cause that they have in common.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
@@ -313,7 +344,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersflapping
       - alert: MusterClusterUnobserved
         expr: max by (job, severity) (muster:incidents{alert="MusterClusterUnobserved"}) > 0
-        for: 1m
         labels: {replaceable: unobserved}
         annotations:
           summary: Muster cannot tell whether clusters work
@@ -322,7 +352,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterunobserved
       - alert: MusterClusterRestarting
         expr: max by (job, severity) (muster:incidents{alert="MusterClusterRestarting"}) > 0
-        for: 1m
         labels: {replaceable: restarting}
         annotations:
           summary: Clusters restart again and again
@@ -331,7 +360,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterrestarting
       - alert: MusterClusterProbeWarning
         expr: max by (job, severity) (muster:incidents{alert="MusterClusterProbeWarning"}) > 0
-        for: 1m
         labels: {replaceable: probe}
         annotations:
           summary: A probe of clusters has a warning
@@ -357,12 +385,20 @@ groups:
       - alert: MusterClusterUnprotected
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterClusterUnprotected"}) > 0
-        for: 2m
         labels: {replaceable: "unprotected_{{ $labels.severity }}"}
         annotations:
           summary: Managed clusters are unprotected
           description: "{{ $value }} managed clusters may not enforce all locks and policies."
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterunprotected
+      - alert: MusterRestoreQuarantine
+        expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterRestoreQuarantine",severity="critical"}) > 0
+        labels: {replaceable: quarantine_critical}
+        annotations:
+          summary: A restore is not confirmed
+          description: >-
+            {{ $labels.job }} was restored, and may have lost locks and other changes.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterrestorequarantine
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h
@@ -394,7 +430,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 3 * 86400) >= 0
-        for: 1h
         labels: {severity: critical, replaceable: license_critical}
         annotations:
           summary: The license expires within 3 days
@@ -411,7 +446,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpired
       - alert: MusterUnregistered
         expr: max by (job, severity) (muster:incidents{alert="MusterUnregistered"}) > 0
-        for: 1m
         labels: {replaceable: unregistered}
         annotations:
           summary: Muster refuses all users except administrators
@@ -420,7 +454,6 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterunregistered
       - alert: MusterQuotaNear
         expr: max by (job, severity) (muster:incidents{alert="MusterQuotaNear"}) > 0
-        for: 1m
         labels: {replaceable: quota}
         annotations:
           summary: The limit of clusters is almost reached
@@ -464,7 +497,6 @@ groups:
           max by (job, severity) (muster:incidents{alert="MusterCertificateExpiring"}) > 0
           unless on (job, severity) ALERTS{alertname="MusterCertificateExpiring",listener!=""}
           unless on (job) ALERTS{alertname="MusterCertificateExpired",listener!=""}
-        for: 1m
         labels: {replaceable: "certificate_{{ $labels.severity }}"}
         annotations:
           summary: A certificate or a CA expires soon
@@ -475,7 +507,6 @@ groups:
         expr: >-
           max by (job, severity) (muster:incidents{alert="MusterCertificateExpired"}) > 0
           unless on (job) ALERTS{alertname="MusterCertificateExpired",listener!=""}
-        for: 1m
         labels: {replaceable: certificate_expired}
         annotations:
           summary: A certificate or a CA has expired
@@ -535,6 +566,15 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterauditdropping
       - alert: MusterAuditLag
         expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterAuditLag",severity="critical"}) > 0
+        labels: {replaceable: audit_critical}
+        annotations:
+          summary: The audit file cannot be written
+          description: >-
+            {{ $value }} replicas of {{ $labels.job }} cannot write their audit file.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterauditlag
+      - alert: MusterAuditLag
+        expr: >-
           muster_audit_lag_seconds > 300
           or (muster_audit_lag_seconds and on (job, instance) muster_replica_problem{problem="audit_file_failing"} == 1)
         for: 5m
@@ -547,6 +587,15 @@ groups:
   # Notifications of Muster.
   - name: muster-notifications
     rules:
+      - alert: MusterNotificationsFailing
+        expr: >-
+          max by (job, severity) (muster:incidents{alert="MusterNotificationsFailing",severity="critical"}) > 0
+        labels: {replaceable: receiver}
+        annotations:
+          summary: Critical notifications cannot be delivered
+          description: >-
+            {{ $value }} receivers of {{ $labels.job }} miss a critical incident.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musternotificationsfailing
       - alert: MusterNotificationsFailing
         expr: muster:notification_queue > 0
         for: 10m

@@ -6,26 +6,37 @@
 groups:
   - name: muster-fleet
     rules:
+      # A replica that has just started can lead before its metrics show the whole log.
+      - record: muster:leader
+        expr: muster_raft_is_leader == 1 unless on (job, instance) muster_fleet_metrics_current == 0
       - record: muster:clusters
         expr: >-
           max by (job, state, region, tier)
-          (muster_clusters and on (job, instance) muster_raft_is_leader == 1)
+          (muster_clusters and on (job, instance) muster:leader)
       # For at most 4 hours, which is as long as Muster's own alerts stay valid.
       - record: muster:leaderless
         expr: >-
           max by (job) (max_over_time(muster_raft_is_leader[4h])) == 1
-          unless on (job) muster_raft_is_leader == 1
+          unless on (job) muster:leader
       - record: muster:clusters_alerted
         expr: >-
           max by (job, state, region, tier)
-          (muster_clusters_alerted and on (job, instance) muster_raft_is_leader == 1)
+          (muster_clusters_alerted and on (job, instance) muster:leader)
           or (muster:clusters_alerted and on (job) muster:leaderless)
       - record: muster:clusters_down
         expr: >-
           max by (job, state, region, tier, component, severity)
-          (muster_clusters_down and on (job, instance) muster_raft_is_leader == 1)
+          (muster_clusters_down and on (job, instance) muster:leader)
           or (muster:clusters_down and on (job) muster:leaderless)
-      # The clusters with an incident whose agent does not report a failure.
+      - record: muster:clusters_absent
+        expr: >-
+          max by (job, region, tier, severity) (muster_clusters_absent and on (job, instance) muster:leader)
+          or (muster:clusters_absent and on (job) muster:leaderless)
+      - record: muster:disruptions
+        expr: >-
+          max by (job, scope, region, severity) (muster_disruptions and on (job, instance) muster:leader)
+          or (muster:disruptions and on (job) muster:leaderless)
+      # For your own queries: the clusters with an incident whose agent does not report a failure.
       - record: muster:clusters_silent
         expr: >-
           muster:clusters_alerted - on (job, state, region, tier) sum by (job, state, region, tier) (muster:clusters_down)
@@ -33,27 +44,27 @@ groups:
       - record: muster:cluster_conditions
         expr: >-
           max by (job, condition, component, region)
-          (muster_cluster_conditions and on (job, instance) muster_raft_is_leader == 1)
+          (muster_cluster_conditions and on (job, instance) muster:leader)
       - record: muster:incidents
         expr: >-
           max by (job, alert, severity) (sum by (job, instance, alert, severity)
-          (muster_incidents and on (job, instance) muster_raft_is_leader == 1))
+          (muster_incidents and on (job, instance) muster:leader))
           or (muster:incidents and on (job) muster:leaderless)
       - record: muster:clusters_overlay
         expr: >-
-          max by (job, overlay) (muster_clusters_overlay and on (job, instance) muster_raft_is_leader == 1)
+          max by (job, overlay) (muster_clusters_overlay and on (job, instance) muster:leader)
           or (muster:clusters_overlay and on (job) muster:leaderless)
       - record: muster:region_disrupted
         expr: >-
-          max by (job, region) (muster_region_disrupted and on (job, instance) muster_raft_is_leader == 1)
+          max by (job, region) (muster_region_disrupted and on (job, instance) muster:leader)
           or (muster:region_disrupted and on (job) muster:leaderless)
       - record: muster:fleet_disrupted
         expr: >-
-          max by (job) (muster_fleet_disrupted and on (job, instance) muster_raft_is_leader == 1)
+          max by (job) (muster_fleet_disrupted and on (job, instance) muster:leader)
           or (muster:fleet_disrupted and on (job) muster:leaderless)
       - record: muster:notification_queue
         expr: >-
-          max by (job) (muster_notification_queue and on (job, instance) muster_raft_is_leader == 1)
+          max by (job) (muster_notification_queue and on (job, instance) muster:leader)
           or (muster:notification_queue and on (job) muster:leaderless)
 
   # The problems that the alert MusterReplicaProblem reports. docs/reference/problems.md describes them.

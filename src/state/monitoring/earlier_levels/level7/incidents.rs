@@ -6,7 +6,7 @@ use crate::fleet::{Cluster, Fleet};
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
 use crate::monitoring::Monitoring;
-use crate::monitoring::alarms::paging::{Alarm, Stage, Trouble};
+use crate::monitoring::alarms::alarm::{Alarm, Stage, Trouble};
 use crate::monitoring::cluster_health::evaluation::{Evaluation, loss_severity};
 use crate::monitoring::cluster_health::status::Status;
 use crate::time::LogTime;
@@ -61,7 +61,7 @@ impl Fleet {
             let trouble = Trouble::of_problem(&self.monitoring.cause(cluster, now).problem);
             let is_warning = incident.problem().kind() == FleetEventKind::ClusterMissing;
             let stage = if is_warning { Stage::Warning } else { Stage::Urgent };
-            let alarm = Alarm { trouble, stage, is_watched: true };
+            let alarm = Alarm { trouble, stage, is_watched: true, has_recovered: false };
 
             self.modify(&incident.subject, |cluster| cluster.health.set_alarm(Some(alarm)));
             self.monitoring.incidents.add_troubles(incident.id, [trouble.name()]);

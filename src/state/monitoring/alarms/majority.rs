@@ -1,0 +1,148 @@
+//! Counts whether most clusters of a region or of the fleet have trouble at this moment.
+
+use std::collections::BTreeMap;
+
+use muster_log::{IncidentKind, Severity};
+use muster_types::component::Component;
+
+use crate::fleet::{Cluster, Fleet, OWN_ID};
+use crate::monitoring::availability::timeline::Liveness;
+use crate::monitoring::cluster_health::evaluation::PRODUCTION;
+
+/// Smaller regions are never disrupted.
+const CLUSTERS_MIN: u64 = 10;
+/// The most unhealthy clusters that are searched for the common problem, which limits the time for one entry.
+const SEARCHED_MAX: usize = 10_000;
+
+/// What can be disrupted. The fleet sorts first, because its disruption stands for those of its regions.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    Fleet,
+    Region(String),
+}
+
+impl Scope {
+    /// The scopes to which a cluster in this region belongs.
+    pub(super) fn around(region: &str) -> [Scope; 2] {
+        [Scope::Fleet, Scope::Region(region.to_owned())]
+    }
+
+    pub(super) fn region(&self) -> Option<&str> {
+        match self {
+            Scope::Fleet => None,
+            Scope::Region(region) => Some(region),
+        }
+    }
+
+    pub(super) fn incident_kind(&self) -> IncidentKind {
+        match self {
+            Scope::Fleet => IncidentKind::FleetDisrupted,
+            Scope::Region(_) => IncidentKind::RegionDisrupted,
+        }
+    }
+
+    pub(super) fn subject(&self) -> &str {
+        self.region().unwrap_or_default()
+    }
+}
+
+/// The severity of a disruption that affects a cluster of this tier. A cluster without a tier may be in
+/// production, and a fleet without tiers has no other way to page.
+pub(super) fn disruption_severity(tier: &str) -> Severity {
+    if tier == PRODUCTION || tier.is_empty() { Severity::Critical } else { Severity::Warning }
+}
+
+/// The watched clusters of a scope.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Share {
+    pub(super) clusters: u64,
+    pub(super) absent: Affected,
+    pub(super) failing: Affected,
+    /// Of the fleet: the trouble is that of one large region, and the other regions work.
+    is_regional: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Affected {
+    pub(super) clusters: u64,
+    /// The highest [`disruption_severity`] among them.
+    pub(super) severity: Severity,
+}
+
+impl Affected {
+    fn add(&mut self, clusters: u64, tier: &str) {
+        if clusters > 0 {
+            self.clusters += clusters;
+            self.severity = self.severity.max(disruption_severity(tier));
+        }
+    }
+}
+
+impl Share {
+    pub(super) fn troubled(self) -> u64 {
+        self.absent.clusters + self.failing.clusters
+    }
+
+    pub(super) fn is_mostly_troubled(self) -> bool {
+        self.troubled() > self.clusters / 2 && !self.is_regional
+    }
+
+    /// Only the start needs a minimum size, so the maintenance of a few clusters ends no disruption.
+    pub(super) fn can_start_disruption(self) -> bool {
+        self.clusters >= CLUSTERS_MIN && self.is_mostly_troubled()
+    }
+
+    pub(super) fn is_mostly_absent(self) -> bool {
+        self.can_start_disruption() && self.absent.clusters > self.clusters / 2
+    }
+}
+
+impl Fleet {
+    pub(super) fn shares(&self) -> BTreeMap<Scope, Share> {
+        let own = self.get(OWN_ID).filter(|cluster| cluster.is_own_registration(OWN_ID));
+        let own = own.map(Cluster::counted_by);
+
+        let mut shares = BTreeMap::<Scope, Share>::new();
+        for (region, tier, group) in self.counts.groups() {
+            let mut group = *group;
+            if let Some(own) = &own
+                && own.is_watched()
+                && *own.region == *region
+                && *own.tier == *tier
+            {
+                group.watched -= 1;
+                group.watched_absent -= u64::from(own.liveness == Liveness::Absent);
+                group.watched_failing -= u64::from(own.liveness.failure().is_some());
+            }
+
+            for scope in Scope::around(region) {
+                let share = shares.entry(scope).or_default();
+                share.clusters += group.watched;
+                share.absent.add(group.watched_absent, tier);
+                share.failing.add(group.watched_failing, tier);
+            }
+        }
+
+        let mut fleet = shares.remove(&Scope::Fleet).unwrap_or_default();
+        let worst = shares.values().max_by_key(|it| it.troubled()).copied().unwrap_or_default();
+        let others = fleet.clusters - worst.clusters;
+        fleet.is_regional = others > 0 && fleet.troubled() - worst.troubled() <= others / 2;
+        shares.insert(Scope::Fleet, fleet);
+        shares
+    }
+
+    /// A problem of the component that most clusters blame, in a region or else in the whole fleet.
+    pub(crate) fn most_common_problem(&self, region: Option<&str>) -> String {
+        let mut by_component = BTreeMap::<Component, (u64, &str)>::new();
+        for (_, id) in self.counts.unhealthy_after(None).take(SEARCHED_MAX) {
+            let Some(cluster) = self.get(id) else { continue };
+            if cluster.is_muted() || region.is_some_and(|region| region != cluster.region()) {
+                continue;
+            }
+            if let Some(component) = cluster.health.timeline().unplanned_liveness().failure() {
+                by_component.entry(component).or_insert((0, cluster.problem())).0 += 1;
+            }
+        }
+        by_component.into_values().max().map(|(_, problem)| problem.to_owned()).unwrap_or_default()
+    }
+}
