@@ -14,6 +14,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 CHART = ROOT / "deploy/helm/muster"
 GUIDE = ROOT / "docs/guides/kubernetes.md"
+REGIONS_GUIDE = ROOT / "docs/guides/regions.md"
 HELM_3 = os.environ.get("HELM_3", "helm")
 CUSTOM_APIS = ("cert-manager.io/v1", "monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1")
 CRD_APIS = ["--api-versions", ",".join([*CUSTOM_APIS, "gateway.networking.k8s.io/v1/TLSRoute"])]
@@ -31,9 +32,9 @@ VALUES = {path.stem: load(path.read_text()) for path in sorted(HERE.glob("values
 PACHYDERM_VALUES = [name for name in VALUES if name.startswith("pachyderm-")]
 
 
-def guide_values(heading):
+def guide_values(heading, page=GUIDE):
     """The first YAML block below a heading of the guide."""
-    return load(re.search(r"```yaml\n(.*?)```", GUIDE.read_text().split(f"\n{heading}\n")[1], re.DOTALL)[1])
+    return load(re.search(r"```yaml\n(.*?)```", page.read_text().split(f"\n{heading}\n")[1], re.DOTALL)[1])
 
 
 def render(values, helm="helm", version="1.34", chart=CHART, flags=CRD_APIS):
@@ -52,6 +53,11 @@ def render(values, helm="helm", version="1.34", chart=CHART, flags=CRD_APIS):
 def rendered(name, version="1.34"):
     """The objects for a file in values/."""
     return render(VALUES[name], version=version)
+
+
+def notes(values):
+    command = ["helm", "install", "--dry-run=client", "test", CHART, "-f", "-"]
+    return subprocess.check_output(command, input=json.dumps(values), text=True).split("\nNOTES:\n")[1]
 
 
 def server_pod(objects):

@@ -70,6 +70,24 @@ def test_create_secrets_keeps_installations_apart(release):
     assert "us.third.svc" in names(release, "us-tls", "third")
 
 
+def test_create_secrets_gives_a_further_region_all_secrets(release):
+    release.reserve("region")
+    release.create_secrets("--issue-license", "--host", "muster.example")
+    release.write("a file", "A=1\nB=2\n")
+    assert "cannot read" in refusal(release, "--secret", "login/a=missing")
+    assert "no context" in refusal(release, "--context", "missing")
+
+    further = ["--secret", "login/a=a file", "--env-secret", "s3=a file", "--secret=login/b=a file"]
+    release.create_secrets("--namespace=region", "--region=us", "--reuse", *further)
+    assert secret(release, "muster-us", "region") == secret(release, "muster")
+    assert secret(release, "muster-license", "region") == secret(release, "muster-license")
+    assert secret(release, "s3", "region") == {"A": "1", "B": "2"}
+    assert sorted(secret(release, "login", "region")) == ["a", "b"]
+    hosts = names(release, "muster-us-tls", "region")
+    assert "muster.example" in hosts and not {"muster-0", f"muster.{release.namespace}"} & set(hosts)
+    assert "secret/s3 exists" in release.create_secrets("--namespace=region", "--region=us", *further)
+
+
 def test_create_secrets_renews_with_all_names(release):
     """In a folder that does not name its installation."""
     release.reserve("elsewhere")

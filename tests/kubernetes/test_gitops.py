@@ -3,7 +3,6 @@
 import json
 import re
 import shutil
-import subprocess
 
 import pytest
 from rendering import (
@@ -16,6 +15,7 @@ from rendering import (
     content,
     guide_values,
     load,
+    notes,
     render,
     rendered,
     server_pod,
@@ -29,11 +29,6 @@ HELMS = [HELM_3, "helm"]
 def pods(objects):
     """A replica, the upgrade check and the test."""
     return [server_pod(objects), objects["Job/muster-upgrade-check"]["spec"]["template"], objects["Pod/muster-test"]]
-
-
-def notes(values):
-    command = ["helm", "install", "--dry-run=client", "test", CHART, "-f", "-"]
-    return subprocess.check_output(command, input=json.dumps(values), text=True).split("\nNOTES:\n")[1]
 
 
 def test_finalization_is_deferred_by_a_variable():

@@ -4,7 +4,8 @@
 # For the `condition` of a chart that has this one as a dependency.
 enabled: true
 
-# 1, 3, 5 or 7. Increase it at any time. Before you decrease it, run `muster replica remove`.
+# 1, 3, 5 or 7. Increase it at any time. Before you decrease it, run `muster replica remove`. With group.regions,
+# set the number there instead.
 replicas: 3
 
 # The name of the StatefulSet, and the prefix of the pods and other objects. It cannot be changed later.
@@ -32,7 +33,7 @@ previousDataKey: false
 # have other names, and there is no Ingress, node port or shared port.
 sideBySide: false
 
-# The region and failure domain of these replicas.
+# The region and failure domain of these replicas. With group.regions, `region` selects the entry of this release.
 region: ""
 zone: ""
 # voter (default) or observer. Observers need group.joinAddress.
@@ -42,10 +43,28 @@ group:
   # Replicas create a group if all of them have empty volumes. With false, they only join an existing one, unless
   # restore.backup is set.
   create: true
-  # Join the group of another release at this address, grpcs://HOST:PORT, instead of creating one.
+  # Join the group of another release at this address, grpcs://HOST:PORT, instead of creating one. With `regions`, it is
+  # an address that leads to all regions, by default that of sharedPort at identity.host.
   joinAddress: ""
   # Other replicas connect to POD.DOMAIN:31659. Default: the headless Service.
   peerDomain: ""
+  # One group in several Kubernetes clusters, as in {eu: {replicas: 2}, us: {replicas: 2}, ap: {replicas: 1}}. All
+  # releases have the same values, except for `region`. The voters must add up to 1, 3, 5, 7 or 9. An entry has:
+  #   replicas       Required: 1 to 7.
+  #   name           Of its StatefulSet and Secrets. Default: fullnameOverride with -REGION. It cannot be changed later.
+  #   role           voter (default) or observer.
+  #   peerDomain     Default: group.peerDomain, or else the headless Service in the entry's clusterDomain.
+  #   clusterDomain  Of its Kubernetes cluster.
+  regions: {}
+  # With `regions`, each pod has a Service for its peers, with an annotation from which ExternalDNS publishes its name.
+  peerService:
+    # LoadBalancer or ClusterIP. None creates no Services, for networks in which pods reach each other directly.
+    type: LoadBalancer
+    # Each is a template, in which {{ .pod }} is the name of the pod, and {{ .host }} its name in the DNS.
+    annotations: {}
+    labels: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ""
 
 clusterDomain: cluster.local
 # Listen on IPv6 as well as IPv4. Required if the pods or Services have IPv6 as their first or only family.
@@ -301,7 +320,8 @@ restore:
   # A PersistentVolumeClaim that all pods mount read-only at the folder of `from`: ReadOnlyMany or ReadWriteMany.
   existingClaim: ""
 
-# Further settings of `muster serve`, such as `log-level: debug`. They take precedence.
+# Further settings of `muster serve`, such as `log-level: debug`. They take precedence. The grace period of the pods
+# follows shutdown-wait, which is 2m with several regions.
 settings: {}
 
 # The volume of each replica. It cannot be changed later, and is kept when the release is uninstalled.
@@ -318,7 +338,8 @@ upgrade:
   # Before an upgrade or rollback, check that the group is healthy, and make pod 0 the leader.
   check: true
   # How long that check waits for a healthy group. Replicas that do not respond can add a few minutes.
-  timeout: 1m
+  # Default: 1m; with several regions 4m, because it also waits for their rollouts.
+  timeout: null
   # Only pods with this ordinal or a higher one are updated.
   partition: 0
   # The pause between two pods. Kubernetes 1.33 and earlier ignore it, but still wait until a pod is ready.
@@ -333,7 +354,7 @@ networkPolicy:
   clients: []
   # Those that may reach the metrics. Default: all.
   monitoring: []
-  # Replicas of other releases.
+  # Replicas of other releases. Default: none; with group.regions, all addresses may reach the peer port.
   peers: []
   egress:
     # Allows only DNS, other replicas and these rules, such as for identity providers and backups.

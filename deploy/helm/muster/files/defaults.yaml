@@ -18,6 +18,13 @@ group:
   create: true
   joinAddress: ""
   peerDomain: ""
+  regions: {}
+  peerService:
+    type: LoadBalancer
+    annotations: {}
+    labels: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ""
 clusterDomain: cluster.local
 ipv6: false
 service:
@@ -171,7 +178,7 @@ persistence:
 upgrade:
   deferFinalization: false
   check: true
-  timeout: 1m
+  timeout: null
   partition: 0
   minReadySeconds: 10
 podDisruptionBudget:

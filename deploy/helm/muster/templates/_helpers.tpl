@@ -179,6 +179,16 @@ type: {{ .type }}
 {{- end -}}
 {{- end -}}
 
+{{/* The whole seconds of a duration such as 1m30s. */}}
+{{- define "muster.seconds" -}}
+{{- $seconds := 0 -}}
+{{- range regexFindAll "[0-9.]+[a-z]+" . -1 -}}
+  {{- $unit := get (dict "ms" 0.001 "s" 1 "m" 60 "h" 3600 "d" 86400) (regexFind "[a-z]+" .) -}}
+  {{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) $unit) -}}
+{{- end -}}
+{{ int $seconds }}
+{{- end -}}
+
 {{/* The fields that all pods have. */}}
 {{- define "muster.podFields" -}}
 automountServiceAccountToken: false

@@ -73,7 +73,7 @@ A release that joins another one leaves the root token to that one, unless it co
 */}}
 {{- define "muster.variableFiles" -}}
 {{- $names := list "LICENSE_KEY" "ENTERPRISE_SECRET" "AUTH_CLIENT_SECRET" "IDP_CONNECTORS" "IDP_ADDITIONAL_CLIENTS" -}}
-{{- $setsToken := or (include "muster.hasAuth" .) (and .Values.auth.enabled (not .Values.group.joinAddress)) -}}
+{{- $setsToken := or (include "muster.hasAuth" .) (and .Values.auth.enabled (not (include "muster.onlyJoins" .))) -}}
 {{- range .Values.extraEnv -}}
   {{- $names = without $names .name -}}
   {{- if eq .name "AUTH_ROOT_TOKEN" }}{{ $setsToken = false }}{{ end -}}

@@ -21,10 +21,14 @@ console-url: {{ .Values.webConsole.url | quote }}
 no-json-api: {{ not .Values.jsonAPI.enabled }}
 
 auto-join: {{ .Values.group.joinAddress | default (include "muster.addressInPod" .) | quote }}
+{{- if include "muster.joinsWithOwnCA" . }}
+join-ca: /etc/muster/tls/ca.crt
+{{- end }}
 auto-join-token-file: /etc/muster/keys/join-token
 bootstrap-token-file: /etc/muster/keys/bootstrap-token
 # A StatefulSet runs at most one pod of each name, so the previous one does not return.
 replace-after: 10s
+shutdown-wait: {{ include "muster.shutdownWait" . | quote }}
 defer-finalization: {{ .Values.upgrade.deferFinalization }}
 
 data-key-file: /etc/muster/keys/data-key

@@ -30,11 +30,16 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
     {{- end -}}
     {{- include "muster.fillEmptyKeys" (list $values $chartDefaults) -}}
   {{- end -}}
+  {{- /* The check waits for the rollouts of other regions, but Helm gives up after 5 minutes. */ -}}
+  {{- $_ := set $defaults "upgrade.timeout" (include "muster.hasSeveralRegions" . | empty | ternary "1m" "4m") -}}
   {{- range $path, $default := $defaults -}}
     {{- if not (include "muster.valueAt" (list $values $path)) -}}
       {{- include "muster.setValue" (list $values $path $default) -}}
     {{- end -}}
   {{- end -}}
+  {{- $_ := set $values.resolved "groupName" $values.fullnameOverride -}}
+  {{- $_ := set $values.resolved "voters" $values.replicas -}}
+  {{- if $values.group.regions }}{{ include "muster.resolveRegions" . }}{{ end -}}
   {{- include "muster.validateValues" $values -}}
 {{- end -}}
 {{- end -}}
@@ -149,7 +154,7 @@ values.yaml, so the defaults come from a copy. Takes a list: a map of values and
 {{- if and .backup.timeZone (contains "TZ=" .backup.schedule) -}}
   {{- fail "backup.schedule names a time zone already: remove it, or backup.timeZone" -}}
 {{- end -}}
-{{- if and .restore.backup .group.joinAddress -}}
+{{- if and .restore.backup (include "muster.onlyJoins" (dict "Values" .)) -}}
   {{- fail "restore.backup excludes group.joinAddress: set it in the release that creates the group" -}}
 {{- end -}}
 {{- if and .restore.backup (ne (lower .restore.backup) "none") (not .restore.from) (not .backup.to) -}}

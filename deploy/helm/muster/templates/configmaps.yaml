@@ -6,8 +6,12 @@
   {{- $domain = include "muster.peerDomain" . -}}
 {{- end -}}
 {{- $members := list -}}
-{{- range until (int .Values.replicas) -}}
-  {{- $members = append $members (printf "%s-%d=%s-%d.%s:31659" $name . $name . $domain) -}}
+{{- $ownRelease := dict "name" $name "voters" .Values.replicas "peerDomain" $domain -}}
+{{- range $region := .Values.group.regions | default (list $ownRelease) -}}
+  {{- range until (int $region.voters) -}}
+    {{- $pod := printf "%s-%d" $region.name . -}}
+    {{- $members = append $members (printf "%s=%s.%s:31659" $pod $pod $region.peerDomain) -}}
+  {{- end -}}
 {{- end -}}
 # Only a replica with an empty volume uses the list. It is not part of the pods, so that scaling restarts none.
 apiVersion: v1
@@ -15,7 +19,11 @@ kind: ConfigMap
 metadata:
   {{- include "muster.metadata" (list . (printf "%s-members" $name)) | nindent 2 }}
 data:
-  {{- $creates := and (or .Values.group.create (ne .Values.restore.backup "")) (not .Values.group.joinAddress) }}
+  {{- $creates := and (or .Values.group.create (ne .Values.restore.backup "")) (not (include "muster.onlyJoins" .)) }}
+  {{- /* helm template prints no notes. */}}
+  {{- range include "muster.regionWarnings" . | fromYamlArray }}
+  # WARNING: {{ . }}
+  {{- end }}
   MUSTER_INITIAL_CLUSTER: {{ $creates | ternary (join "," $members) "" | quote }}
 {{- if or .Values.license.publicKeys .Values.identity.caCertificates }}
 ---

@@ -18,7 +18,7 @@ spec:
       interval: {{ .interval }}
       relabelings:
         # The rules aggregate by job, so each group needs its own. The address of a pod changes, its name does not.
-        - {action: replace, targetLabel: job, replacement: "{{ $.Release.Namespace }}/{{ $name }}"}
+        - {action: replace, targetLabel: job, replacement: "{{ $.Release.Namespace }}/{{ $.Values.resolved.groupName }}"}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}
 {{- end }}

@@ -16,7 +16,10 @@ spec:
   policyTypes: [Ingress{{ if $policy.egress.enabled }}, Egress{{ end }}]
   ingress:
     - ports: [{port: 31659}]
+      {{- /* The chart cannot know the addresses of other regions. The port still requires a peer certificate. */}}
+      {{- if or $policy.peers (not .Values.group.regions) }}
       from: {{- toYaml $replicas | nindent 8 }}
+      {{- end }}
     - ports: [{port: 1650}, {port: 1657}, {port: 1658}{{ if include "muster.hasSharedPort" . }}, {port: 31660}{{ end }}]
       {{- with $policy.clients }}
       from: {{- concat (list $release) $policy.peers . | toYaml | nindent 8 }}

@@ -45,7 +45,7 @@ spec:
       serviceAccountName: {{ quote . }}
       {{- end }}
       # For the leadership transfer, the drain delay and requests in progress.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ include "muster.shutdownWait" . | include "muster.seconds" | add 60 }}
       affinity:
         {{- with .Values.affinity }}
         {{- toYaml . | nindent 8 }}

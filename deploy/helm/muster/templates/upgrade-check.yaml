@@ -5,11 +5,6 @@
 {{- /* After a failure, the Job is kept for its log. */ -}}
 {{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-output-log-policy" "hook-failed" -}}
 {{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
-{{- $seconds := 0 -}}
-{{- range regexFindAll "[0-9.]+[a-z]+" .Values.upgrade.timeout -1 -}}
-  {{- $unit := get (dict "ms" 0.001 "s" 1 "m" 60 "h" 3600 "d" 86400) (regexFind "[a-z]+" .) -}}
-  {{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) $unit) -}}
-{{- end -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -17,7 +12,7 @@ metadata:
 spec:
   backoffLimit: 0
   # Argo CD would wait for ever for a pod that cannot start. The check itself may use its time limit twice.
-  activeDeadlineSeconds: {{ add 600 (mul 2 (int $seconds)) }}
+  activeDeadlineSeconds: {{ add 600 (mul 2 (include "muster.seconds" .Values.upgrade.timeout)) }}
   template:
     metadata:
       {{- $labels := set (include "muster.readyLabels" . | fromYaml) "app.kubernetes.io/component" "upgrade-check" }}

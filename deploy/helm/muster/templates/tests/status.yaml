@@ -1,5 +1,5 @@
 {{- include "muster.resolveValues" . -}}
-{{- $voters := .Values.group.joinAddress | empty | ternary .Values.replicas 1 -}}
+{{- $voters := include "muster.onlyJoins" . | empty | ternary .Values.resolved.voters 1 -}}
 apiVersion: v1
 kind: Pod
 metadata:
