@@ -14,9 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_log::IncidentChange;
+use muster_log::{FleetEvent, IncidentChange};
 use muster_state::LogTime;
-use muster_state::incidents::{IncidentExt as _, Incidents, Recipient};
+use muster_state::incidents::{IncidentExt as _, Incidents, Recipient, UpdateExt};
 
 use super::backlog::Chain;
 use super::message::{Message, Notice, PageAction};
@@ -92,7 +92,11 @@ fn page_messages(
     notices: &[Notice],
     members: Option<&PageMembers>,
 ) -> Vec<Message> {
-    let page = |action, notices| Message::Page { action, key: key.to_owned(), notices };
+    let page = |action, notices: Vec<Notice>| Message::Page {
+        action,
+        key: key.to_owned(),
+        notices: notices.into_iter().map(with_current_problem).collect(),
+    };
     let Some(members) = members else { return vec![page(action, notices.to_vec())] };
 
     if action == PageAction::Trigger {
@@ -110,6 +114,27 @@ fn page_messages(
         return vec![page(PageAction::Acknowledge, notices.to_vec())];
     }
     Vec::new()
+}
+
+/// A relapse repeats the last start, but may have another cause.
+fn with_current_problem(mut notice: Notice) -> Notice {
+    if let Notice::Update(incident, position) = &mut notice
+        && incident.updates.iter().rposition(UpdateExt::is_start) == Some(*position)
+        && let Some(current) = incident.latest_problem.clone()
+        && let Some(start) = Arc::make_mut(incident).updates.get_mut(*position)
+    {
+        let FleetEvent { kind, current, reason, cause, last_problem, missed, .. } = current;
+        start.event = Some(FleetEvent {
+            kind,
+            current,
+            reason,
+            cause,
+            last_problem,
+            missed,
+            ..start.event().clone()
+        });
+    }
+    notice
 }
 
 /// Finds the open incidents of the pages with these `keys`. A page without any gets no entry.

@@ -3,7 +3,7 @@
 use muster_log::{DowntimeCause, FleetEvent, FleetEventKind as Kind, Incident};
 use muster_replica::health::{ProblemKind, RecordedProblem};
 use muster_state::LogTime;
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::{IncidentExt as _, silent_since};
 use muster_state::management::conditions;
 use muster_state::monitoring::sentences::{
     CUT_OFF, event_sentence, format_seconds, silent_sender_note,
@@ -206,7 +206,8 @@ impl ProblemDescription {
     /// Describes a `problem` of this incident. If a cluster is still silent, the sentence counts
     /// the silence until `now`, not until the event.
     pub fn sentence(incident: &Incident, problem: &FleetEvent, now: LogTime) -> String {
-        let absence = now - incident.last_seen().unwrap_or(now);
+        // Heartbeats may have arrived since the incident opened.
+        let absence = now - incident.last_seen().max(silent_since(problem)).unwrap_or(now);
         let is_silent = incident.is_open() && incident.last_seen().is_some();
         let is_missing_or_lost =
             [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());

@@ -7,7 +7,7 @@
 
 use std::sync::LazyLock;
 
-use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity};
+use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentUpdate, Severity};
 
 use super::CLUSTER_KINDS;
 use crate::selector;
@@ -15,6 +15,18 @@ use crate::time::LogTime;
 
 /// Stands in for the event that a damaged record lacks.
 static NO_EVENT: LazyLock<FleetEvent> = LazyLock::new(FleetEvent::default);
+
+/// Since when a cluster has sent no heartbeats, if that is the `problem`.
+pub fn silent_since(problem: &FleetEvent) -> Option<LogTime> {
+    let kinds = [FleetEventKind::ClusterMissing, FleetEventKind::ClusterLost];
+    if !kinds.contains(&problem.kind())
+        || !problem.reason.is_empty()
+        || problem.duration().is_zero()
+    {
+        return None;
+    }
+    (problem.time() - problem.duration()).known()
+}
 
 pub trait UpdateExt {
     fn event(&self) -> &FleetEvent;

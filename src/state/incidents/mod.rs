@@ -29,7 +29,7 @@ use muster_log::{
 
 pub use self::changes::describe_cluster;
 pub(crate) use self::changes::{closure, new_incident, resolution};
-pub use self::incident::{IncidentExt, UpdateExt};
+pub use self::incident::{IncidentExt, UpdateExt, silent_since};
 pub use self::progress::Recipient;
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
@@ -172,7 +172,7 @@ impl Incidents {
     pub(crate) fn note_problem(&mut self, id: u64, problem: FleetEvent) {
         let Some(known) = self.get(id).map(|it| it.current_problem()) else { return };
         let is_known = known.kind == problem.kind && known.reason == problem.reason;
-        if !is_known {
+        if !is_known || silent_since(&problem) > silent_since(known) {
             self.change(id, |incident| incident.latest_problem = Some(problem));
         }
     }

@@ -9,12 +9,14 @@
 use muster_log::{AbsentMajority, FleetEvent, FleetEventKind, Incident, IncidentKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
-use crate::incidents::{IncidentExt as _, UpdateExt as _};
+use crate::incidents::{IncidentExt as _, UpdateExt as _, closure};
 use crate::monitoring::Monitoring;
 use crate::monitoring::alarms::alarm::Trouble;
 use crate::monitoring::alarms::majority::{Scope, Share, disruption_severity};
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::time::LogTime;
+
+const ONLY_OTHER_TIERS: &str = "production works again, but most clusters still have trouble, and their own incidents stay open";
 
 impl Fleet {
     /// Starts the disruptions of absent clusters, and ends those that are over.
@@ -125,7 +127,8 @@ impl Monitoring {
         self.raise(scope.incident_kind(), scope.subject(), event, None);
     }
 
-    /// A critical disruption also ends if only clusters outside of production are left.
+    /// A critical disruption also ends if only clusters outside of production are left. No warning
+    /// replaces it, because a recovery notifies no pager.
     fn end_disruption_if_stable(&mut self, scope: &Scope, share: Share) {
         let Some(open) = self.disruption(scope) else { return };
         let severity = share.absent.severity.max(share.failing.severity);
@@ -136,14 +139,21 @@ impl Monitoring {
 
         let calm_time =
             self.incidents.mark_calm(scope.incident_kind(), scope.subject(), self.now());
-        if calm_time >= self.stable_time() {
+        if calm_time < self.stable_time() {
+            return;
+        }
+
+        let Some(open) = self.disruption(scope) else { return };
+        let end = if share.is_mostly_troubled() {
+            closure(open, "downgraded", ONLY_OTHER_TIERS)
+        } else {
             let kind = match scope {
                 Scope::Fleet => FleetEventKind::FleetRecovered,
                 Scope::Region(_) => FleetEventKind::RegionRecovered,
             };
-            let end = disruption_event(kind, Severity::Info, scope, share);
-            self.resolve(scope.incident_kind(), scope.subject(), end);
-        }
+            disruption_event(kind, Severity::Info, scope, share)
+        };
+        self.resolve(scope.incident_kind(), scope.subject(), end);
     }
 
     /// Whether a cluster has the common trouble of a disruption, and had it when that began. Any other

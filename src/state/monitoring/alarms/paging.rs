@@ -65,7 +65,8 @@ impl Monitoring {
             return Some(Alarm { has_recovered: true, ..alarm });
         }
 
-        if let Some(trouble) = self.lasting_trouble(cluster, new, now, next) {
+        let lasting = self.lasting_trouble(cluster, new, now, next);
+        if let Some(trouble) = lasting {
             if new.status == Status::Lost || new.overdue {
                 alarm = Some(Alarm::raise(alarm, trouble, Stage::Urgent));
             } else if !alarm.is_some_and(|alarm| alarm.has_recovered) {
@@ -78,6 +79,7 @@ impl Monitoring {
             // A further trouble needs its own confirmation, because a repair often restarts pachd.
             if let Some(known) = alarm
                 && known.is_confirmed()
+                && lasting != Some(trouble)
                 && !self.is_confirmed_alone(cluster, trouble)
             {
                 trouble = known.trouble;

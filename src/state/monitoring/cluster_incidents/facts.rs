@@ -173,11 +173,14 @@ impl Monitoring {
 
         let unreachable =
             self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
-        let last_seen = cluster.last_seen().max(cluster.created_at);
         let cause = self.cause(cluster, self.now());
         let reason = if self.has(Feature::Probes) { &cause.problem } else { cluster.problem() };
         let quotes_last_problem = reason.is_empty() && self.has(Feature::ElapsedDowntime);
         let last_problem = if quotes_last_problem { self.last_problem(cluster) } else { None };
+        // The heartbeats that have reported that problem are not missing.
+        let last_seen =
+            if last_problem.is_some() { self.last_report(cluster) } else { cluster.last_seen() };
+        let last_seen = last_seen.max(cluster.created_at);
         FleetEvent {
             last_problem: last_problem.unwrap_or_default().to_owned(),
             previous: old.name().to_owned(),

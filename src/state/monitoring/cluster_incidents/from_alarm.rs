@@ -96,6 +96,9 @@ impl Monitoring {
             reason.clone_into(&mut event.reason);
             "DOWN".clone_into(&mut event.current);
         }
+        if self.has(Feature::ElapsedDowntime) {
+            event.time_us = self.now().as_micros();
+        }
         event.set_severity(alarm.severity(cluster.tier()));
         event
     }
