@@ -7,6 +7,7 @@ mod doctor;
 mod dry_run;
 mod effects;
 mod middleware;
+mod restarts;
 mod role_effects;
 mod router;
 mod search;
@@ -17,6 +18,7 @@ mod times;
 mod transport;
 mod warnings;
 
+pub use restarts::wait_for_turn_to_stop;
 pub use server::serve;
 pub use services::auto_join::AutoJoinKey;
 pub use services::replica::{DiagnosticsSource, report};

@@ -11,6 +11,7 @@ use muster_proto::v1::{
     HealthFinding, HealthLevel, ListIncidentsRequest, ListIncidentsResponse, SummaryRequest,
     SummaryResponse,
 };
+use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
 use muster_views::fleet::{STATES, state_name, subtract_own_registration};
 use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
@@ -222,6 +223,10 @@ pub fn format_status(
     if let Some(upgrade) = PendingUpgrade::of(group) {
         lines.push(("upgrade", upgrade.text()));
     }
+    if !group.restart_lease_holder.is_empty() {
+        let holder = escape(&group.restart_lease_holder);
+        lines.push(("restarts", format!("{holder} holds the restart lease")));
+    }
     properties(&lines) + &problems_text(&problems(health, fleet, incidents))
 }
 
@@ -407,6 +412,7 @@ pub fn status_json(
         "license_seconds_left": license_seconds_left,
         "clusters": fleet.map(fleet_json),
         "open_incidents": incidents.map(list_json),
+        "restart_lease_holder": (!group.restart_lease_holder.is_empty()).then_some(&group.restart_lease_holder),
         "pending_upgrade": PendingUpgrade::of(group).as_ref().map(upgrade_json),
     })
 }

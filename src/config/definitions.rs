@@ -557,6 +557,13 @@ settings! {
         "Minimum time without a heartbeat before a cluster is LATE. MISSING takes at least 3 \
          times as long, and LOST at least 10 times.",
     ),
+    SHUTDOWN_WAIT = single(
+        "shutdown-wait",
+        "DURATION",
+        "0s",
+        "Longest time after SIGTERM for which a voter stays ready while the quorum needs it, or while \
+         it is another replica's turn to restart. drain-delay follows.",
+    ),
     DRAIN_DELAY = single(
         "drain-delay",
         "DURATION",

@@ -102,6 +102,7 @@ pub struct Config {
     /// The least time without heartbeats before a cluster is LATE.
     pub heartbeat_grace: Duration,
     pub drain_delay: Duration,
+    pub shutdown_wait: Duration,
     pub drain_timeout: Duration,
     pub log: LogOptions,
     pub environment: PachydermEnvironment,

@@ -1,13 +1,14 @@
 //! The settings that all voters should share, because the group uses its leader's values, or
 //! because clients would get different answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use muster_base::secrets::data_key::DataKey;
+use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::Config;
+use super::{Config, PachydermEnvironment};
 use crate::definitions as setting;
 
 impl Config {
@@ -38,7 +39,8 @@ impl Config {
                 (setting::BACKUP_KEEP_WEEKLY, digest(backups.retention.weekly)),
             ]);
         }
-        digests.into_iter().map(|(name, digest)| (name.to_string(), digest)).collect()
+        let settings = digests.into_iter().map(|(name, digest)| (name.to_string(), digest));
+        settings.chain(self.environment.shared_variables()).collect()
     }
 
     /// It reads the files, whose paths, order and line breaks do not count.
@@ -49,6 +51,37 @@ impl Config {
         keys.dedup();
         if keys.is_empty() { 0 } else { digest(keys.concat()) }
     }
+}
+
+impl PachydermEnvironment {
+    /// The variables that each start writes to the group. One that is not set changes nothing, and is left out.
+    pub fn shared_variables(&self) -> Vec<(String, u32)> {
+        let identity = &self.identity;
+        let mut digests = Vec::new();
+        if let Some(bindings) = &self.cluster_roles {
+            let pairs = bindings.iter().flat_map(|(principal, roles)| {
+                roles.iter().map(move |role| format!("{principal} {role}").into_bytes())
+            });
+            digests.push(("AUTH_CLUSTER_RBAC".to_owned(), digest_of_set(pairs)));
+        }
+        if let Some(connectors) = &identity.connectors {
+            let encoded = connectors.iter().flatten().map(Message::encode_to_vec);
+            digests.push(("IDP_CONNECTORS".to_owned(), digest_of_set(encoded)));
+        }
+        if !identity.clients.is_empty() {
+            let encoded = identity.clients.iter().map(|(client, settings)| {
+                [client.encode_to_vec(), settings.encode_to_vec()].concat()
+            });
+            digests.push(("IDP_CLIENTS".to_owned(), digest_of_set(encoded)));
+        }
+        digests
+    }
+}
+
+/// The order of the items does not count.
+fn digest_of_set(items: impl Iterator<Item = Vec<u8>>) -> u32 {
+    let items: BTreeSet<String> = items.map(|item| format!("{:x}", Sha256::digest(item))).collect();
+    digest(String::from_iter(items))
 }
 
 fn digest(value: impl Display) -> u32 {

@@ -43,7 +43,7 @@ reply_types! {
     CreateConnector, UpdateConnector, DeleteConnector, UpdateClient, DeleteClient, DeleteIdentity,
     BootstrapIdentity, PublishSigningKey, TurnSigningKeys, IssueCode, EndGrant, ForgetGrants,
     AcceptAssertion, CountWrongPassword, UnlockPassword, StartDeviceLogin, DenyDeviceLogin,
-    LeaseRefresh, RecordRefusal, RecordProblems, CompareStates,
+    LeaseRefresh, RecordRefusal, RecordProblems, CompareStates, GrantRestartLease,
     StartConsoleSession, EndConsoleSession,
     RecordFindings, RemoveAccess, DecideRemovals, ChangeScimResource,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,

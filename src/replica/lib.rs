@@ -58,6 +58,7 @@ pub struct Replica {
 }
 
 struct ReplicaIdentity {
+    started: std::time::Instant,
     group: GroupId,
     name: String,
     lineage: Lineage,
@@ -126,6 +127,7 @@ impl Expiry {
 pub struct ReplicaInfo {
     /// 16 hex digits.
     pub id: String,
+    pub uptime: Duration,
     pub name: String,
     /// 32 hex digits.
     pub group: String,
@@ -194,7 +196,13 @@ impl Replica {
         let id = own.group;
         let name = own.name;
         let lineage = own.lineage;
-        let identity = Arc::new(ReplicaIdentity { group: id, name, lineage, api_port });
+        let identity = Arc::new(ReplicaIdentity {
+            started: std::time::Instant::now(),
+            group: id,
+            name,
+            lineage,
+            api_port,
+        });
         let flags = Arc::new(ReplicaFlags { supervisor, ..ReplicaFlags::default() });
         flags.health.listen_for_shutdowns(&group);
         Replica { group, identity, flags, code_cipher, drain_delay }
@@ -209,6 +217,7 @@ impl Replica {
             self.problems().into_iter().partition(|found| self.is_notice(found));
 
         ReplicaInfo {
+            uptime: self.identity.started.elapsed(),
             id,
             name: self.identity.name.clone(),
             group: self.identity.group.to_string(),

@@ -3,7 +3,7 @@
 //!
 //! Initial members create a group only if all of them have empty folders; if one belongs to a group,
 //! the others join it. A single initial member has no peer to ask. It creates a group only if nothing
-//! accepts connections at the address of the group.
+//! accepts connections at the address of the group. No replica creates one while a group connects to it.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -121,7 +121,7 @@ async fn wait(
             if let Some(address) = member {
                 if !has_found_group {
                     has_found_group = true;
-                    tracing::info!("the group exists already, joining with a new id");
+                    tracing::info!(%address, "the group exists already, joining with a new id: if no member serves this address, change --auto-join (in Helm, group.joinAddress)");
                 }
                 if let Some(response) = joiner.attempt(&address, Group::Expected).await? {
                     return Ok(ControlFlow::Break(response));

@@ -270,7 +270,8 @@ async fn start(
     let servers = listeners::serve(server, clients, &listeners, diagnostics)?;
 
     let certificates = resources.certificates.run(signal(SignalKind::hangup())?);
-    let startup_config = StartupConfig::new(server, resources.trust_roots, settings);
+    let startup_config =
+        StartupConfig::new(server, resources.trust_roots, settings, live.shared.clone());
     let mut tasks = start_tasks(server, resources.expiry);
     tasks.push(supervisor.once("startup-config", startup_config.run()));
     tasks.push(supervisor.essential("certificate-reload", certificates));

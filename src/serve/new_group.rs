@@ -187,6 +187,12 @@ impl<'a> FirstStart<'a> {
 
         // Without `--restore`, the bootstrap itself waits for the peers that do not answer yet.
         let Some(choice) = self.config.restore else {
+            // The initial members may be only one region of a group that the others keep running.
+            if self.config.auto_join.is_some()
+                && let Err(blocker) = empty_replica.require_no_contact().await
+            {
+                return Attempt::Postponed(Some(blocker));
+            }
             return match restore::require_no_backups(self.config).await {
                 Ok(()) => Attempt::Decided(Origin::Bootstrap),
                 Err(error) => Attempt::Failed(error, blocker),

@@ -39,6 +39,15 @@ async fn drain_in_order(running: &mut Running) {
     let delay = *settings.drain_delay.borrow();
     let drain_timeout = *settings.drain_timeout.borrow();
 
+    let wait = server.config.shutdown_wait;
+    if !wait.is_zero()
+        && timeout(wait, Box::pin(muster_api::wait_for_turn_to_stop(server))).await.is_err()
+    {
+        tracing::warn!(
+            "shutdown-wait is over, stopping out of turn: the group may lose its quorum"
+        );
+    }
+
     server.replica.set_draining();
     server.replica.announce_shutdown();
     // The leader steps down before the delay, so that new requests are forwarded to a leader that

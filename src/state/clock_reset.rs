@@ -174,6 +174,7 @@ impl ClockReset {
 
     fn record(self, mut record: Record) -> Record {
         match &mut record.kind {
+            Some(Kind::RestartLease(lease)) => lease.granted_us = 0,
             Some(Kind::Summary(it)) => {
                 it.time_us = self.now;
                 self.adjust_past(&mut it.clusters_forgotten_until_us);

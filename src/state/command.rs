@@ -244,6 +244,7 @@ commands![
     AcknowledgeIncidents,
     RecordProblems,
     CompareStates,
+    GrantRestartLease,
     SetReceiver,
     RemoveReceiver,
     RetryDeliveries,

@@ -133,6 +133,8 @@ pub enum Feature {
     /// Only elapsed downtime pages, an incident ends after three good minutes, a relapse repeats its
     /// page, and a disruption depends on the duration and the tiers.
     ElapsedDowntime,
+    /// Replicas take turns to restart.
+    RestartLease,
 }
 
 impl Feature {
@@ -187,7 +189,7 @@ impl Feature {
             | Self::ExpiryDates
             | Self::ConditionalChanges
             | Self::NamedClusters => 8,
-            Self::ElapsedDowntime => 9,
+            Self::ElapsedDowntime | Self::RestartLease => 9,
         }
     }
 }

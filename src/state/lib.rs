@@ -28,6 +28,7 @@ pub mod notifications;
 pub mod quarantine;
 mod rehearsal;
 pub mod rejection;
+mod restart_lease;
 pub mod restore;
 pub mod rpcs;
 pub mod secret;
@@ -77,6 +78,7 @@ pub struct State {
     audit: AuditLog,
     receivers: Receivers,
     management: Management,
+    restart_lease: Option<Arc<muster_log::RestartLease>>,
     /// It is not stored, and no rule depends on it.
     to_compare: Option<Arc<State>>,
 }
@@ -98,6 +100,7 @@ impl Default for State {
             audit: AuditLog::default(),
             receivers: Receivers::default(),
             management: Management::default(),
+            restart_lease: None,
             to_compare: None,
         }
     }

@@ -41,6 +41,7 @@ impl State {
             self.identity.delete_sessions();
             self.management.enrollment_tokens.retain(|_| false);
         }
+        self.restart_lease = None;
         self.note_lost_id_tokens();
         self.record_discarded_time(backup);
         self.quarantine.start(options.cause, self.time);

@@ -276,6 +276,7 @@ rpcs! {
     REPLICA_GROUP = rpc("/muster.v1.Replica/Group", OPERATOR_READ, Denials, USUAL, General);
     REPLICA_SAVE_SNAPSHOT = rpc("/muster.v1.Replica/SaveSnapshot", OPERATOR_CHANGE, Deferred("save", "a snapshot"), USUAL, General);
     REPLICA_STATUS = rpc("/muster.v1.Replica/Status", OPERATOR_READ, Denials, USUAL, General);
+    REPLICA_TAKE_RESTART_LEASE = rpc("/muster.v1.Replica/TakeRestartLease", OPERATOR_CHANGE, Always("request", "the restart lease for {}"), USUAL, General);
     REPLICA_TRANSFER_LEADER = rpc("/muster.v1.Replica/TransferLeader", OPERATOR_CHANGE, Always("move", "the leadership to {}"), USUAL, General);
     RESTORE_CONFIRM = rpc("/muster.v1.Restore/Confirm", ConfirmRestore::ACCESS, Always("confirm", "the restore"), USUAL, General);
     RESTORE_STATUS = rpc("/muster.v1.Restore/Status", PermissionIfAuthOn(P::ClusterLicenseListClusters), Denials, USUAL, General);

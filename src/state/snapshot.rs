@@ -84,6 +84,7 @@ impl State {
             .chain(self.auth.records())
             .chain(self.identity.records())
             .chain(self.management.records())
+            .chain(self.restart_lease().cloned().map(Kind::RestartLease))
             .chain(self.quarantine.records())
             .chain(self.audit.records())
             .map(|kind| Record { kind: Some(kind) })
@@ -217,6 +218,7 @@ impl State {
             Kind::Tokens(records) => self.auth.load_tokens(records)?,
             Kind::Memberships(records) => self.auth.load_memberships(records),
             Kind::Logins(records) => self.auth.load_logins(records)?,
+            Kind::RestartLease(lease) => self.restart_lease = Some(lease.into()),
             Kind::Quarantine(record) => self.quarantine.load(&record),
             Kind::Strays(records) => self.quarantine.load_unknown_clusters(records)?,
             Kind::Audit(it) => self.audit.load_state(it)?,

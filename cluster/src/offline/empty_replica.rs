@@ -182,15 +182,20 @@ impl EmptyReplica {
         Some(response.await.ok()?.report)
     }
 
-    /// Also fails if a group still has this replica's address, which shows members that are not
-    /// initial ones. Retry after a random delay.
-    pub async fn claim(&self) -> Result<Claim<'_>, BootstrapBlocker> {
+    /// Fails if a group still has this replica's address, which shows members that are not initial ones.
+    pub async fn require_no_contact(&self) -> Result<(), BootstrapBlocker> {
         sleep_until(self.opened + HELLO_INTERVAL_MAX).await;
         if self.last_hello.borrow().is_some_and(|at| at.elapsed() < HELLO_INTERVAL_MAX) {
             return Err(BootstrapBlocker::Running(
                 "a replica that connects to this one".to_owned(),
             ));
         }
+        Ok(())
+    }
+
+    /// After a failure, retry after a random delay.
+    pub async fn claim(&self) -> Result<Claim<'_>, BootstrapBlocker> {
+        self.require_no_contact().await?;
         self.is_claimed.store(true, Ordering::SeqCst);
         let claim = Claim(self);
         self.probe_members().await.map(|()| claim)

@@ -57,7 +57,7 @@ struct Leadership {
     availability_reported_at: Option<Instant>,
 }
 
-accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents);
+accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents, GrantRestartLease);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

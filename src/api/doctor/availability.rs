@@ -11,8 +11,9 @@ use muster_base::net::resolved_endpoint::ResolvedEndpoint;
 use muster_base::release::Release;
 use muster_log::ManagedCluster;
 use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
+use muster_replica::health::ProblemKind;
 use muster_state::{LogTime, State};
-use muster_views::group_health::findings::{SHARED_NODE, SHARED_ZONE};
+use muster_views::group_health::findings::{SHARED_NODE, SHARED_ZONE, is_indispensable_region};
 use muster_views::upgrade::{FINALIZE_COMMAND, PendingUpgrade};
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
@@ -115,6 +116,31 @@ pub(super) fn zones(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
         "Move replicas to other zones, and start each with its --zone.",
         "",
     )]
+}
+
+pub(super) fn regions(facts: &Facts) -> Vec<DoctorFinding> {
+    let mut found = Vec::new();
+    for finding in facts.group.health.iter().flat_map(|health| &health.findings) {
+        if is_indispensable_region(finding) {
+            let remedy =
+                "Spread the voters over three regions, such as 2+2+1. In Helm, set group.regions.";
+            found.push(advice(&finding.text, remedy, "muster replica list"));
+        }
+    }
+
+    let differing = ProblemKind::VariablesDiffer;
+    for status in facts.group.replicas.iter().flat_map(|replica| &replica.status) {
+        for (label, text) in status.notice_labels.iter().zip(&status.notices) {
+            if label == differing.label() {
+                found.push(advice(
+                    &format!("{}: {text}", status.name),
+                    differing.wording().remedy,
+                    "",
+                ));
+            }
+        }
+    }
+    found
 }
 
 pub(super) fn failure_domains(facts: &Facts) -> Vec<DoctorFinding> {

@@ -156,6 +156,14 @@ const CHECKS: &[Check] = &[
         find: availability::failure_domains,
     },
     Check {
+        name: "regions",
+        subject: "Regions",
+        passed_text: "No imbalance or disagreement between regions was found",
+        goal: "Of several regions, none is needed for the quorum, and all have the same variables",
+        added_in: Some(Release::V0_9),
+        find: availability::regions,
+    },
+    Check {
         name: "bundles",
         subject: "Installation bundles",
         passed_text: "No difference between hosts was found",

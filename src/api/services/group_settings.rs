@@ -94,7 +94,9 @@ impl GroupChange {
                 group.accept_clock(accepted_time(until)?, deadline).await
             }
             GroupChange::FinalizeUpgrade => {
-                let Some(upgrade) = PendingUpgrade::of(&service.group_status().await) else {
+                let Some(upgrade) =
+                    PendingUpgrade::of(&super::replica::group_status(service.server).await)
+                else {
                     return Ok(None);
                 };
                 if !upgrade.obstacles.is_empty() {

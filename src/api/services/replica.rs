@@ -18,7 +18,8 @@ use muster_proto::v1::{
     DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
     LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets, ReplicaStatus, Report, Role,
     SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StateDigest,
-    StatusRequest, TransferLeaderRequest, TransferLeaderResponse, replica_server,
+    StatusRequest, TakeRestartLeaseRequest, TakeRestartLeaseResponse, TransferLeaderRequest,
+    TransferLeaderResponse, replica_server,
 };
 use muster_proto::v1::{DoctorRequest, DoctorResponse};
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
@@ -30,9 +31,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::doctor;
 use crate::middleware::admission::RequestAdmission;
 use crate::stream::{ResponseStream, StreamAdmission, StreamSender};
+use crate::{doctor, restarts};
 
 /// Size of a snapshot chunk.
 const CHUNK_BYTES: u32 = 256 * 1024;
@@ -66,7 +67,7 @@ impl ReplicaService {
     /// Re-encrypts all stored secrets with the current data key.
     pub(crate) async fn reencrypt(&self, call: &Call) -> Result<ReencryptedSecrets, Status> {
         let own = self.server.replica.info();
-        if let Some(problem) = data_key_problem(&self.group_status().await, &own) {
+        if let Some(problem) = data_key_problem(&group_status(self.server).await, &own) {
             return Err(Status::failed_precondition(problem));
         }
         if !self.server.replica.is_leader() {
@@ -79,89 +80,6 @@ impl ReplicaService {
         }
         let left = done.remaining.into_iter().map(|(secret, reason)| SecretLeft { secret, reason });
         Ok(ReencryptedSecrets { reencrypted: names, left: left.collect() })
-    }
-
-    /// The reports of all members, ordered by name. Each peer is asked now.
-    async fn member_reports(&self, local: &ReplicaInfo) -> Vec<Report> {
-        let reports = self.server.replica.group().request_peer_status(PEER_STATUS_TIMEOUT).await;
-        let replicas = local.members.iter().map(|it| {
-            let id = it.member.id.to_string();
-            let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
-            let result = if id == local.id {
-                Ok(replica_status(local.clone()))
-            } else {
-                decode_report(peer.map(|peer| &peer.status), &id)
-            };
-            let (status, silence) = match result {
-                Ok(status) => (Some(status), String::new()),
-                Err(silence) => (None, silence),
-            };
-            Report {
-                id,
-                name: it.member.name.clone(),
-                peer_address: it.member.address.clone(),
-                voter: it.is_voter,
-                region: it.placement.region.clone(),
-                zone: it.placement.zone.clone(),
-                observer_only: it.placement.is_observer_only,
-                status,
-                silence,
-                has_outdated_data: peer
-                    .is_some_and(|peer| matches!(peer.status, Err(NoStatus::Outdated))),
-            }
-        });
-
-        let mut replicas: Vec<Report> = replicas.collect();
-        replicas.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
-        replicas
-    }
-
-    pub(crate) async fn group_status(&self) -> GroupStatus {
-        let local = self.server.replica.info();
-        let replicas = self.member_reports(&local).await;
-
-        let group = self.server.replica.group();
-        let record = group.record();
-        let status = group.status();
-        let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
-        let mut report = GroupStatus {
-            group: local.group,
-            replicas,
-            change: change.unwrap_or_default(),
-            removed: u64::try_from(record.tombstones.len()).unwrap_or(u64::MAX),
-            target_voters: record.target_voters,
-            change_id: status.change.unwrap_or_default(),
-            change_half_done: status.is_partly_applied || status.is_joint,
-            dead_after_seconds: record.dead_after_us.map_or(0, |micros| micros / 1_000_000),
-            leader_preference: Some(LeaderPreference {
-                regions: record.leader_preference.regions.clone(),
-                interval_seconds: record.leader_preference.interval_us / 1_000_000,
-            }),
-            fixed_timeouts: record.fixed_timeouts.is_some(),
-            health: None,
-            confirmed_leader: None,
-        };
-        if group_health::evaluate(&report).leader.is_none() {
-            report.confirmed_leader = self.confirm_leader(&report, &local.id).await;
-        }
-        GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
-    }
-
-    /// Status requests need new connections, which can fail while those of Raft still work.
-    async fn confirm_leader(&self, report: &GroupStatus, own_id: &str) -> Option<String> {
-        if let Some(leader) = self.server.replica.group().status().leader {
-            let read = self.server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
-            return read.ok().map(|_| leader.to_string());
-        }
-
-        // This replica is cut off from the leader, but a peer that it reaches may not be.
-        let mut peers =
-            report.replicas.iter().filter(|it| it.id != own_id).flat_map(|it| &it.status);
-        let follower = peers.find(|peer| {
-            let timeout_ms = peer.timeouts.unwrap_or_default().election_ms;
-            !peer.leader.is_empty() && peer.leader_seen_ms.is_some_and(|age| age < timeout_ms)
-        });
-        follower.map(|peer| peer.leader.clone())
     }
 
     /// Transfers leadership to the replica `target`, or to the most up-to-date one.
@@ -183,6 +101,100 @@ impl ReplicaService {
             Status::failed_precondition(format!("cannot save a snapshot: {error}"))
         })
     }
+}
+
+/// The reports of all members, ordered by name. Each peer is asked now.
+async fn member_reports(server: &ServerContext, local: &ReplicaInfo) -> Vec<Report> {
+    let reports = server.replica.group().request_peer_status(PEER_STATUS_TIMEOUT).await;
+    let replicas = local.members.iter().map(|it| {
+        let id = it.member.id.to_string();
+        let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
+        let result = if id == local.id {
+            Ok(replica_status(local.clone()))
+        } else {
+            decode_report(peer.map(|peer| &peer.status), &id)
+        };
+        let (status, silence) = match result {
+            Ok(status) => (Some(status), String::new()),
+            Err(silence) => (None, silence),
+        };
+        Report {
+            id,
+            name: it.member.name.clone(),
+            peer_address: it.member.address.clone(),
+            voter: it.is_voter,
+            region: it.placement.region.clone(),
+            zone: it.placement.zone.clone(),
+            observer_only: it.placement.is_observer_only,
+            status,
+            silence,
+            has_outdated_data: peer
+                .is_some_and(|peer| matches!(peer.status, Err(NoStatus::Outdated))),
+        }
+    });
+
+    let mut replicas: Vec<Report> = replicas.collect();
+    replicas.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
+    replicas
+}
+
+pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
+    // Before the peers respond, so that no uptime looks shorter than it is.
+    let asked = server.now();
+    let local = server.replica.info();
+    let replicas = member_reports(server, &local).await;
+
+    let group = server.replica.group();
+    let record = group.record();
+    let status = group.status();
+    let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
+    let mut report = GroupStatus {
+        group: local.group,
+        replicas,
+        change: change.unwrap_or_default(),
+        removed: u64::try_from(record.tombstones.len()).unwrap_or(u64::MAX),
+        target_voters: record.target_voters,
+        change_id: status.change.unwrap_or_default(),
+        change_half_done: status.is_partly_applied || status.is_joint,
+        dead_after_seconds: record.dead_after_us.map_or(0, |micros| micros / 1_000_000),
+        leader_preference: Some(LeaderPreference {
+            regions: record.leader_preference.regions.clone(),
+            interval_seconds: record.leader_preference.interval_us / 1_000_000,
+        }),
+        fixed_timeouts: record.fixed_timeouts.is_some(),
+        health: None,
+        confirmed_leader: None,
+        restart_lease_holder: String::new(),
+    };
+    if group_health::evaluate(&report).leader.is_none() {
+        report.confirmed_leader = confirm_leader(server, &report, &local.id).await;
+    }
+    if let Some(lease) = server.reader.local().restart_lease()
+        && restarts::is_held(lease, &report, asked)
+    {
+        report.restart_lease_holder.clone_from(&lease.holder);
+    }
+    GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
+}
+
+/// Status requests need new connections, which can fail while those of Raft still work.
+async fn confirm_leader(
+    server: &ServerContext,
+    report: &GroupStatus,
+    own_id: &str,
+) -> Option<String> {
+    if let Some(leader) = server.replica.group().status().leader {
+        let read = server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
+        return read.ok().map(|_| leader.to_string());
+    }
+
+    // This replica is cut off from the leader, but a peer that it reaches may not be.
+    let mut peers = report.replicas.iter().filter(|it| it.id != own_id).flat_map(|it| &it.status);
+    let follower = peers.find(|peer| {
+        let timeout_ms = peer.timeouts.unwrap_or_default().election_ms;
+        !peer.leader.is_empty() && peer.leader_seen_ms.is_some_and(|age| age < timeout_ms)
+    });
+    follower.map(|peer| peer.leader.clone())
 }
 
 /// The name and id of a replica, for the audit log.
@@ -302,6 +314,7 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         finalization_deferred_since: info.deferred_since,
         node: info.node.name,
         is_pod: info.node.is_pod,
+        uptime_ms: info.uptime.as_millis().try_into().ok(),
         timeouts: Some(RaftTimeouts {
             election_ms: millis(info.election_timeout),
             heartbeat_ms: millis(info.heartbeat_interval),
@@ -329,7 +342,7 @@ impl replica_server::Replica for ReplicaService {
     ) -> Result<Response<DoctorResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         self.authorize_read(&call)?;
-        let group = self.group_status().await;
+        let group = group_status(self.server).await;
         Ok(Response::new(Box::pin(doctor::examine(&self.admission, &call, group)).await?))
     }
 
@@ -349,7 +362,7 @@ impl replica_server::Replica for ReplicaService {
         let (_permit, call) = self.admission.admit(&request)?;
         self.authorize_read(&call)?;
 
-        let mut group = self.group_status().await;
+        let mut group = group_status(self.server).await;
         // Earlier command lines take their exit code from the level alone.
         if call.is_client_before(Release::V0_6) {
             group.health = group.health.map(group_health::findings::including_outside_failures);
@@ -391,6 +404,19 @@ impl replica_server::Replica for ReplicaService {
         let leader = self.server.replica.group().status().leader;
         let leader = leader.map(|leader| leader.to_string()).unwrap_or_default();
         Ok(Response::new(TransferLeaderResponse { leader }))
+    }
+
+    async fn take_restart_lease(
+        &self,
+        request: Request<TakeRestartLeaseRequest>,
+    ) -> Result<Response<TakeRestartLeaseResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let TakeRestartLeaseRequest { holder, replicas } = request.into_inner();
+        call.origin.set_action(holder.clone());
+        let (state, _) = self.admission.current_state(&call).await?;
+
+        let obstacle = restarts::take_for_rollout(self.server, &state, holder, replicas).await?;
+        Ok(Response::new(TakeRestartLeaseResponse { obstacle: obstacle.unwrap_or_default() }))
     }
 
     type FetchSnapshotStream = ResponseStream<SnapshotChunk>;

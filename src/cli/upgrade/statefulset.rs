@@ -4,14 +4,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::v1::{GroupStatus, TransferLeaderRequest};
+use muster_proto::v1::{GroupStatus, Report, TakeRestartLeaseRequest, TransferLeaderRequest};
 use muster_state::level::NEWEST;
 use muster_text::escape::escape;
 use muster_text::go_duration;
 use tokio::time::Instant;
+use tonic::Code;
 
 use super::presence::{self, Presence};
-use super::{not_healthy, obstacles};
+use super::{not_healthy, obstacles, unavailability};
 use crate::client::connect::{Invocation, Server};
 use crate::client::group_wait::{observe_group, wait_for_any_replica};
 use crate::client::remote::{Connection, request_failure};
@@ -33,6 +34,8 @@ const REPAIR_FIRST: &str = "repair the group first, and restart no other pod unt
     is Pending needs a free node, so uncordon or add one";
 const COST_OF_SKIPPING: &str = "helm upgrade --no-hooks skips this check, but Kubernetes then stops \
     a healthy pod first: without a quorum, Muster has an outage until that pod is ready again";
+const NO_LEASE: &str =
+    "the group has no restart lease before feature level 9: update one release at a time\n";
 /// The hook cannot know whether it runs for an upgrade or for a rollback.
 const PENDING_ROLLBACK: &str = "if this was a rollback, also by --atomic, Helm now refuses upgrades \
     (pending-rollback): run helm rollback RELEASE REVISION --no-hooks with the revision that the \
@@ -50,7 +53,8 @@ pub(crate) struct Prepare {
     /// Its number of replicas after the update.
     #[arg(long, value_name = "COUNT")]
     replicas: u32,
-    /// Time limit for the group to respond, and to become healthy. Running replicas get twice as long
+    /// Time limit for the group to respond, and to become healthy. A group with further releases restarts
+    /// one at a time, so this also limits the wait for the others. Running replicas get twice as long
     /// to load a new certificate or root token.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration::parse)]
     timeout: Duration,
@@ -70,13 +74,28 @@ impl Prepare {
         let Some(group) = self.find_group(invocation).await? else { return Ok(()) };
         check_feature_level(&group)?;
         self.check_scale_down(&group)?;
-        let accept = |group: &GroupStatus| self.obstacles(group).is_empty();
-        let (server, group) =
-            wait_for_any_replica(&self.connection, invocation, self.timeout, accept).await?;
-        let found = self.obstacles(&group);
-        if !found.is_empty() {
-            return Err(not_healthy(found).hint(REPAIR_FIRST).hint(COST_OF_SKIPPING));
-        }
+
+        let deadline = Instant::now() + self.timeout;
+        let (server, group) = loop {
+            let accept = |group: &GroupStatus| self.obstacles(group).is_empty();
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let (server, group) =
+                wait_for_any_replica(&self.connection, invocation, time_left, accept).await?;
+
+            let mut found = self.obstacles(&group);
+            if found.is_empty() {
+                found.extend(self.take_lease(&server, &group).await?);
+            }
+            if found.is_empty() {
+                break (server, group);
+            }
+            if Instant::now() >= deadline
+                || invocation.deadline.is_some_and(|end| end <= Instant::now())
+            {
+                return Err(self.refusal(&group, found));
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        };
         self.lead_with_last_pod(&server, &group).await?;
         output::data("the group is ready for the update\n")
     }
@@ -134,11 +153,90 @@ impl Prepare {
         name.strip_prefix(&self.statefulset)?.strip_prefix('-')?.parse().ok()
     }
 
-    /// The pod that is replaced first may be down, as after an update that failed.
+    fn pods<'a>(&self, group: &'a GroupStatus) -> impl Iterator<Item = &'a Report> {
+        group.replicas.iter().filter(|replica| self.ordinal(&replica.name).is_some())
+    }
+
+    fn first_replaced<'a>(&self, group: &'a GroupStatus) -> Option<&'a Report> {
+        self.pods(group).max_by_key(|pod| self.ordinal(&pod.name))
+    }
+
+    fn shares_group(&self, group: &GroupStatus) -> bool {
+        (1..group.replicas.len()).contains(&self.pods(group).count())
+    }
+
+    /// Whether the update begins with a broken pod, and so cannot increase the number of those.
+    fn is_correction(&self, group: &GroupStatus) -> bool {
+        self.first_replaced(group).is_some_and(|pod| match &pod.status {
+            Some(status) => status.unready && !status.draining && !status.leader.is_empty(),
+            None => true,
+        })
+    }
+
+    /// The holder of the restart lease, if that belongs to another release.
+    fn other_holder<'a>(&self, group: &'a GroupStatus) -> Option<&'a str> {
+        let holder = group.restart_lease_holder.as_str();
+        let is_own = holder == self.statefulset || self.ordinal(holder).is_some();
+        if holder.is_empty() || is_own { None } else { Some(holder) }
+    }
+
+    /// The pod that is replaced first may be down, as after an update that failed. Other releases
+    /// never prevent its correction, because they may be waiting for just that.
     fn obstacles(&self, group: &GroupStatus) -> Vec<String> {
-        let names = group.replicas.iter().map(|it| it.name.as_str());
-        let pods = names.filter(|name| self.ordinal(name).is_some());
-        obstacles(&with_refusals_ignored(group), pods.max_by_key(|name| self.ordinal(name)))
+        let first = self.first_replaced(group).map(|pod| pod.name.as_str());
+        let is_correction = self.is_correction(group) && self.shares_group(group);
+        let group = &with_refusals_ignored(group, |name| self.ordinal(name).is_some());
+        if is_correction {
+            let Some(leader) = health_of(group).leader else { return Vec::new() };
+            let later = self.pods(group).filter(|pod| Some(pod.name.as_str()) != first);
+            return later.filter_map(|pod| unavailability(pod, &leader)).collect();
+        }
+
+        let mut found = obstacles(group, first);
+        found.extend(
+            self.other_holder(group).map(|holder| format!("{holder} holds the restart lease")),
+        );
+        found
+    }
+
+    /// Returns why this release must wait for its turn.
+    async fn take_lease(
+        &self,
+        server: &Server,
+        group: &GroupStatus,
+    ) -> Result<Option<String>, Failure> {
+        if !self.shares_group(group) || health_of(group).leader.is_none() {
+            return Ok(None);
+        }
+
+        let replicas = self.pods(group).map(|pod| pod.name.clone()).collect();
+        let request = TakeRestartLeaseRequest { holder: self.statefulset.clone(), replicas };
+        match server.call(server.replica().take_restart_lease(request)).await {
+            Ok(response) if response.obstacle.is_empty() => {
+                output::data("took the restart lease\n")?;
+            }
+            _ if self.is_correction(group) => {}
+            Ok(response) => return Ok(Some(response.obstacle)),
+            Err(status)
+                if [Code::Unimplemented, Code::FailedPrecondition].contains(&status.code()) =>
+            {
+                output::data(NO_LEASE)?;
+            }
+            Err(status) => {
+                return Ok(Some(
+                    request_failure(server, "cannot take the restart lease at", &status).summary(),
+                ));
+            }
+        }
+        Ok(None)
+    }
+
+    fn refusal(&self, group: &GroupStatus, obstacles: Vec<String>) -> Failure {
+        let mut failure = not_healthy(obstacles);
+        if let Some(holder) = self.other_holder(group) {
+            failure = failure.hint(format!("repeat this update when {} has restarted; if a value has broken its pod, correct that release first", escape(holder)));
+        }
+        failure.hint(REPAIR_FIRST).hint(COST_OF_SKIPPING)
     }
 
     /// A deleted pod remains a member, and counts as a failed one.
@@ -175,9 +273,11 @@ impl Prepare {
 }
 
 /// A pod that has only refused its configuration still votes, and the update is what repairs it.
-fn with_refusals_ignored(group: &GroupStatus) -> GroupStatus {
+/// The refusal by a pod of another release counts, because this update may bring the same values.
+fn with_refusals_ignored(group: &GroupStatus, is_own: impl Fn(&str) -> bool) -> GroupStatus {
     let mut group = group.clone();
-    for status in group.replicas.iter_mut().flat_map(|replica| &mut replica.status) {
+    let pods = group.replicas.iter_mut().filter(|replica| is_own(&replica.name));
+    for status in pods.flat_map(|replica| &mut replica.status) {
         // The most important problem comes first.
         if status.problem_labels.first().is_some_and(|label| label == "configuration_refused") {
             status.unready = false;
@@ -213,7 +313,9 @@ mod tests {
             status.problem_labels.push(label.to_owned());
 
             let group = group(vec![report("a", Some("a")), unready, report("c", Some("a"))]);
-            assert_eq!(obstacles(&with_refusals_ignored(&group), None).len(), expected, "{label}");
+            let found = |is_own| obstacles(&with_refusals_ignored(&group, |_| is_own), None).len();
+            assert_eq!(found(true), expected, "{label}");
+            assert_eq!(found(false), 1, "{label} in another release");
         }
     }
 

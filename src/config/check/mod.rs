@@ -149,6 +149,7 @@ impl Check<'_> {
         let token_sweep = self.read(setting::TOKEN_SWEEP, values::parse_duration);
         let rate_rules = self.rate_rules();
         let address_rules = self.address_rules();
+        let shutdown_wait = self.read(setting::SHUTDOWN_WAIT, values::parse_duration);
         let drain_delay = self.read(setting::DRAIN_DELAY, values::parse_duration);
         let drain_timeout = self.read(setting::DRAIN_TIMEOUT, values::parse_duration);
 
@@ -227,6 +228,7 @@ impl Check<'_> {
             address_rules,
             own_heartbeat_interval: own_heartbeat_interval?,
             heartbeat_grace: heartbeat_grace?,
+            shutdown_wait: shutdown_wait?,
             drain_delay: drain_delay?,
             drain_timeout: drain_timeout?,
             log: log?,

@@ -347,6 +347,13 @@ kinds! {
         remedy: SAME_SETTINGS,
         concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
+    /// Each start writes its variables to the group, so the last one to start would win.
+    VariablesDiffer = "variables_differ" {
+        scope: Replica, alarm: Notice, readiness: Ready, impairment: NONE,
+        title: "The configured roles, connectors or clients differ on REPLICA",
+        remedy: "Give all replicas the same variables. In Helm, upgrade all releases with the same values.",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
+    }
     /// Settings differ, but not for longer than a rolling change takes.
     SettingsChanging = "settings_changing" {
         scope: Replica, alarm: Notice, readiness: Ready, impairment: MINOR,

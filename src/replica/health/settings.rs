@@ -26,9 +26,19 @@ impl SettingsComparison {
     ) -> Vec<HealthProblem> {
         self.update(members, now);
         let names = own.settings.iter().filter(|(name, value)| self.differs(name, **value));
-        let names: Vec<&str> = names.map(|(name, _)| name.as_str()).collect();
+        let (variables, names): (Vec<&str>, Vec<&str>) =
+            names.map(|(name, _)| name.as_str()).partition(|name| is_variable(name));
+
+        let mut problems = Vec::new();
+        if !variables.is_empty() {
+            let text = format!(
+                "these variables differ from those of other replicas, so a restart can change roles, connectors or clients: {}; give all replicas the same values",
+                variables.join(", ")
+            );
+            problems.push(HealthProblem::new(ProblemKind::VariablesDiffer, text));
+        }
         if names.is_empty() || !own.is_voter {
-            return Vec::new();
+            return problems;
         }
 
         let is_rolling = self.last_change.is_some_and(|at| now - at < delays.rolling_change());
@@ -38,7 +48,7 @@ impl SettingsComparison {
             "these settings differ from those of other voters: {}; give all voters the same values",
             names.join(", ")
         );
-        let mut problems = vec![HealthProblem::new(kind, text)];
+        problems.push(HealthProblem::new(kind, text));
         if names.contains(&BACKUP_SCHEDULE) && own.settings.get(BACKUP_SCHEDULE) == Some(&0) {
             let text = "it would write no backups if it became the leader: set backup-schedule and \
                  backup-to";
@@ -61,6 +71,11 @@ impl SettingsComparison {
     fn differs(&self, name: &str, own: u32) -> bool {
         is_outvoted(own, self.known.values().filter_map(|settings| settings.get(name).copied()))
     }
+}
+
+/// Pachyderm's variables are in upper case, and Muster's settings in lower case.
+fn is_variable(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_uppercase())
 }
 
 /// Whether this replica's value of a setting lacks a majority among the voters that report right now.

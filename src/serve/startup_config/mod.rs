@@ -17,10 +17,13 @@ use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_base::runtime::supervisor;
 use muster_config::{Config, PachydermEnvironment, Settings};
-use muster_replica::health::{Check, ExpectedAuth, HealthProblem, ProblemKind, ServingMode};
+use muster_replica::health::{
+    Check, ExpectedAuth, HealthProblem, ProblemKind, ServingMode, SharedSettings,
+};
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use muster_state::secret::token_digest;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::plan::{Plan, Planner, SetupError};
@@ -35,6 +38,8 @@ pub(super) struct StartupConfig {
     trust_roots: TrustRoots,
     settings: Settings,
     wanted: PachydermEnvironment,
+    /// What the replicas compare, which includes parts of `wanted`.
+    shared: watch::Sender<SharedSettings>,
     /// What this process has last written completely.
     applied: Option<PachydermEnvironment>,
     /// Whether this process has seen one root token replace another. A file that only arrives late has
@@ -65,6 +70,7 @@ impl StartupConfig {
         server: &'static ServerContext,
         trust_roots: TrustRoots,
         settings: Settings,
+        shared: watch::Sender<SharedSettings>,
     ) -> StartupConfig {
         let wanted = server.config.environment.clone();
         StartupConfig {
@@ -72,6 +78,7 @@ impl StartupConfig {
             trust_roots,
             settings,
             wanted,
+            shared,
             applied: None,
             has_root_token_changed: false,
         }
@@ -262,6 +269,12 @@ impl StartupConfig {
                 if had_root_token && current.root_token != self.wanted.root_token {
                     self.has_root_token_changed = true;
                 }
+                self.shared.send_modify(|shared| {
+                    for (name, _) in self.wanted.shared_variables() {
+                        shared.remove(&name);
+                    }
+                    shared.extend(current.shared_variables());
+                });
                 self.wanted = current;
                 return;
             }

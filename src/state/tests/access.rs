@@ -212,6 +212,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Replica/Group: (off) clusterAdmin debugger fleetViewer onCall root
         /muster.v1.Replica/SaveSnapshot: (off) clusterAdmin root
         /muster.v1.Replica/Status: (off) clusterAdmin debugger fleetViewer onCall root
+        /muster.v1.Replica/TakeRestartLease: (off) clusterAdmin root
         /muster.v1.Replica/TransferLeader: (off) clusterAdmin root
         /muster.v1.Restore/Confirm: (off) clusterAdmin root
         /muster.v1.Restore/Status: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root

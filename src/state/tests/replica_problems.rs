@@ -135,3 +135,18 @@ fn the_watchdog_gets_nothing_until_somebody_knows_of_a_critical_alarm() {
     run(&mut replica, "ack 1");
     assert_eq!(deliver(&mut replica, "dog", &Ok(())), "[SignOfLife]");
 }
+
+#[test]
+fn of_two_simultaneous_restart_leases_only_the_first_is_granted() {
+    let mut replica = ScriptReplica::default();
+    run(&mut replica, "restart-lease eu number=1");
+    let second = replica.run_line("restart-lease us number=1 as=internal");
+    assert_eq!(second, "rejected: VERSION_DIFFERS restart lease");
+    assert_eq!(replica.state.restart_lease().unwrap().holder, "eu");
+
+    run(&mut replica, "restart-lease us number=2");
+    assert_eq!(replica.state.restart_lease().unwrap().holder, "us");
+
+    let early = ScriptReplica::at_level(8).run_line("restart-lease eu number=1 as=internal");
+    assert_eq!(early, "rejected: COMMAND_INCOMPLETE feature level 9");
+}

@@ -17,6 +17,10 @@ pub const LAYOUT: &str = "layout";
 /// One node has so many voters that its failure would cost the quorum.
 pub const SHARED_NODE: &str = "shared_node";
 pub const SHARED_ZONE: &str = "shared_zone";
+pub const SHARED_REGION: &str = "shared_region";
+/// The text of a finding that is like [`SHARED_REGION`], but has the released kind [`LAYOUT`].
+pub(super) const TWO_REGIONS: &str = "the voters are in two regions, so the loss of one of them \
+    stops the group: put a voter in a third region";
 /// Outdated data directories have cost the quorum, and a running replica has newer data.
 pub const NEWEST_DATA: &str = "newest_data";
 
@@ -59,7 +63,11 @@ pub fn mentions_any(finding: &HealthFinding, names: &str) -> bool {
 }
 
 pub fn is_single_point_of_failure(finding: &HealthFinding) -> bool {
-    finding.kind == SHARED_NODE || finding.kind == SHARED_ZONE
+    finding.kind == SHARED_NODE || finding.kind == SHARED_ZONE || is_indispensable_region(finding)
+}
+
+pub fn is_indispensable_region(finding: &HealthFinding) -> bool {
+    finding.kind == SHARED_REGION || finding.text == TWO_REGIONS
 }
 
 pub(super) fn problem(kind: &str, text: String) -> HealthFinding {

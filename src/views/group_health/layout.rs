@@ -114,6 +114,27 @@ pub(super) fn single_points_of_failure(group: &GroupStatus, quorum: u32) -> Vec<
     found
 }
 
+/// If there are several regions, the one whose loss would cost the quorum.
+pub(super) fn indispensable_region(group: &GroupStatus, quorum: u32) -> Option<HealthFinding> {
+    let regions = REGION.domains(group);
+    let total = count(voters(group));
+    let (held, largest) =
+        regions.iter().map(|it| (count(REGION.voters_in(group, it)), it)).max()?;
+
+    if regions.len() == 2 {
+        return Some(notice(findings::LAYOUT, findings::TWO_REGIONS.to_owned()));
+    }
+    if regions.len() < 2 || total - held >= quorum {
+        return None;
+    }
+    let text = format!(
+        "the region {} has {held} of {total} voters, so its loss would stop the group: \
+         move a voter to another region",
+        escape(largest)
+    );
+    Some(notice(findings::SHARED_REGION, text))
+}
+
 fn command_to_move(voter: &Report) -> String {
     if voter.status.as_ref().is_some_and(|status| status.is_pod) {
         return format!("kubectl delete pod {}", quote(&voter.name));
@@ -125,11 +146,6 @@ fn command_to_move(voter: &Report) -> String {
 /// Settings of regions and roles that probably do not have the intended effect.
 pub(super) fn warnings(group: &GroupStatus) -> Vec<String> {
     let mut warnings = Vec::new();
-    if REGION.domains(group).len() == 2 {
-        let text = "the voters are in two regions, so the loss of one of them stops the group: \
-                    put a voter in a third region";
-        warnings.push(text.to_owned());
-    }
     for kind in Kind::all(group).iter().filter(|kind| !kind.domains(group).is_empty()) {
         warnings.extend(kind.voters_in(group, "").map(|Report { name, .. }| {
             format!("{name} has no --{}: it may fail together with others", kind.name)

@@ -55,6 +55,7 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
 
     findings.extend(expiries(group));
     findings.extend(with_replica_names(group, own_notices, notice));
+    findings.extend(layout::indispensable_region(group, quorum));
     findings.extend(layout::warnings(group).into_iter().map(|text| notice(findings::LAYOUT, text)));
     findings.extend(layout::single_points_of_failure(group, quorum));
     if leader.is_some_and(|leader| leader.quarantined) {
@@ -144,7 +145,7 @@ fn count(items: impl Iterator) -> u32 {
 }
 
 /// Whether a replica responds to clients, and can also acknowledge entries.
-fn is_available(report: &Report) -> bool {
+pub fn is_available(report: &Report) -> bool {
     let is_cut_off = |label: &String| {
         use ProblemKind::{LogStuck, StateDiffers, Superseded, Unheard};
         matches!(

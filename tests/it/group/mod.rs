@@ -11,6 +11,7 @@ mod outages;
 mod pages;
 mod regions;
 mod restart_settings;
+mod restart_turns;
 mod sick_replica;
 mod stale_reads;
 pub(crate) mod upgrade;

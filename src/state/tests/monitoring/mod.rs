@@ -9,9 +9,9 @@ use expect_test::{Expect, expect};
 use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, AgentReport, CompareStates, ConfigureMonitoring, DeclareOutage,
-    EndMaintenance, EvaluateFleet, FleetEventKind, GroupMemberState, Label, LastingProblem,
-    MaintenanceWindow, NextOccurrence, Outage, RecordProblems, RecordServerEvent,
-    SetClusterAttributes, StartMaintenance,
+    EndMaintenance, EvaluateFleet, FleetEventKind, GrantRestartLease, GroupMemberState, Label,
+    LastingProblem, MaintenanceWindow, NextOccurrence, Outage, RecordProblems, RecordServerEvent,
+    RestartLease, SetClusterAttributes, StartMaintenance,
 };
 use muster_monitoring::recurrence::next_occurrences;
 use muster_state::monitoring::cluster_health::status::Status;
@@ -85,6 +85,13 @@ impl ScriptLine<'_> {
                 replica: self.word(2),
                 name: self.text("name"),
                 severity: self.number("severity").unwrap_or(0).try_into().unwrap(),
+            }),
+            "restart-lease" => Kind::GrantRestartLease(GrantRestartLease {
+                lease: Some(RestartLease {
+                    holder: self.word(1),
+                    number: self.number("number").unwrap(),
+                    ..RestartLease::default()
+                }),
             }),
             "compare-states" => Kind::CompareStates(CompareStates {}),
             "problems" => Kind::RecordProblems(RecordProblems {

@@ -1,0 +1,124 @@
+//! Lets replicas take turns to restart where nothing else orders them, as in several Kubernetes clusters.
+//!
+//! Whoever wants a turn reads the lease, then observes the replicas, and proposes the next lease. The state
+//! rejects that if somebody else was faster. Nobody has to return the lease, so a dead holder blocks nobody.
+
+mod turns;
+
+use std::time::Duration;
+
+use muster_actors::context::ServerContext;
+use muster_log::{GrantRestartLease, Internal, RejectionKind, RestartLease};
+use muster_replica::status::require_feature;
+use muster_replica::{Call, CallError};
+use muster_state::State;
+use muster_state::level::Feature;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+pub(crate) use self::turns::is_held;
+use crate::services::replica::group_status;
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than an election. After that, there is no quorum left to protect.
+const NO_QUORUM_TIME: Duration = Duration::from_secs(10);
+/// A smaller group stops with any of its voters, however long that waits.
+const VOTERS_MIN: usize = 3;
+
+/// Why somebody must wait, or `None` if it is their turn.
+type Obstacle = Option<String>;
+
+/// `state` must come from a linearizable read.
+pub(crate) async fn take_for_rollout(
+    server: &'static ServerContext,
+    state: &State,
+    holder: String,
+    replicas: Vec<String>,
+) -> Result<Obstacle, Status> {
+    require_feature(state, Feature::RestartLease, "the restart lease")?;
+    if holder.is_empty() || replicas.is_empty() {
+        return Err(Status::invalid_argument("holder and replicas must not be empty"));
+    }
+
+    let now = server.now();
+    let group = group_status(server).await;
+    if let Some(lease) = state.restart_lease()
+        && !lease.replicas.iter().any(|name| replicas.contains(name))
+        && is_held(lease, &group, now)
+    {
+        return Ok(Some(turns::held_by(lease)));
+    }
+    let lease = RestartLease { holder, replicas, is_rollout: true, ..RestartLease::default() };
+    Ok(grant(server, state, lease).await?)
+}
+
+/// Returns when the group can do without this replica, or has no quorum anyway.
+pub async fn wait_for_turn_to_stop(server: &'static ServerContext) {
+    let own = server.replica.info();
+    let voters: Vec<_> = own.members.iter().filter(|member| member.is_voter).collect();
+    if voters.len() < VOTERS_MIN || voters.iter().all(|it| it.member.id.to_string() != own.id) {
+        return;
+    }
+
+    let mut quorum_seen = Instant::now();
+    let mut logged = String::new();
+    loop {
+        match take_to_stop(server, &own.name).await {
+            Ok(None) => return,
+            Ok(Some(reason)) => {
+                quorum_seen = Instant::now();
+                if reason != logged {
+                    tracing::info!(reason, "waiting for this replica's turn to stop");
+                    logged = reason;
+                }
+            }
+            Err(error) if quorum_seen.elapsed() >= NO_QUORUM_TIME => {
+                tracing::warn!(%error, "cannot ask the group for a turn, stopping now");
+                return;
+            }
+            Err(_) => {}
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn take_to_stop(server: &'static ServerContext, name: &str) -> Result<Obstacle, CallError> {
+    let state = server.reader.read_linearizable(Instant::now() + REQUEST_TIMEOUT).await?;
+    let now = server.now();
+    let group = group_status(server).await;
+    let held = state.restart_lease().filter(|lease| is_held(lease, &group, now));
+    let obstacle = turns::obstacle_to_stop(name, held, &group);
+    if obstacle.is_some() || !state.has(Feature::RestartLease) {
+        return Ok(obstacle);
+    }
+
+    let lease = match held {
+        // The rollout keeps its lease for the pods that have yet to restart.
+        Some(rollout) if rollout.is_rollout => turns::rest_of(rollout, name, &group, now),
+        Some(_) | None => RestartLease {
+            holder: name.to_owned(),
+            replicas: vec![name.to_owned()],
+            ..RestartLease::default()
+        },
+    };
+    grant(server, &state, lease).await
+}
+
+async fn grant(
+    server: &'static ServerContext,
+    state: &State,
+    lease: RestartLease,
+) -> Result<Obstacle, CallError> {
+    let lease = Some(RestartLease { number: state.next_restart_lease_number(), ..lease });
+    let call = Call::internal(Internal::LicenseServer, Instant::now() + REQUEST_TIMEOUT);
+    match server.monitor.send(call, GrantRestartLease { lease }).await {
+        Ok(()) => Ok(None),
+        Err(CallError::Rejected(rejection))
+            if rejection.kind() == RejectionKind::VersionDiffers =>
+        {
+            Ok(Some("somebody else has just taken the restart lease".to_owned()))
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,46 @@
+//! The lease with which rollouts and stopping replicas take turns. The state only orders the grants.
+//! Whether a lease is over depends on which replicas run, which the proposer of the next one observes.
+
+use std::sync::Arc;
+
+use muster_log::{GrantRestartLease, Rejection, RejectionKind, RestartLease, reply};
+
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::{State, limits, rejection};
+
+impl State {
+    /// The last lease that was granted, which may be over.
+    pub fn restart_lease(&self) -> Option<&RestartLease> {
+        self.restart_lease.as_deref()
+    }
+
+    pub fn next_restart_lease_number(&self) -> u64 {
+        self.restart_lease().map_or(1, |lease| lease.number.saturating_add(1))
+    }
+}
+
+impl ReplicatedCommand for GrantRestartLease {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::RestartLease)?;
+        let lease = self.lease.clone().unwrap_or_default();
+        limits::check_text("holder", &lease.holder, limits::TEXT_BYTES_MAX)?;
+        limits::check_text("replicas", &lease.replicas.join(","), limits::TEXT_BYTES_MAX)?;
+        if lease.number != state.next_restart_lease_number() {
+            return Err(rejection::with_subject(RejectionKind::VersionDiffers, "restart lease"));
+        }
+
+        let granted_us = state.time.as_micros();
+        state.restart_lease = Some(Arc::new(RestartLease { granted_us, ..lease }));
+        Ok(DONE)
+    }
+}
