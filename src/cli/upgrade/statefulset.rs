@@ -76,6 +76,9 @@ impl Prepare {
         self.check_scale_down(&group)?;
 
         let deadline = Instant::now() + self.timeout;
+        if let Some(holder) = self.other_holder(&group) {
+            output::data(&format!("{} holds the restart lease\n", escape(holder)))?;
+        }
         let (server, group) = loop {
             let accept = |group: &GroupStatus| self.obstacles(group).is_empty();
             let time_left = deadline.saturating_duration_since(Instant::now());
@@ -94,6 +97,7 @@ impl Prepare {
             {
                 return Err(self.refusal(&group, found));
             }
+            output::data(&format!("waiting: {}\n", escape(&found.join("; "))))?;
             tokio::time::sleep(RETRY_DELAY).await;
         };
         self.lead_with_last_pod(&server, &group).await?;

@@ -46,6 +46,19 @@ impl Kind {
         voters(group).map(self.domain_of).filter(|name| !name.is_empty()).collect()
     }
 
+    /// By the name of the domain and its region, because two regions may use the same names.
+    fn voters_by_domain<'a>(
+        &self,
+        group: &'a GroupStatus,
+    ) -> BTreeMap<(&'a str, &'a str), Vec<&'a Report>> {
+        let mut domains = BTreeMap::<_, Vec<&Report>>::new();
+        for voter in voters(group).filter(|voter| !(self.domain_of)(voter).is_empty()) {
+            let key = ((self.domain_of)(voter), voter.region.as_str());
+            domains.entry(key).or_default().push(voter);
+        }
+        domains
+    }
+
     fn voters_in<'a>(
         &self,
         group: &'a GroupStatus,
@@ -61,16 +74,16 @@ pub(super) fn failure_domains(
 ) -> Vec<FailureDomain> {
     let mut domains = Vec::new();
     for kind in [&NODE].into_iter().chain(Kind::all(group)) {
-        for name in kind.domains(group) {
+        for ((name, _), sharing) in kind.voters_by_domain(group) {
             // The failure of a node with one voter is that of any replica.
-            if kind.name == NODE.name && count(kind.voters_in(group, name)) == 1 {
+            if kind.name == NODE.name && sharing.len() == 1 {
                 continue;
             }
-            let available = count(kind.voters_in(group, name).filter(|voter| is_available(voter)));
+            let available = count(sharing.iter().filter(|voter| is_available(voter)));
             domains.push(FailureDomain {
                 kind: kind.name.to_owned(),
                 name: name.to_owned(),
-                voters: count(kind.voters_in(group, name)),
+                voters: count(sharing.iter()),
                 available,
                 survivable: tolerated_failures.is_some_and(|tolerated| available <= tolerated),
             });
@@ -84,15 +97,9 @@ pub(super) fn single_points_of_failure(group: &GroupStatus, quorum: u32) -> Vec<
     let total = count(voters(group));
     let mut found = Vec::new();
     for (kind, label) in [(NODE, findings::SHARED_NODE), (ZONE, findings::SHARED_ZONE)] {
-        // Two regions may use the same names.
-        let mut domains: BTreeMap<(&str, &str), Vec<&Report>> = BTreeMap::new();
-        for voter in voters(group) {
-            domains.entry((&voter.region, (kind.domain_of)(voter))).or_default().push(voter);
-        }
-
-        for ((_, domain), sharing) in domains {
+        for ((domain, _), sharing) in kind.voters_by_domain(group) {
             let [_, .., last] = sharing.as_slice() else { continue };
-            if domain.is_empty() || total - count(sharing.iter()) >= quorum {
+            if total - count(sharing.iter()) >= quorum {
                 continue;
             }
             let names: Vec<&str> = sharing.iter().map(|voter| voter.name.as_str()).collect();

@@ -41,40 +41,47 @@ impl History {
 #[cfg(test)]
 mod tests {
     use muster_state::level;
-use muster_types::component::Component;
+    use muster_types::component::Component;
 
     use super::super::pager::Pager;
-use super::super::run::run;
+    use super::super::run::run;
     use super::super::world::{Cluster, Engineer, MINUTE, Story, World};
     use super::*;
     use crate::random::SeededRng;
 
     const START: u64 = 2 * MINUTE;
 
-    fn pages(episodes: Vec<Episode>, seed: u64) -> usize { pager(episodes, Engineer::default(), seed).pages.len() }
+    fn pages(episodes: Vec<Episode>, seed: u64) -> usize {
+        pager(episodes, Engineer::default(), seed).pages.len()
+    }
 
-fn pager(episodes: Vec<Episode>, engineer: Engineer, seed: u64) -> Pager {
+    fn pager(episodes: Vec<Episode>, engineer: Engineer, seed: u64) -> Pager {
         let end = 35 * MINUTE;
         let stories = vec![Story { chapter: 0..end, episodes, engineer, ..Story::default() }];
         let cluster =
             Cluster { id: "a".to_owned(), stories, is_production: true, probes_first: false };
         let world = World { clusters: vec![cluster], end, ..World::default() };
         run(&world, seed, level::NEWEST, |_, _| ()).pager
-}
+    }
 
-#[test]
-fn the_page_of_a_relapse_names_its_own_cause() {
-let database = Component::Database;
-for (fault, expected) in [(Fault::Broken(database), Some(database)), (Fault::AgentDead, None)] {
-let episodes = vec![
-Episode { time: START..9 * MINUTE, fault: Fault::Broken(Component::ObjectStore) },
-Episode { time: 10 * MINUTE + 30..30 * MINUTE, fault },
-];
-let pager = pager(episodes, Engineer { resolves: true, ..Engineer::default() }, 1);
-assert!(pager.pages.len() > 1, "{pager:?}");
-assert!(pager.pages[1..].iter().all(|page| page.mentions[0].component == expected), "{pager:?}");
-}
-}
+    #[test]
+    fn the_page_of_a_relapse_names_its_own_cause() {
+        let database = Component::Database;
+        for (fault, expected) in
+            [(Fault::Broken(database), Some(database)), (Fault::AgentDead, None)]
+        {
+            let episodes = vec![
+                Episode { time: START..9 * MINUTE, fault: Fault::Broken(Component::ObjectStore) },
+                Episode { time: 10 * MINUTE + 30..30 * MINUTE, fault },
+            ];
+            let pager = pager(episodes, Engineer { resolves: true, ..Engineer::default() }, 1);
+            assert!(pager.pages.len() > 1, "{pager:?}");
+            assert!(
+                pager.pages[1..].iter().all(|page| page.mentions[0].component == expected),
+                "{pager:?}"
+            );
+        }
+    }
 
     #[test]
     fn each_history_pages_once_or_never() {
