@@ -134,7 +134,7 @@ impl Pachd {
     }
 
     async fn connect(&self) -> Result<Channel, DialError> {
-        dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| {}).await
+        dial::connect_nearby(&self.address, &self.roots, DIAL_TIMEOUT).await
     }
 
     /// If pachd does not respond, the deployment ID is empty. pachd then counts as possibly

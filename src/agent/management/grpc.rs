@@ -73,7 +73,7 @@ impl Connection {
         let channel = match &self.peer {
             Peer::Muster(dialer) => dialer.connect(&self.address, TIMEOUT).await?,
             Peer::Pachd(pachd) => {
-                let channel = dial::connect(&pachd.address, &pachd.roots, DIAL_TIMEOUT, |_| {})
+                let channel = dial::connect_nearby(&pachd.address, &pachd.roots, DIAL_TIMEOUT)
                     .await
                     .map_err(|error| Status::unavailable(error.to_string()))?;
                 ServerChannel::fixed(channel)

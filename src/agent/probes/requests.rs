@@ -52,7 +52,7 @@ impl PachdSession {
             let mut client = AuthClient::new(self.channel.clone());
             client.get_oidc_login(self.request(GetOidcLoginRequest {})).await.map(drop)
         };
-        let result = attempt_twice(send, Instant::now() + TIMEOUT).await;
+        let result = attempt_twice(send).await;
 
         let error = result.as_ref().err().map(Status::message);
         let about_issuer = error.filter(|error| error.contains(DISCOVERY_PATH));
@@ -69,12 +69,11 @@ impl PachdSession {
             return ProbeFinding::not_checked("the agent has no token for pachd");
         }
 
-        let deadline = Instant::now() + TIMEOUT;
-        let file = match attempt_twice(|| self.write_file(), deadline).await {
+        let file = match attempt_twice(|| self.write_file()).await {
             Ok(file) => file,
             Err(error) => return finding_of(&error, storage_component(&error), "write files"),
         };
-        match attempt_twice(|| self.read_file(&file), deadline).await {
+        match attempt_twice(|| self.read_file(&file)).await {
             Ok(()) => ProbeFinding::Passed,
             Err(error) if is_unsupported(&error) => ProbeFinding::Passed,
             Err(error) => finding_of(&error, storage_component(&error), "read files"),
@@ -127,10 +126,11 @@ struct WrittenFile {
 }
 
 /// Retries once, so that an occasional error is no outage. Returns the first error.
-async fn attempt_twice<T, F>(send: impl Fn() -> F, deadline: Instant) -> Result<T, Status>
+async fn attempt_twice<T, F>(send: impl Fn() -> F) -> Result<T, Status>
 where
     F: Future<Output = Result<T, Status>>,
 {
+    let deadline = Instant::now() + TIMEOUT;
     let error = match timeout_at(deadline, send()).await {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => error,
@@ -204,7 +204,7 @@ mod tests {
     async fn storage(errors: Vec<Status>) -> ProbeFinding {
         let errors = RefCell::new(errors);
         let send = || std::future::ready(errors.borrow_mut().pop().map_or(Ok(()), Err));
-        match attempt_twice(send, Instant::now() + TIMEOUT).await {
+        match attempt_twice(send).await {
             Ok(()) => ProbeFinding::Passed,
             Err(error) => finding_of(&error, storage_component(&error), "write files"),
         }

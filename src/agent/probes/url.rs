@@ -3,11 +3,10 @@
 //! Many networks have no route from a cluster to its own URL, or resolve the name differently inside.
 //! So only an expired certificate for the right host name is an outage.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use muster_base::net::address::Address;
-use muster_base::net::url_check::{self, CertificateLifetime, Visit};
+use muster_base::net::url_check::{self, CertificateLifetime, Reply, Visit};
 use muster_types::component::CERTIFICATE_PREFIX;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -21,9 +20,6 @@ const FIRST_WAIT: Duration = Duration::from_secs(3);
 
 /// The last result stays for this many failed connections or gateway errors, as during a rollout.
 const TOLERATED_FAILURES: u32 = 3;
-
-/// The statuses with which a proxy says that it cannot reach what is behind it.
-const GATEWAY_ERRORS: RangeInclusive<u16> = 502..=504;
 
 /// `Err` says why the URL was not reached.
 type Outcome = Result<Visit, String>;
@@ -66,16 +62,11 @@ impl UrlProbe {
     fn record(&mut self, outcome: Outcome, now: i64) {
         let address = &self.address;
         let failure = match outcome {
-            Ok(Visit { chain, status }) => {
+            Ok(Visit { chain, reply }) => {
                 self.has_been_reached = true;
                 let finding = chain_finding(address, &chain, now);
-                match status {
-                    Some(status)
-                        if GATEWAY_ERRORS.contains(&status)
-                            && !matches!(finding, ProbeFinding::Failed(_)) =>
-                    {
-                        format!("the proxy at {address} responds with HTTP status {status}")
-                    }
+                match reply_problem(address, reply) {
+                    Some(problem) if !matches!(finding, ProbeFinding::Failed(_)) => problem,
                     Some(_) | None => {
                         self.failures_in_a_row = 0;
                         self.last = Some(finding);
@@ -99,6 +90,19 @@ impl UrlProbe {
         } else if self.last.is_none() {
             self.last = Some(ProbeFinding::NotChecked(failure));
         }
+    }
+}
+
+fn reply_problem(address: &Address, reply: Reply) -> Option<String> {
+    match reply {
+        Reply::FromServer => None,
+        Reply::GatewayError(status) => {
+            Some(format!("the proxy at {address} responds with HTTP status {status}"))
+        }
+        Reply::GrpcGatewayError(code) => {
+            Some(format!("the proxy at {address} responds with the gRPC status {code:?}"))
+        }
+        Reply::Closed => Some(format!("{address} closes the connection without a response")),
     }
 }
 
@@ -146,7 +150,7 @@ mod tests {
     }
 
     fn with_chain(chain: Vec<CertificateLifetime>) -> Visit {
-        Visit { chain, status: Some(200) }
+        Visit { chain, reply: Reply::FromServer }
     }
 
     #[test]
@@ -158,8 +162,14 @@ mod tests {
 
     #[test]
     fn lasting_gateway_errors_warn_even_if_the_url_has_never_worked() {
-        let responses = [503, 502, 504, 503, 404];
-        let visits = responses.map(|status| Ok(Visit { chain: Vec::new(), status: Some(status) }));
+        let responses = [
+            Reply::GatewayError(503),
+            Reply::Closed,
+            Reply::GrpcGatewayError(tonic::Code::Unavailable),
+            Reply::Closed,
+            Reply::FromServer,
+        ];
+        let visits = responses.map(|reply| Ok(Visit { chain: Vec::new(), reply }));
         assert_eq!(
             outcomes(visits.to_vec()),
             [NotChecked, NotChecked, NotChecked, Warning, Passed]

@@ -160,7 +160,11 @@ impl Transport {
     fn failure(&self, error: reqwest::Error) -> HttpError {
         let prefix = self.cloud.variable_prefix();
         let ca = self.cloud.ca_variable();
-        let text = if let Some(reason) = certificate_error(&error) {
+        let proxy = error
+            .url()
+            .filter(|_| !self.is_metadata)
+            .and_then(muster_base::net::proxy::name_for_url);
+        let mut text = if let Some(reason) = certificate_error(&error) {
             format!("the certificate is not trusted: {reason}; add its CA with {ca}")
         } else if self.is_metadata {
             format!(
@@ -171,6 +175,9 @@ impl Transport {
         } else {
             root_cause(error)
         };
+        if let Some(proxy) = proxy {
+            text = format!("{text} (through the proxy {proxy})");
+        }
         HttpError::new_boxed(HttpErrorKind::Request, text.into())
     }
 }

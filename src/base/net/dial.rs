@@ -17,9 +17,10 @@ use muster_system::tcp;
 use muster_text::pem::{self, PemError};
 use parking_lot::Mutex;
 use tokio::net::{TcpStream, lookup_host};
-use tonic::codegen::http::Uri;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderValue, Method, Request, Uri};
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
-use tower::service_fn;
+use tower::{ServiceExt as _, service_fn};
 
 use super::address::{Address, DEFAULT_PORT};
 use super::client_tls::TrustedRoots;
@@ -36,8 +37,8 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one address of a host name. The next address is tried earlier, in parallel.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a connection through a proxy may take before the direct way is tried as well.
-const PROXY_HEAD_START: Duration = Duration::from_secs(1);
+/// How long the preferred way, through a proxy or direct, may take before the other is tried as well.
+const HEAD_START: Duration = Duration::from_secs(1);
 const HTTP_PORT: u16 = 80;
 
 /// A frozen server is noticed after twice this time. pachd allows a ping every 5 seconds.
@@ -199,11 +200,18 @@ impl UsedSockets {
     }
 }
 
-/// Chooses among the IP addresses of a host.
+/// Chooses among the IP addresses of a host, and between them and a proxy.
 #[derive(Clone)]
 pub(super) struct Route {
     pub(super) is_allowed: fn(IpAddr) -> bool,
     pub(super) used: UsedSockets,
+    pub(super) prefers_direct: bool,
+}
+
+impl Default for Route {
+    fn default() -> Route {
+        Route { is_allowed: |_| true, used: UsedSockets::default(), prefers_direct: false }
+    }
 }
 
 /// Connects within `limit` and retries while the server does not listen. Calls `on_failure` with
@@ -214,25 +222,42 @@ pub async fn connect(
     limit: Duration,
     on_failure: impl Fn(&str),
 ) -> Result<Channel, DialError> {
-    connect_if(|_| true, address, roots, limit, on_failure).await
+    connect_by(Route::default(), address, roots, limit, on_failure).await
+}
+
+/// Like [`connect`], for a server in the same network, such as the pachd of an agent. A proxy is used only
+/// if the direct way fails.
+pub async fn connect_nearby(
+    address: &Address,
+    roots: &TrustedCertificates,
+    limit: Duration,
+) -> Result<Channel, DialError> {
+    connect_by(Route { prefers_direct: true, ..Route::default() }, address, roots, limit, |_| ())
+        .await
 }
 
 /// Like [`connect`], for a replica that got the address in a request. Link-local and cloud metadata
 /// addresses are blocked, as for identity providers.
 pub async fn connect_outbound(address: &Address, limit: Duration) -> Result<Channel, DialError> {
     let roots = TrustedCertificates::System;
-    connect_if(outbound::is_allowed_address, address, &roots, limit, |_| ()).await
+    let route = Route { is_allowed: outbound::is_allowed_address, ..Route::default() };
+    connect_by(route, address, &roots, limit, |_| ()).await
 }
 
-async fn connect_if(
-    is_allowed: fn(IpAddr) -> bool,
+async fn connect_by(
+    route: Route,
     address: &Address,
     roots: &TrustedCertificates,
     limit: Duration,
     on_failure: impl Fn(&str),
 ) -> Result<Channel, DialError> {
-    let route = Route { is_allowed, used: UsedSockets::default() };
-    let mut reason = NO_RESPONSE.to_owned();
+    let mut reason = match proxy_for(address, &route) {
+        Some(proxy) => format!(
+            "{NO_RESPONSE} through the proxy {}, and no direct connection",
+            proxy_name(&proxy)
+        ),
+        None => NO_RESPONSE.to_owned(),
+    };
     let attempts = async {
         let mut pause = Duration::from_millis(100);
         loop {
@@ -261,6 +286,7 @@ pub(super) async fn connect_once(
 ) -> Result<Channel, DialError> {
     let endpoint = endpoint(address, roots)?;
     let proxy = proxy_for(address, &route);
+    let prefers_direct = route.prefers_direct;
     let connector = service_fn(move |uri| open_tcp(uri, route.clone()));
     let direct = Box::pin(async {
         let attempt = match address {
@@ -276,22 +302,37 @@ pub(super) async fn connect_once(
         tunnel = tunnel.with_auth(credentials.clone());
     }
     let proxied = Box::pin(async {
-        endpoint.connect_with_connector(tunnel).await.map_err(|error| dial_error(address, &error))
+        let failed = |error| dial_error(address, &error);
+        let channel = endpoint.connect_with_connector(tunnel).await.map_err(failed)?;
+        // An inspecting proxy also accepts a tunnel that it denies. Without TLS, only a request shows that.
+        if !address.is_secured() {
+            channel.clone().oneshot(health_request()).await.map_err(failed)?;
+        }
+        Ok(channel)
     });
 
-    let errors = match first_success(proxied, direct).await {
+    let connected = if prefers_direct {
+        first_success(direct, proxied).await.map_err(|(direct, proxied)| (proxied, direct))
+    } else {
+        first_success(proxied, direct).await
+    };
+    let proxy = proxy_name(&proxy);
+    let errors = match connected {
         Ok(channel) => return Ok(channel),
         Err(errors) => errors,
     };
     match errors {
         // A certificate shows that this way has led to a server.
-        (error @ DialError::Untrusted { .. }, _) | (_, error @ DialError::Untrusted { .. }) => {
-            Err(error)
+        (_, error @ DialError::Untrusted { .. }) => Err(error),
+        // The certificate of an inspecting proxy must not hide that a nearby server is down.
+        (DialError::Untrusted { address, kind, reason }, _) if !prefers_direct => {
+            let reason = format!("{reason} (through the proxy {proxy})");
+            Err(DialError::Untrusted { address, kind, reason })
         }
         (proxied, direct) => Err(DialError::TimedOut {
             address: address.clone(),
             reason: format!(
-                "through the proxy: {}; directly: {}",
+                "through the proxy {proxy}: {}; directly: {}",
                 proxied.reason(),
                 direct.reason()
             ),
@@ -299,12 +340,27 @@ pub(super) async fn connect_once(
     }
 }
 
+fn proxy_name(proxy: &Intercept) -> String {
+    let uri = proxy.uri();
+    format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(HTTP_PORT))
+}
+
+/// Every gRPC server answers it, if only with an error.
+fn health_request() -> Request<Body> {
+    const EMPTY_MESSAGE: &str = "\0\0\0\0\0";
+    let mut request = Request::new(Body::new(EMPTY_MESSAGE.to_owned()));
+    *request.method_mut() = Method::POST;
+    *request.uri_mut() = Uri::from_static("/grpc.health.v1.Health/Check");
+    request.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
+    request
+}
+
 /// Starts `second` once `first` has failed, or has had its head start. Returns both errors in this order.
 async fn first_success<T, E>(
     mut first: impl Future<Output = Result<T, E>> + Unpin,
     second: impl Future<Output = Result<T, E>> + Unpin,
 ) -> Result<T, (E, E)> {
-    if let Ok(result) = tokio::time::timeout(PROXY_HEAD_START, &mut first).await {
+    if let Ok(result) = tokio::time::timeout(HEAD_START, &mut first).await {
         return match result {
             Ok(value) => Ok(value),
             Err(first) => second.await.map_err(|second| (first, second)),
@@ -351,7 +407,7 @@ fn dial_error(address: &Address, error: &tonic::transport::Error) -> DialError {
 /// Opens a TCP connection to a host. Tries all addresses of its name, so that an unreachable one
 /// does not prevent the connection. Fails with the error of the last address.
 pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    tcp_by(&Route { is_allowed: |_| true, used: UsedSockets::default() }, host, port).await
+    tcp_by(&Route::default(), host, port).await
 }
 
 async fn tcp_by(route: &Route, host: &str, port: u16) -> io::Result<TcpStream> {
@@ -397,7 +453,7 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
 }
 
 /// The innermost error of the chain, which has the specific reason.
-pub(super) fn root_cause(error: &tonic::transport::Error) -> String {
+pub(super) fn root_cause(error: &impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(error) = next {
@@ -446,7 +502,8 @@ mod tests {
         listener.set_nonblocking(true).unwrap();
         let address: Address = listener.local_addr().unwrap().to_string().parse().unwrap();
         let (roots, retried) = (TrustedCertificates::System, |_: &str| panic!("retried"));
-        let connected = connect_if(|it| !it.is_loopback(), &address, &roots, DIAL_TIMEOUT, retried);
+        let route = Route { is_allowed: |it| !it.is_loopback(), ..Route::default() };
+        let connected = connect_by(route, &address, &roots, DIAL_TIMEOUT, retried);
         assert_eq!(connected.await.unwrap_err().reason(), outbound::BLOCKED);
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }

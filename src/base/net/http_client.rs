@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use reqwest::header::HeaderMap;
 use reqwest::redirect::Policy;
-use reqwest::{Method, Response, Url};
+use reqwest::{Method, Response, StatusCode, Url};
 
 use super::client_tls::ClientTlsOptions;
+use super::dial::root_cause;
 use super::outbound::{HttpResolver, certificate_error, is_allowed_address};
 use super::proxy;
 
@@ -21,6 +22,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum HttpError {
     #[error("connection failed")]
     ConnectionFailed(#[source] Arc<reqwest::Error>),
+    #[error("connection through the proxy {proxy} failed: {reason}")]
+    Proxy { proxy: String, reason: String },
     #[error("link-local addresses are blocked")]
     LinkLocal,
     #[error("timed out")]
@@ -42,12 +45,14 @@ pub struct HttpClient {
     http: reqwest::Client,
     resolver: HttpResolver,
     timeout: Duration,
+    uses_proxies: bool,
 }
 
 impl HttpClient {
     /// A client that uses the proxies of the environment.
     pub fn new(tls: &ClientTlsOptions) -> Result<HttpClient, String> {
-        HttpClient::build(tls, reqwest::Client::builder().proxy(proxy::for_http_client()))
+        let builder = reqwest::Client::builder().proxy(proxy::for_http_client());
+        Ok(HttpClient { uses_proxies: true, ..HttpClient::build(tls, builder)? })
     }
 
     pub fn without_proxy(tls: &ClientTlsOptions) -> Result<HttpClient, String> {
@@ -68,7 +73,7 @@ impl HttpClient {
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(HttpClient { http, resolver, timeout: REQUEST_TIMEOUT })
+        Ok(HttpClient { http, resolver, timeout: REQUEST_TIMEOUT, uses_proxies: false })
     }
 
     /// Replaces the limit for a whole request with its response.
@@ -89,8 +94,18 @@ impl HttpClient {
         if let (Some(host), Some(port)) = (url.domain(), url.port_or_known_default()) {
             self.resolver.set_port(host, port);
         }
+        let proxy = if self.uses_proxies { proxy::name_for_url(&url) } else { None };
         let request = self.http.request(method, url).headers(headers).body(body);
-        request.timeout(self.timeout).send().await.map_err(request_error)
+        let sent = request.timeout(self.timeout).send().await;
+
+        let Some(proxy) = proxy else { return sent.map_err(request_error) };
+        match sent {
+            Ok(response) if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+                Err(HttpError::Proxy { proxy, reason: response.status().to_string() })
+            }
+            Ok(response) => Ok(response),
+            Err(error) => Err(proxied_error(error, proxy)),
+        }
     }
 }
 
@@ -114,6 +129,15 @@ pub async fn read_body(response: &mut Response, bytes_max: usize) -> Result<Vec<
         body.extend_from_slice(&chunk);
     }
     Ok(body)
+}
+
+fn proxied_error(error: reqwest::Error, proxy: String) -> HttpError {
+    match certificate_error(&error) {
+        Some(reason) => {
+            HttpError::UntrustedCertificate(format!("{reason} (through the proxy {proxy})"))
+        }
+        None => HttpError::Proxy { proxy, reason: root_cause(&error.without_url()) },
+    }
 }
 
 fn request_error(error: reqwest::Error) -> HttpError {

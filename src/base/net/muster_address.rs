@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::address::{Address, AddressError};
-use super::dial::{self, DialError, Route, TlsFailure, TrustedCertificates, UsedSockets};
+use super::dial::{self, DialError, Route, TlsFailure, TrustedCertificates};
 
 /// For both ports together.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ impl MusterAddress {
 
 /// Sends no request. Any certificate counts, because the caller checks it when it connects.
 async fn speaks_tls(address: &Address) -> bool {
-    let route = Route { is_allowed: |_| true, used: UsedSockets::default() };
+    let route = Route::default();
     let attempt = Box::pin(dial::connect_once(address, &TrustedCertificates::System, route));
     match timeout(PROBE_TIMEOUT, attempt).await {
         Ok(Ok(_)) => true,

@@ -47,10 +47,18 @@ pub(super) fn for_host(traffic: Traffic, host: &str, port: u16) -> Option<&'stat
 
 /// Replaces the rule that the HTTP client has by default.
 pub fn for_http_client() -> reqwest::Proxy {
-    reqwest::Proxy::custom(|url: &Url| {
-        let traffic = if url.scheme() == "https" { Traffic::Https } else { Traffic::Http };
-        for_host(traffic, url.host_str()?, url.port_or_known_default()?)
-    })
+    reqwest::Proxy::custom(for_url)
+}
+
+fn for_url(url: &Url) -> Option<&'static str> {
+    let traffic = if url.scheme() == "https" { Traffic::Https } else { Traffic::Http };
+    for_host(traffic, url.host_str()?, url.port_or_known_default()?)
+}
+
+/// The host and port of the proxy for this URL, if it has one. Its password must stay out of errors.
+pub fn name_for_url(url: &Url) -> Option<String> {
+    let proxy = Url::parse(for_url(url)?).ok()?;
+    Some(format!("{}:{}", proxy.host_str()?, proxy.port_or_known_default()?))
 }
 
 impl ProxyRule {

@@ -68,6 +68,11 @@ pub enum RefusedSubject {
 }
 
 impl ConnectorError {
+    /// Users see it on the login page, so only the log has the address of the proxy.
+    pub(crate) const PROXY_FAILED: ConnectorError = ConnectorError::Unavailable(
+        "the connection through the proxy of https_proxy or http_proxy failed: see the server's log",
+    );
+
     pub fn is_missing_second_factor(&self) -> bool {
         matches!(self, Self::SecondFactorMissing { .. } | Self::WrongAuthnContext { .. })
     }

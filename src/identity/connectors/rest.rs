@@ -231,6 +231,7 @@ fn transport_error(endpoint: &str, error: &HttpError) -> ConnectorError {
             ConnectorError::InvalidConfig(error.to_string())
         }
         HttpError::TooLarge => ConnectorError::InvalidResponse("the response is too large"),
+        HttpError::Proxy { .. } => ConnectorError::PROXY_FAILED,
         HttpError::Timeout => ConnectorError::Unavailable("timed out"),
         HttpError::ConnectionFailed(_) | HttpError::Status(_) => {
             ConnectorError::Unavailable("connection failed")

@@ -141,7 +141,7 @@ impl Servers {
     }
 
     async fn attempt(&self, address: &Address, is_muster: bool) -> Result<Found, DialError> {
-        let mut route = Route { is_allowed: |_| true, used: self.used.clone() };
+        let mut route = Route { used: self.used.clone(), ..Route::default() };
         if !self.given.contains(address) {
             route.is_allowed = outbound::is_allowed_address;
         }

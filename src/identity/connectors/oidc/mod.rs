@@ -322,6 +322,7 @@ pub(super) fn connector_error(error: OidcError) -> ConnectorError {
         OidcError::RequestFailed(error @ HttpError::UntrustedCertificate(_)) => {
             ConnectorError::InvalidConfig(format!("{error}: set rootCAs"))
         }
+        OidcError::RequestFailed(HttpError::Proxy { .. }) => ConnectorError::PROXY_FAILED,
         OidcError::RequestFailed(_) => ConnectorError::Unavailable("request failed"),
         OidcError::Timeout => ConnectorError::Unavailable("timed out"),
         OidcError::Discovery(reason) | OidcError::InvalidUrl(reason) => {

@@ -187,6 +187,10 @@ fn download_error(error: &HttpError) -> ConnectorError {
             tracing::info!(?error, "request for SAML metadata failed");
             return ConnectorError::Unavailable("the request for metadataURL failed");
         }
+        HttpError::Proxy { .. } => {
+            tracing::info!(%error, "request for SAML metadata failed");
+            return ConnectorError::PROXY_FAILED;
+        }
         HttpError::UntrustedCertificate(_) => ": set rootCAs",
         HttpError::Status(300..400) => ": use the URL that it redirects to",
         HttpError::TooLarge => ": the limit is 2 MiB, so use the metadata of a single provider",
