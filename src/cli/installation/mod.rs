@@ -12,12 +12,14 @@ mod install;
 mod license;
 mod proxy;
 mod public_certificate;
+mod renewal;
 mod running;
 mod settings;
 mod site;
 mod systemd;
 mod target;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -27,6 +29,7 @@ use muster_views::shell::quote;
 use self::bundle::{Bundle, ENVIRONMENT, SETTINGS};
 pub(crate) use self::init::Init;
 pub(crate) use self::install::Install;
+pub(crate) use self::renewal::InstallCertificate;
 use self::site::{Host, Site};
 use crate::output::{self, Failure};
 use crate::tls::Authorities;
@@ -88,7 +91,11 @@ impl Installation {
         if !readme.exists() {
             files::write(&readme, include_str!("templates/README.txt"))?;
         }
-        public_certificate::verify(&self.tls_folder(), &site.url.host)?;
+        public_certificate::verify(
+            &self.tls_folder(),
+            &site.url.host,
+            &self.packed_certificate(&site),
+        )?;
         let variables = files::read(&self.0.join(ENVIRONMENT)).unwrap_or_default();
         environment::variables(&variables)?;
         for warning in environment::warnings(&variables) {
@@ -112,6 +119,16 @@ impl Installation {
         }
         ca_change::warn_if_changed(&previous_issuers, &ca_change::packed_issuers(self, &site));
         Ok(site)
+    }
+
+    /// The user's own certificate in the present bundles; empty if they have none.
+    fn packed_certificate(&self, site: &Site) -> String {
+        let archives = site.hosts.iter().filter_map(|host| File::open(self.bundle_file(host)).ok());
+        archives
+            .filter_map(Bundle::unpack)
+            .map(|bundle| bundle.text("public.crt"))
+            .next()
+            .unwrap_or_default()
     }
 
     pub(crate) fn require_secrets(&self) -> Result<(), Failure> {

@@ -1,5 +1,4 @@
-//! The user's own certificate for the URL. Users replace it by hand, and a mistake would end TLS for all
-//! clients.
+//! The user's own certificate for the URL. A mistake in it would end TLS for all clients.
 
 use std::error::Error;
 use std::path::Path;
@@ -9,8 +8,10 @@ use muster_text::pem;
 use rustls::CertificateError;
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
+use x509_parser::parse_x509_certificate;
+use x509_parser::time::ASN1Time;
 
-use super::PUBLIC_FILES;
+use super::{PUBLIC_FILES, files};
 use crate::output::{self, Failure};
 
 /// The CA that clients trust for it, unless that is a public one.
@@ -29,19 +30,46 @@ pub(super) fn read(chain: &Path, key: &Path, host: &str) -> Result<[String; 2], 
     Ok([chain, key])
 }
 
-/// Verifies the certificate in this folder as a client would, if there is one.
-pub(super) fn verify(tls: &Path, host: &str) -> Result<(), Failure> {
+/// The start of a certificate's lifetime; `None` unless the chain is for this host.
+pub(super) fn valid_from(chain: &str, host: &str) -> Option<ASN1Time> {
+    let certificates = pem::certificates(chain).ok()?;
+    let own = certificates.first()?;
+    rustls::client::verify_server_name(&own.try_into().ok()?, &host.try_into().ok()?).ok()?;
+    Some(parse_x509_certificate(own).ok()?.1.validity().not_before)
+}
+
+pub(super) fn is_expiry(error: &rustls::Error) -> bool {
+    matches!(
+        error,
+        rustls::Error::InvalidCertificate(
+            CertificateError::Expired | CertificateError::ExpiredContext { .. }
+        )
+    )
+}
+
+/// Verifies the certificate in this folder as a client would, if there is one. The one that is `packed`
+/// already may have expired, because hosts can renew it themselves.
+pub(super) fn verify(tls: &Path, host: &str, packed: &str) -> Result<(), Failure> {
     let [chain, key] = PUBLIC_FILES.map(|name| tls.join(name));
     if !chain.exists() {
         return Ok(());
     }
 
-    let doubt = doubt(&chain, &key, &tls.join(CA_FILE), host).map_err(|error| {
+    let unusable = || {
         Failure::new(format!("the certificate public.crt and its key cannot serve {host}"))
-            .caused_by(&*error)
             .hint("use a valid certificate; an installation has it in its tls directory")
-    })?;
-    if let Some(doubt) = doubt {
+    };
+    let doubt = doubt(&chain, &key, &tls.join(CA_FILE), host)
+        .map_err(|error| unusable().caused_by(&*error))?;
+    if doubt.as_ref().is_some_and(is_expiry) {
+        if files::read(&chain)? != packed {
+            return Err(unusable().cause("it has expired"));
+        }
+        output::write_stderr_line(
+            "warning: tls/public.crt has expired: hosts keep a newer certificate from muster tls install, \
+             but a new host needs a valid one",
+        );
+    } else if let Some(doubt) = doubt {
         output::write_stderr_line(&format!(
             "warning: a client on this machine would refuse public.crt ({doubt}): add the \
              intermediate certificates to it, or put the CA that your clients trust into \
@@ -52,7 +80,7 @@ pub(super) fn verify(tls: &Path, host: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails for what no client accepts. Returns what may only concern the CAs that this machine knows.
+/// Fails if the files are unusable. Returns why a client on this machine would refuse them now.
 fn doubt(
     chain: &Path,
     key: &Path,
@@ -61,10 +89,5 @@ fn doubt(
 ) -> Result<Option<rustls::Error>, Box<dyn Error>> {
     let [chain, _] = read(chain, key, host)?;
     let roots = TrustedRoots::load(&std::fs::read(ca).unwrap_or_default())?;
-    match roots.verify(&pem::certificates(&chain)?, host) {
-        Err(rustls::Error::InvalidCertificate(
-            CertificateError::Expired | CertificateError::ExpiredContext { .. },
-        )) => Err("it has expired".into()),
-        verified => Ok(verified.err()),
-    }
+    Ok(roots.verify(&pem::certificates(&chain)?, host).err())
 }

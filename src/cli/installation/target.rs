@@ -14,10 +14,12 @@ use serde::{Deserialize, Serialize};
 use toml::Table;
 
 use super::bundle::{Bundle, ENVIRONMENT, SETTINGS};
-use super::environment;
 use super::files::{self, Owner};
+use super::public_certificate::valid_from;
 use super::settings::{self, BACKUP_FOLDER, CONFIG_FOLDER, DATA_FOLDER, KEY_FILES};
+use super::site::Site;
 use super::systemd::{self, Activation};
+use super::{PUBLIC_FILES, environment};
 use crate::output::{Exit, Failure};
 
 const RECEIPT: &str = ".installed.json";
@@ -168,6 +170,7 @@ impl Target {
             present_receipt: fs::read(self.config.join(RECEIPT)).ok(),
         };
         plan.result.add_if_present(&self.config.join(ENVIRONMENT))?;
+        self.choose_public_certificate(&mut bundle, &mut plan.receipt);
 
         for (name, wanted) in bundle.files {
             let path = self.config.join(&name);
@@ -193,6 +196,27 @@ impl Target {
         plan.warn_of_older_bundle();
         plan.warn_of_dropped_variables();
         Ok(plan)
+    }
+
+    /// If the host has renewed its certificate, the newer one wins, together with its key.
+    fn choose_public_certificate(&self, bundle: &mut Bundle, receipt: &mut Receipt) {
+        let [chain, _] = PUBLIC_FILES;
+        let Ok(site) = Site::from_settings(&bundle.text(SETTINGS)) else { return };
+        let Ok(present) = fs::read(self.config.join(chain)) else { return };
+        if receipt.digests.get(chain).is_none_or(|installed| *installed == digest(&present)) {
+            return;
+        }
+
+        let host = &site.url.host;
+        let is_bundle_newer = valid_from(&bundle.text(chain), host)
+            > valid_from(&String::from_utf8_lossy(&present), host);
+        for name in PUBLIC_FILES {
+            if is_bundle_newer {
+                receipt.digests.remove(name);
+            } else {
+                bundle.files.remove(name);
+            }
+        }
     }
 
     /// Gives the bundle the paths of this target, and variables in the form that systemd reads.

@@ -22,6 +22,7 @@ use rustls::pki_types::ServerName;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
+use super::installation::InstallCertificate;
 use super::output::{self, Exit, Failure};
 
 pub(crate) const PEER_CA_NAME: &str = "Muster peer CA";
@@ -39,6 +40,10 @@ pub(crate) enum Tls {
     /// Renew the certificates in a directory of `muster init` or `muster tls init`. They keep their
     /// names and keys.
     Renew(renew::Renew),
+    /// Validate a renewed certificate for the public URL, and install it on this host without a restart.
+    ///
+    /// Use it as the deploy hook of certbot. A later bundle replaces the certificate only with a newer one.
+    Install(InstallCertificate),
 }
 
 #[derive(Debug, Args)]
@@ -85,6 +90,7 @@ pub(crate) fn run(command: &Tls) -> Result<(), Failure> {
         Tls::Init(command) => command.run(),
         Tls::Add(command) => command.run(),
         Tls::Renew(command) => command.run(),
+        Tls::Install(command) => command.run(),
     }
 }
 

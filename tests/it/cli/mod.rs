@@ -1,6 +1,7 @@
 //! The command line.
 
 mod bench;
+mod certificate_renewal;
 mod command_line;
 mod contexts;
 mod debug_bundle;
