@@ -119,7 +119,7 @@ fn policy<C: ReplicatedCommand>(
         command.has_effect(before, after)
     };
     match (has_effect, C::NEEDS_ROLE) {
-        (false, _) => RecordPolicy::Aggregated,
+        (false, _) => RecordPolicy::WithoutEffect,
         (true, false) if command.is_login_of_job() => RecordPolicy::LimitedForJobs,
         (true, false) => RecordPolicy::Limited,
         (true, true) => RecordPolicy::Always,

@@ -135,6 +135,8 @@ pub enum Feature {
     ElapsedDowntime,
     /// Replicas take turns to restart.
     RestartLease,
+    /// A request without effect is no administrative change, and the download of a snapshot is one.
+    AuditClasses,
 }
 
 impl Feature {
@@ -189,7 +191,7 @@ impl Feature {
             | Self::ExpiryDates
             | Self::ConditionalChanges
             | Self::NamedClusters => 8,
-            Self::ElapsedDowntime | Self::RestartLease => 9,
+            Self::ElapsedDowntime | Self::RestartLease | Self::AuditClasses => 9,
         }
     }
 }

@@ -236,7 +236,8 @@ impl State {
 
     fn entry(&self) -> AppliedEntry {
         let has_reserve = self.has(Feature::AttributedAudit);
-        AppliedEntry { index: self.index, time: self.time, has_reserve }
+        let has_classes = self.has(Feature::AuditClasses);
+        AppliedEntry { index: self.index, time: self.time, has_reserve, has_classes }
     }
 
     pub fn index(&self) -> u64 {

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use muster_log::record::Kind;
 use muster_log::{
-    ConfirmRestore, QuarantineRecord, Rejection, RestoreCause, StrayRecord, StrayRecords, reply,
+    AuditRecord, ConfirmRestore, QuarantineRecord, Rejection, RestoreCause, StrayRecord,
+    StrayRecords, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -183,6 +184,21 @@ impl State {
         let mut clusters = self.fleet.iter().filter(|(id, it)| !it.is_own_registration(id));
         clusters.all(|(_, cluster)| cluster.last_heartbeat < since)
     }
+
+    /// Whether this group has nothing but the snapshot from which it was restored. A backup of it would make
+    /// that snapshot the latest one, even if the restore is then abandoned.
+    pub fn is_untouched_restore(&self) -> bool {
+        let Some(since) = self.quarantine.since() else { return false };
+        self.quarantine.cause() == Some(RestoreCause::Snapshot)
+            && self.may_be_copy()
+            && !self.audit.changes_since(since).any(is_change_of_data)
+    }
+}
+
+/// Every restore starts and joins replicas, which apply their configuration without a peer.
+fn is_change_of_data(record: &AuditRecord) -> bool {
+    let about_replicas = ["/muster.v1.Membership/", "/muster.v1.Replica/"];
+    !record.peer.is_empty() && !about_replicas.iter().any(|service| record.rpc.starts_with(service))
 }
 
 /// Ends the quarantine: from now on, heartbeats with an unknown ID or secret are rejected.

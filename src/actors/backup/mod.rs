@@ -166,6 +166,11 @@ impl Handler<BackUpIfDue> for BackupActor {
             return Box::pin(actix::fut::ready(()));
         }
 
+        if backups.server.reader.with_local(State::is_untouched_restore) {
+            // The first backup can become due at any moment, but is not overdue.
+            set_due_gauge(Some(backups.now()));
+            return Box::pin(actix::fut::ready(()));
+        }
         if !self.check_due() {
             self.retry = None;
             return Box::pin(actix::fut::ready(()));

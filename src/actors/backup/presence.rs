@@ -14,6 +14,7 @@ use muster_backup::{BackupError, BackupName, BackupStore, StoredBackup, lineage}
 use muster_base::runtime::supervisor;
 use muster_log::{FleetEventKind, IncidentKind};
 use muster_replica::health::{Check, HealthProblem, ProblemKind};
+use muster_state::State;
 use tokio::time::Instant;
 
 use super::{BackUpSoon, BackupActor, Backups};
@@ -28,6 +29,7 @@ const WRITING_PERIODS: u32 = 10;
 pub(super) struct CheckPresence;
 
 pub(super) struct Presence {
+    /// Since when this replica runs, and the group has something to back up.
     started: Instant,
     /// The sequence of the last event that was read.
     last_event: u64,
@@ -144,6 +146,9 @@ impl Handler<CheckPresence> for BackupActor {
         let server = backups.server;
         let grace = *server.heartbeat_grace.borrow();
         self.presence.read_events(backups, grace);
+        if server.reader.with_local(State::is_untouched_restore) {
+            self.presence.started = Instant::now();
+        }
 
         // If writing backups is known to fail, a missing one needs no second report.
         let is_reported_as_failure = server.replica.is_failing(Check::Backups) == Some(true)

@@ -73,6 +73,7 @@ impl backup_server::Backup for BackupService {
         backups.retain(|it| it.name.belongs_to(self.server.replica.group_id()));
         let due = match backups.iter().rfind(|it| it.name.kind == BackupKind::Scheduled) {
             Some(newest) => options.schedule.after(newest.name.seconds),
+            None if self.server.reader.local().is_untouched_restore() => None,
             None => options.schedule.up_to(whole_seconds(self.server.replica.time())),
         };
 

@@ -93,5 +93,6 @@ fn to_log_record(record: &AuditRecord) -> log::AuditRecord {
         request_id: record.request_id.clone(),
         count: record.count,
         hash: record.hash.clone().into(),
+        ..log::AuditRecord::default()
     }
 }

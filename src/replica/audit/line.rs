@@ -112,6 +112,7 @@ impl AuditLine {
                 refusal: fields.refusal,
                 request_id: fields.request_id,
                 count: fields.count,
+                ..AuditRecord::default()
             },
         };
 
@@ -141,7 +142,7 @@ pub(super) mod tests {
                 refusal: if sequence % 2 == 0 { "NOT_AUTHORIZED" } else { "" }.to_owned(),
                 request_id: format!("r{sequence}"),
                 count: 1,
-                hash: bytes::Bytes::new(),
+                ..AuditRecord::default()
             };
             let hash = chain::hash(&previous, &record);
             record.hash = hash.to_vec().into();

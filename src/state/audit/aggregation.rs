@@ -5,7 +5,7 @@
 //! for all together.
 
 use imbl::OrdMap;
-use muster_log::{AuditRecord, AuditTally};
+use muster_log::{AuditClass, AuditRecord, AuditTally};
 
 use super::ANONYMOUS;
 use crate::limits;
@@ -40,6 +40,7 @@ pub(super) struct CallCount {
     pub(super) peer: String,
     pub(super) resource: String,
     pub(super) request_id: String,
+    class: AuditClass,
 }
 
 /// Which new kinds of a principal are still within the limits.
@@ -92,6 +93,8 @@ impl AggregationKey {
 
 impl CallCount {
     fn add(&mut self, event: AuditRecord) {
+        let is_same_class = self.count == 0 || self.class == event.class();
+        self.class = if is_same_class { event.class() } else { AuditClass::Unspecified };
         self.count = self.count.saturating_add(event.count);
         self.peer = event.peer;
         self.resource = event.resource;
@@ -166,6 +169,7 @@ impl AggregationWindow {
                 resource: tally.resource,
                 refusal: key.refusal,
                 request_id: tally.request_id,
+                class: tally.class.into(),
                 count: tally.count,
                 ..AuditRecord::default()
             })
@@ -190,12 +194,14 @@ impl AggregationWindow {
             resource: tally.resource.clone(),
             request_id: tally.request_id.clone(),
             about: key.resource.clone(),
+            class: tally.class.into(),
         };
         self.counts.iter().map(record).collect()
     }
 
     pub(super) fn load(started: LogTime, tallies: Vec<AuditTally>) -> AggregationWindow {
         let loaded = tallies.into_iter().map(|it| {
+            let class = it.class();
             let key = AggregationKey {
                 principal: it.principal,
                 host: it.host,
@@ -208,6 +214,7 @@ impl AggregationWindow {
                 peer: it.peer,
                 resource: it.resource,
                 request_id: it.request_id,
+                class,
             };
             (key, tally)
         });

@@ -104,7 +104,7 @@ mod tests {
             refusal: String::new(),
             request_id: "r".into(),
             count: 1,
-            hash: bytes::Bytes::new(),
+            ..AuditRecord::default()
         }
     }
 

@@ -4,7 +4,9 @@
 //! releases, and it cannot use the table of RPCs, which differs between releases. An unknown method counts
 //! as a change, because losing one is the greater harm.
 
-use muster_log::AuditRecord;
+use muster_log::{AuditClass, AuditRecord};
+
+use super::command_records::RecordPolicy;
 
 /// Methods that sign somebody in, or that only try or repeat something. Without a request, a record has
 /// the name of its command instead.
@@ -46,11 +48,24 @@ pub(super) enum RecordClass {
 
 impl RecordClass {
     pub(super) fn of(record: &AuditRecord) -> RecordClass {
-        if record.refusal.is_empty() && !is_routine(record) {
-            RecordClass::Change
-        } else {
-            RecordClass::Activity
-        }
+        let is_change = match record.class() {
+            AuditClass::Change => true,
+            AuditClass::Activity => false,
+            AuditClass::Unspecified => record.refusal.is_empty() && !is_routine(record),
+        };
+        if is_change { RecordClass::Change } else { RecordClass::Activity }
+    }
+}
+
+/// The class that the record of a success must state, because its method would give another one.
+pub(super) fn stated_class(rpc: &str, policy: RecordPolicy) -> AuditClass {
+    if matches!(policy, RecordPolicy::WithoutEffect) {
+        AuditClass::Activity
+    } else if method(rpc) == "FetchSnapshot" {
+        // It changes nothing, but hands out all data.
+        AuditClass::Change
+    } else {
+        AuditClass::Unspecified
     }
 }
 
@@ -82,6 +97,23 @@ fn method(rpc: &str) -> &str {
 mod tests {
     use super::RecordClass::{Activity, Change};
     use super::*;
+    use crate::rpcs::{AuditPolicy, RPCS};
+
+    fn class_of(rpc: &str, policy: RecordPolicy) -> RecordClass {
+        let class = stated_class(rpc, policy).into();
+        RecordClass::of(&AuditRecord { rpc: rpc.to_owned(), class, ..AuditRecord::default() })
+    }
+
+    #[test]
+    fn the_class_of_every_audited_rpc() {
+        let mut lines = Vec::new();
+        for rpc in RPCS.iter().filter(|rpc| rpc.audit != AuditPolicy::Denials) {
+            assert_eq!(class_of(rpc.path, RecordPolicy::WithoutEffect), Activity);
+            lines.push(format!("{:?} {}\n", class_of(rpc.path, RecordPolicy::Always), rpc.path));
+        }
+        lines.sort();
+        expect_test::expect_file!["classes.txt"].assert_eq(&lines.concat());
+    }
 
     #[test]
     fn logins_logouts_reads_and_denials_are_not_changes() {

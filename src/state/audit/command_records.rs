@@ -16,8 +16,8 @@ pub(crate) enum RecordPolicy {
     LimitedPerResource,
     /// As `Limited`, with the higher limit for the logins of a job.
     LimitedForJobs,
-    /// None: they are aggregated, as rejections are.
-    Aggregated,
+    /// None: they have changed nothing, and are aggregated as rejections are.
+    WithoutEffect,
 }
 
 /// The record of a command before its execution, without the result; none if the command is not

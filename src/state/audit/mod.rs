@@ -30,7 +30,7 @@ use muster_log::{
 use self::aggregation::AggregationWindow;
 pub use self::aggregation::{AggregationKey, FreeSlots, host};
 use self::chain::ChainLink;
-use self::class::is_read;
+use self::class::{RecordClass, is_read, stated_class};
 use self::command_records::RecordPolicy;
 use self::reserve::Reserve;
 use crate::access::AccessRule;
@@ -93,6 +93,8 @@ pub(super) struct AppliedEntry {
     pub(super) time: LogTime,
     /// Whether the feature level has the reserve.
     pub(super) has_reserve: bool,
+    /// Whether the feature level lets a record state its class.
+    pub(super) has_classes: bool,
 }
 
 impl AuditLog {
@@ -169,6 +171,12 @@ impl AuditLog {
         self.records.iter().map(AsRef::as_ref)
     }
 
+    /// The administrative changes since this time, newest first.
+    pub(crate) fn changes_since(&self, time: LogTime) -> impl Iterator<Item = &AuditRecord> {
+        let recent = self.newest_before(u64::MAX).take_while(move |record| record.time() >= time);
+        recent.filter(|record| RecordClass::of(record) == RecordClass::Change)
+    }
+
     /// Whether the window has ended and its counts are to be recorded by the next entry.
     pub fn is_flush_due(&self, now: LogTime) -> bool {
         self.window.has_ended(now)
@@ -178,9 +186,13 @@ impl AuditLog {
     pub(super) fn record_success(
         &mut self,
         at: AppliedEntry,
-        event: AuditRecord,
+        mut event: AuditRecord,
         policy: RecordPolicy,
     ) {
+        if at.has_classes {
+            event.set_class(stated_class(&event.rpc, policy));
+        }
+
         let is_counted = match policy {
             RecordPolicy::Always => false,
             RecordPolicy::Limited => {
@@ -194,7 +206,7 @@ impl AuditLog {
                     it.resource == event.resource
                 })
             }
-            RecordPolicy::Aggregated => true,
+            RecordPolicy::WithoutEffect => true,
         };
         if is_counted { self.aggregate(at, event) } else { self.append(at, event) }
     }

@@ -71,6 +71,11 @@ impl ReplicatedCommand for AnnounceCa {
         }
     }
 
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        !before.has(Feature::AuditClasses)
+            || before.management.announced_ca != after.management.announced_ca
+    }
+
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::AnnouncedCa)?;
         limits::check_size("certificates", self.certificates.len(), limits::CA_BYTES_MAX)?;

@@ -71,6 +71,12 @@ impl ReplicatedCommand for SetReceiver {
         ))
     }
 
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        let name = self.settings.as_ref().map_or("", |settings| &settings.name);
+        !before.has(Feature::AuditClasses)
+            || before.receivers.get(name) != after.receivers.get(name)
+    }
+
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let settings = checked_settings(self, state)?;
 

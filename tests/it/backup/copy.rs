@@ -141,3 +141,24 @@ async fn production_reports_a_copy_and_is_restored_from_its_own_backups() {
     let again = site.start(&["--restore=latest"]);
     assert_eq!(again.client(0).cluster_ids().await.unwrap(), ["later", "payroll"]);
 }
+
+#[tokio::test]
+async fn an_abandoned_restore_of_an_older_backup_does_not_become_the_latest() {
+    let (site, mut production, _) = start_production().await;
+    let older = site.ok(&production, "backup create");
+    production.client(0).add("later", "grpc://c:30650").await.unwrap();
+    site.ok(&production, "backup create");
+    production.kill(0);
+
+    let abandoned = site.start(&[&format!("--restore={}", older.trim())]);
+    site.wait_received("/alerts", "MusterRestoreQuarantine");
+    drop(abandoned);
+
+    let restored = site.start(&["--restore=latest"]);
+    assert_eq!(restored.client(0).cluster_ids().await.unwrap(), ["later", "payroll"]);
+    let written = restored.metric(0, "muster_backups_total");
+    site.ok(&restored, "restore confirm --yes");
+    wait::until("the first backup", || {
+        (restored.metric(0, "muster_backups_total") > written).then_some(())
+    });
+}

@@ -87,7 +87,11 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
 
 fn status_card(context: &RequestContext, list: &ListBackupsResponse) -> StatusCard {
     let due = context.relative(list.due);
-    let next = format!("The next backup is due {}.", due.text());
+    let next = if list.due.is_some() {
+        format!("The next backup is due {}.", due.text())
+    } else {
+        "Scheduled backups start with the first heartbeat, change or confirmation after the restore.".to_owned()
+    };
     let (tone, headline, detail) = match list.backups.first() {
         _ if list.schedule.is_empty() => (
             Tone::Warn,
