@@ -76,6 +76,9 @@ class Group(Release):
 
         return until(f"{count} voters", settled)
 
+    def back_up(self):
+        self.run(*self.command("backup", "run", "--to", self.values["backup"]["to"]))
+
     def destroy(self, *regions):
         """As in a disaster, the pods get no time to wait for their turn."""
         for region in regions:
@@ -210,13 +213,16 @@ def test_the_first_region_is_reinstalled_during_a_partition(group):
             until("the start of the pods", lambda: group.log("muster-eu-0") and group.log("muster-eu-1"))
             time.sleep(30)
             assert not any(map(is_ready, group.pods("eu")))
+        group.wait_rollout("eu")
+        # The group is degraded while its newest backup is missing.
+        group.back_up()
         rejoined_id, rejoined = identities(group.wait_healthy())
     assert (rejoined_id, len(set(rejoined) - set(replicas))) == (group_id, 2)
 
 
 def restore(group, regions):
     lost = group.wait_healthy()["group"]
-    group.run(*group.command("backup", "run", "--to", group.values["backup"]["to"]))
+    group.back_up()
     group.destroy(*group.regions)
 
     group.values["group"]["regions"] = regions
