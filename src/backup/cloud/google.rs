@@ -13,7 +13,8 @@ pub(super) fn builder(
     bucket: &str,
     variables: &Variables,
 ) -> Result<GoogleCloudStorageBuilder, String> {
-    let mut builder = GoogleCloudStorageBuilder::new();
+    // Emulators lack the batch API, and a single deletion says why a backup is protected.
+    let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     // As in Google's libraries, an emulator gets no credentials. With `SkipSignature`, `object_store`
     // would still get a token for uploads from the metadata server.
     if let Some(host) = variables.get(EMULATOR) {
