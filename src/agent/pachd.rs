@@ -262,9 +262,10 @@ fn dial_problem(error: &DialError) -> String {
 
 /// Shortens a `reason` such as `Connection refused (os error 111)` to `connection refused`.
 fn no_response_problem(reason: &str) -> String {
-    let reason = match reason.split_once(" (os error") {
-        Some((text, _)) => text.to_lowercase(),
-        None => reason.to_owned(),
+    let reason = match reason.rsplit_once(" (os error") {
+        Some((text, rest)) if !rest.contains(';') => text.to_lowercase(),
+        // With a proxy, the error of the direct connection follows.
+        Some(_) | None => reason.to_owned(),
     };
     format!("pachd does not respond: {reason}")
 }

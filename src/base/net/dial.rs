@@ -32,6 +32,9 @@ use super::server_certificate::ServerVerifier;
 /// The maximum size of a message, in both directions.
 pub const MESSAGE_BYTES_MAX: usize = 20 << 20;
 
+/// The body of a gRPC request whose message has no fields.
+pub(super) const EMPTY_MESSAGE: &str = "\0\0\0\0\0";
+
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for one address of a host name. The next address is tried earlier, in parallel.
@@ -347,7 +350,6 @@ fn proxy_name(proxy: &Intercept) -> String {
 
 /// Every gRPC server answers it, if only with an error.
 fn health_request() -> Request<Body> {
-    const EMPTY_MESSAGE: &str = "\0\0\0\0\0";
     let mut request = Request::new(Body::new(EMPTY_MESSAGE.to_owned()));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::from_static("/grpc.health.v1.Health/Check");

@@ -18,7 +18,7 @@ use x509_parser::parse_x509_certificate;
 
 use super::address::Address;
 use super::client_tls::{ClientTlsOptions, TrustedRoots};
-use super::dial::NO_RESPONSE;
+use super::dial::{EMPTY_MESSAGE, NO_RESPONSE};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -97,8 +97,10 @@ async fn connect_and_request(address: &Address) -> Result<Visit, Failure> {
     let connect = || TcpStream::connect((host.as_str(), *port));
     if !secured {
         let mut reply = http1_reply(connect().await?, &authority).await;
-        if reply.is_none() {
-            reply = http2_reply(connect().await?, &format!("http://{authority}")).await;
+        if reply != Some(Reply::FromServer) {
+            let origin = format!("http://{authority}");
+            let second = timeout(TIMEOUT / 2, http2_reply(connect().await?, &origin)).await;
+            reply = second.ok().flatten().or(reply);
         }
         return Ok(Visit { chain: Vec::new(), reply: reply.unwrap_or(Reply::Closed) });
     }
@@ -174,21 +176,19 @@ async fn http1_reply(
     Some(Reply::of(status, grpc_status.as_deref()))
 }
 
+/// Sends a valid gRPC request. Some servers reset any other, which their proxy reports as a gateway error.
 async fn http2_reply(stream: impl AsyncRead + AsyncWrite + Unpin, origin: &str) -> Option<Reply> {
     let (client, connection) = h2::client::handshake(stream).await.ok()?;
-    let request = Request::get(format!("{origin}{PATH}"));
+    let request = Request::post(format!("{origin}{PATH}")).header("te", "trailers");
     let request = request.header("content-type", CONTENT_TYPE).body(()).ok()?;
     let reply = async {
-        let (response, _) = client.ready().await.ok()?.send_request(request, true).ok()?;
-        match response.await {
-            Ok(response) => {
-                let grpc_status = response.headers().get("grpc-status").map(HeaderValue::as_bytes);
-                Some(Reply::of(response.status().as_u16(), grpc_status))
-            }
-            // Some gRPC servers refuse the method GET in this way.
-            Err(error) if error.is_reset() && error.is_remote() => Some(Reply::FromServer),
-            Err(_) => None,
-        }
+        let (response, mut body) = client.ready().await.ok()?.send_request(request, false).ok()?;
+        body.send_data(EMPTY_MESSAGE.into(), true).ok()?;
+        drop(body);
+
+        let response = response.await.ok()?;
+        let grpc_status = response.headers().get("grpc-status").map(HeaderValue::as_bytes);
+        Some(Reply::of(response.status().as_u16(), grpc_status))
     };
 
     // The connection closes itself once the client and the response are dropped.

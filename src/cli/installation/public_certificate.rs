@@ -67,7 +67,7 @@ pub(super) fn verify(tls: &Path, host: &str, packed: &str) -> Result<(), Failure
         }
         output::write_stderr_line(
             "warning: tls/public.crt has expired: hosts keep a newer certificate from muster tls install, \
-             but a new host needs a valid one",
+             but a new host needs a valid one: copy it here from another host, or request a new one",
         );
     } else if let Some(doubt) = doubt {
         output::write_stderr_line(&format!(

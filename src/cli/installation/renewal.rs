@@ -38,7 +38,7 @@ impl InstallCertificate {
             public_certificate::read(&chain_file, &key_file, &host).map_err(|error| {
                 let source = self.source.display();
                 refusal(&format!("fullchain.pem and privkey.pem in {source} cannot serve {host}"))
-                    .caused_by(&*error)
+                    .caused_by(&*error).hint("name the directory of this certificate, such as /etc/letsencrypt/live/NAME")
             })?;
 
         let [chain_path, key_path] = PUBLIC_FILES.map(|name| self.to.join(name));

@@ -66,6 +66,14 @@ async fn ask_server(
         return Err(Failure::new(what).cause(listed.error));
     }
 
+    if listed.due.is_none() && listed.total == 0 {
+        output::write_stderr_line(&format!(
+            "this restored group writes its first backup after a heartbeat, a change or the \
+             confirmation; to list earlier ones, add --from {}",
+            listed.destination
+        ));
+        return Ok(Vec::new());
+    }
     output::write_stderr_line(&format!(
         "the newest {} of {} backups in {}; the next one is due at {}",
         listed.backups.len(),

@@ -15,11 +15,11 @@ pub(crate) async fn activate_and_wait_for_backups(replicas: &Replicas, at: usize
         (0..replicas.len()).filter_map(|at| replicas.metric(at, "muster_backup_size_bytes")).max()
     };
     let client = replicas.client(at);
-    let first_size = wait::until("a scheduled backup", largest_size);
     if client.license_state().await.unwrap() == State::Active {
         return;
     }
 
+    let first_size = wait::until("a scheduled backup", largest_size);
     client.activate(&code()).await.unwrap();
     wait::until("a backup with the license", || largest_size().filter(|size| *size > first_size));
 }

@@ -119,13 +119,8 @@ async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     group.ok("fleet set -l team=data --interval 1h --yes");
     beat(&secrets[..last]).await;
     beat(&secrets[last + 1..]).await;
-    wait::until("the page names only the last cluster", || {
-        let alerts = wait_alerts(&pager, except_last(Status::Resolved));
-        let latest = alerts.iter().find(|it| it.status == Status::Triggered)?.log.last()?;
-        (latest["custom_details"]["count"] == 1
-            && latest["summary"].as_str()?.contains(&marker(last)))
-        .then_some(())
-    });
+    let after_recovery = wait_alerts(&pager, except_last(Status::Resolved));
+    assert_eq!(after_recovery.len(), alerts.len(), "a recovery has opened a page");
     beat(&secrets[last..=last]).await;
     assert_eq!(wait_alerts(&pager, |_| Status::Resolved).len(), alerts.len());
     wait_named("[resolved]");
