@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(read("300ms"), Ok(300_000));
         assert_eq!(read("1.5h"), Ok(5_400_000_000));
         assert_eq!(read(".5us"), Ok(0));
-        assert_eq!(read("7.as_micros()s"), Ok(7));
+        assert_eq!(read("7.µs"), Ok(7));
         assert_eq!(read("0"), Ok(0));
         assert_eq!(read("+1m"), Ok(60_000_000));
         for bad in ["", "+", "abc", "-1s", ".s", "1.2.3s", "s", " 1s"] {

@@ -136,9 +136,9 @@ fn a_crash_before_the_identity_is_written_leaves_a_new_folder() {
 fn unsupported_formats_are_reported() {
     let root = tempfile::tempdir().unwrap();
     initialize(root.path());
-    durable::write_checksummed(&root.path().join(IDENTITY), "{\"format\":9}").unwrap();
+    durable::write_checksummed(&root.path().join(IDENTITY), "{\"format\":999}").unwrap();
     match DataFolder::open(root.path()).unwrap_err() {
-        FolderError::Format { found, .. } => assert_eq!(found, 9),
+        FolderError::Format { found, .. } => assert_eq!(found, 999),
         other => panic!("{other}"),
     }
 }

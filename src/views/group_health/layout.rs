@@ -222,9 +222,23 @@ mod tests {
         let regions = vec!["ap".to_owned(), "eu".to_owned()];
         group.leader_preference = Some(LeaderPreference { regions, interval_seconds: 1 });
         let warnings = warnings(&group);
-        let starts =
-            ["the voters are in two", "r2 has no --region", "the preferred region ap", "r1 runs"];
+        let starts = ["r2 has no --region", "the preferred region ap", "r1 runs"];
         assert_eq!(warnings.len(), starts.len(), "{warnings:?}");
         assert!(warnings.iter().zip(starts).all(|(text, start)| text.starts_with(start)));
+    }
+
+    #[test]
+    fn a_region_that_the_quorum_needs_is_reported() {
+        for (regions, expected) in [
+            (["eu"; 5], None),
+            (["eu", "eu", "us", "us", "ap"], None),
+            (["eu", "eu", "eu", "us", "ap"], Some(findings::SHARED_REGION)),
+            (["eu", "eu", "eu", "us", "us"], Some(findings::LAYOUT)),
+        ] {
+            let voter = |region: &str| Report { region: region.to_owned(), ..report("r", None) };
+            let found = indispensable_region(&group(regions.map(voter).to_vec()), 3);
+            assert!(found.iter().all(findings::is_indispensable_region));
+            assert_eq!(found.map(|finding| finding.kind).as_deref(), expected, "{regions:?}");
+        }
     }
 }

@@ -26,7 +26,7 @@ fn probes_and_pages_respond_to_get_and_head() {
         let response = http::request(port, "HEAD", path, &[]).unwrap();
         assert_eq!((response.status, response.body.as_str()), (200, ""), "{path}");
     }
-    assert_eq!(http::request(ops, "POST", "/livez", &[]).unwrap().status, 404);
+    assert_eq!(http::request(ops, "POST", "/livez", &[]).unwrap().status, 405);
     assert_eq!(http::get(ops, "/nothing-here").unwrap().status, 404);
 
     let wait_connections = |count: u64| {
