@@ -2,6 +2,7 @@
 
 #![expect(clippy::pedantic, reason = "generated code")]
 
+mod silence;
 pub mod time;
 mod time_fields;
 

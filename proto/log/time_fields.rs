@@ -124,7 +124,7 @@ time_fields! {
     LoginRecord { expires_us => expires: LogTime }
     LogoutNotice { ends_us => ends: LogTime }
     LostTime { until_us => until: LogTime }
-    MaintenanceWindow {
+    Silence {
         start_us => start: LogTime,
         end_us => end: LogTime,
         duration_us => duration: Duration

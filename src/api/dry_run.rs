@@ -14,12 +14,17 @@ use crate::effects::{Comparison, named};
 use crate::middleware::admission::RequestAdmission;
 use crate::search::Search;
 
+/// Nobody reads more of them.
+const WARNINGS_MAX: usize = 100;
+
 pub(crate) struct DryRun<'a> {
     pub(crate) search: &'a Search,
     pub(crate) now: LogTime,
     pub(crate) before: &'a State,
     /// The state after the commands that were executed so far.
     pub(crate) after: State,
+    /// They become a part of the effects.
+    pub(crate) warnings: Vec<String>,
     caller: Caller,
 }
 
@@ -38,6 +43,7 @@ impl RequestAdmission {
                 now: before.time(),
                 after: before.clone(),
                 before: &before,
+                warnings: Vec::new(),
                 caller,
             })
         };
@@ -48,6 +54,12 @@ impl RequestAdmission {
 impl DryRun<'_> {
     pub(crate) fn execute(&mut self, command: impl Command) -> Result<(), Status> {
         Ok(self.after.rehearse(&self.caller, command.into_kind()).map_err(CallError::Rejected)?)
+    }
+
+    /// The caller's name, as the author of a silence.
+    pub(crate) fn author(&self) -> Result<String, Status> {
+        let name = self.before.caller_name(&self.caller, rpcs::FLEET_SET_SILENCE.access);
+        Ok(name.map_err(CallError::Rejected)?)
     }
 
     pub(crate) fn may_call(&self, path: &str) -> bool {
@@ -73,6 +85,9 @@ impl DryRun<'_> {
 
         let mut effects = comparison.into_effects();
         effects.effects.extend(self.ended_own_roles());
+        let mut seen = BTreeSet::new();
+        let distinct = self.warnings.iter().filter(|text| seen.insert(*text));
+        effects.warnings.extend(distinct.take(WARNINGS_MAX).cloned());
         effects
     }
 

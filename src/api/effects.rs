@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use muster_log::{IncidentKind, MaintenanceWindow, Severity};
+use muster_log::{IncidentKind, Severity, Silence};
 use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_state::fleet::Cluster;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
+use muster_state::monitoring::availability::timeline::Liveness;
 use muster_state::monitoring::cluster_health::evaluation::resembles_production;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
-use muster_views::effects::EffectSum;
+use muster_views::effects::{EffectSum, clusters_text};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
@@ -26,6 +27,8 @@ pub(crate) struct Comparison<'a> {
     /// Both the earlier and the later version of each policy that has changed.
     changed_policies: Vec<&'a Policy>,
     receivers: Vec<Routes<'a>>,
+    /// The clusters whose current outage becomes a maintenance.
+    excused_outages: Vec<String>,
     sum: EffectSum,
     digest: Sha256,
 }
@@ -88,6 +91,7 @@ impl<'a> Comparison<'a> {
             changed_windows,
             changed_policies,
             receivers: Vec::new(),
+            excused_outages: Vec::new(),
             sum: EffectSum::default(),
             digest: Sha256::new(),
         }
@@ -104,7 +108,15 @@ impl<'a> Comparison<'a> {
 
     pub(crate) fn into_effects(mut self) -> Effects {
         self.digest_replaced();
-        Effects { digest: self.digest.finalize().to_vec(), ..self.sum.into_effects() }
+        let mut warnings = Vec::new();
+        if !self.excused_outages.is_empty() {
+            let total = u64::try_from(self.excused_outages.len()).unwrap_or(u64::MAX);
+            warnings.push(format!(
+                "the rest of the current outage will count as maintenance, and not as downtime, for {}",
+                clusters_text(total, &self.excused_outages, 0)
+            ));
+        }
+        Effects { digest: self.digest.finalize().to_vec(), warnings, ..self.sum.into_effects() }
     }
 
     /// A confirmation does not hold for another window or receiver with the same name.
@@ -113,7 +125,7 @@ impl<'a> Comparison<'a> {
         let windows = before.fleet().monitoring().maintenance();
         for old in self.changed_windows.iter().filter_map(|name| windows.get(name)) {
             // The digest omits the fields that change as time passes.
-            let lasting = MaintenanceWindow {
+            let lasting = Silence {
                 start_us: 0,
                 end_us: if old.window.schedule.is_empty() { old.window.end_us } else { 0 },
                 is_waiting: false,
@@ -151,6 +163,12 @@ impl<'a> Comparison<'a> {
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
             effects.extend(routes.effect(id, old, new));
         }
+        if (is_changed || !self.changed_windows.is_empty())
+            && old.is_some_and(|old| self.before.has_unplanned_outage(old))
+            && after.fleet().monitoring().maintenance_end(new, after.time()).is_some()
+        {
+            self.excused_outages.push(id.to_owned());
+        }
         if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
             effects.push(named(EffectKind::SimilarTier, new.tier()));
         }
@@ -170,9 +188,12 @@ impl<'a> Comparison<'a> {
         let ClusterChange { id, old, new, is_changed } = *change;
         let old_windows = self.before.state.fleet().monitoring().maintenance();
         let window_names = if is_changed { &self.windows } else { &self.changed_windows };
-        let old_name = old.and_then(|old| self.before.own_maintenance(old));
-        let new_name = self.after.own_maintenance(new);
-        let own_names: BTreeSet<&str> = old_name.into_iter().chain(new_name).collect();
+        let mut immediate = Vec::new();
+        if is_changed {
+            immediate.extend(old.into_iter().flat_map(|old| self.before.immediate_silences(old)));
+            immediate.extend(self.after.immediate_silences(new));
+        }
+        let own_names: BTreeSet<&str> = immediate.iter().map(|it| it.name.as_str()).collect();
 
         let mut effects = Vec::new();
         for name in window_names.union(&own_names) {
@@ -258,20 +279,23 @@ impl<'a> Routes<'a> {
 }
 
 impl Side<'_> {
-    /// The name of the running maintenance that was started with the ID of the cluster.
-    fn own_maintenance<'c>(&self, cluster: &'c Cluster) -> Option<&'c str> {
-        let attributes = cluster.attributes.as_deref()?;
-        let is_running = attributes.maintenance_until > self.state.time();
-        is_running.then_some(attributes.maintenance_name.as_str())
+    /// A mute counts as an attribute of its cluster, and is no effect.
+    fn immediate_silences(&self, cluster: &Cluster) -> impl Iterator<Item = Silence> + use<> {
+        let all = self.state.fleet().monitoring().immediate_silences(cluster, self.state.time());
+        all.into_iter().filter(|it| !it.is_mute())
+    }
+
+    /// Whether the cluster is down or silent, and that lowers its availability.
+    fn has_unplanned_outage(&self, cluster: &Cluster) -> bool {
+        let monitoring = self.state.fleet().monitoring();
+        let now = self.state.time();
+        matches!(monitoring.liveness(cluster, now), Liveness::Down(_) | Liveness::Absent)
+            && monitoring.maintenance_end(cluster, now).is_none()
     }
 
     fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
-        let by_attributes = match cluster.attributes.as_deref() {
-            Some(attributes) if self.own_maintenance(cluster) == Some(window) => {
-                Coverage::RunningUntil(attributes.maintenance_until)
-            }
-            _ => Coverage::None,
-        };
+        let immediate = self.immediate_silences(cluster).find(|it| it.name == window);
+        let by_attributes = immediate.map_or(Coverage::None, |it| Coverage::RunningUntil(it.end()));
         let window = self.state.fleet().monitoring().maintenance().get(window);
         let by_window = match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,

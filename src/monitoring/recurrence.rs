@@ -5,7 +5,7 @@ use std::iter::successors;
 
 use muster_base::calendar::CronExpression;
 pub use muster_base::calendar::Zone;
-use muster_log::{MaintenanceWindow, NextOccurrence, Rejection, RejectionKind};
+use muster_log::{NextOccurrence, Rejection, RejectionKind, Silence};
 use muster_state::monitoring::attributes::invalid;
 use muster_state::monitoring::sentences::format_seconds;
 use muster_state::monitoring::silences::windows::SCHEDULE_BYTES_MAX;
@@ -24,7 +24,7 @@ fn seconds(time: LogTime) -> Option<i64> {
 
 /// The start of the occurrence that follows the one in the window, and is not over at `now`. None if
 /// the window does not recur.
-pub fn next_start(window: &MaintenanceWindow, now: LogTime) -> Option<LogTime> {
+pub fn next_start(window: &Silence, now: LogTime) -> Option<LogTime> {
     let schedule: CronExpression = window.schedule.parse().ok()?;
     let zone: Zone = window.time_zone.parse().ok()?;
 
@@ -77,7 +77,7 @@ pub fn check_unambiguous(schedule: &str) -> Result<(), &'static str> {
 
 /// Checks the schedule of a new window, and returns the start of its first occurrence, which may be
 /// running at `now`.
-pub fn first_start(window: &MaintenanceWindow, now: LogTime) -> Result<LogTime, Rejection> {
+pub fn first_start(window: &Silence, now: LogTime) -> Result<LogTime, Rejection> {
     limits::check_text("schedule", &window.schedule, SCHEDULE_BYTES_MAX)?;
     let unusable = || {
         invalid("schedule", "it must be a cron expression such as 0 2 * * SAT, of days that exist")
@@ -92,7 +92,7 @@ pub fn first_start(window: &MaintenanceWindow, now: LogTime) -> Result<LogTime, 
 /// Checks that each occurrence ends before the next one starts. Otherwise a mistake could prevent
 /// all incidents of the clusters forever.
 fn check_duration(
-    window: &MaintenanceWindow,
+    window: &Silence,
     schedule: &CronExpression,
     now: LogTime,
 ) -> Result<(), Rejection> {
@@ -127,17 +127,17 @@ mod tests {
         )
     }
 
-    fn window(schedule: &str, zone: &str, minutes: u64) -> MaintenanceWindow {
-        MaintenanceWindow {
+    fn window(schedule: &str, zone: &str, minutes: u64) -> Silence {
+        Silence {
             schedule: schedule.to_owned(),
             time_zone: zone.to_owned(),
             duration_us: minutes * 60_000_000,
-            ..MaintenanceWindow::default()
+            ..Silence::default()
         }
     }
 
     /// The first three starts, each computed at the end of the previous occurrence.
-    fn starts(mut window: MaintenanceWindow, now: &str) -> [String; 3] {
+    fn starts(mut window: Silence, now: &str) -> [String; 3] {
         let (zone, mut now) = (window.time_zone.parse::<Zone>().unwrap(), at(now));
         [(); 3].map(|()| {
             window.start_us = next_start(&window, now).unwrap().as_micros();

@@ -47,7 +47,7 @@ reply_types! {
     StartConsoleSession, EndConsoleSession,
     RecordFindings, RemoveAccess, DecideRemovals, ChangeScimResource,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
-    EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
+    ChangeSilences, EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
     EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,
     ConfirmPolicies, UnlockUser, ReleaseFromLock, RecordSyncs, RequestRotation, SubmitSecrets,
     RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess, AddReportedUsers, ReviewDirectory, EndPolicies,

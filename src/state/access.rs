@@ -43,4 +43,9 @@ impl State {
     ) -> Result<(), Rejection> {
         self.authorize_caller(caller, need, now).map(|_| ())
     }
+
+    /// The name that events and silences give to a caller who has this access.
+    pub fn caller_name(&self, caller: &Caller, need: AccessRule) -> Result<String, Rejection> {
+        Ok(self.authorize_caller(Some(caller), need, self.time)?.name().to_owned())
+    }
 }

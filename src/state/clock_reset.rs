@@ -3,8 +3,8 @@
 
 use muster_log::record::Kind;
 use muster_log::{
-    ClusterHealth, ClusterRecord, DeletedClusterRecord, Downtime, Incident, MaintenanceWindow,
-    ManagementRecords, MonitoringRecord, Protection, ReceiverRecord, Record,
+    ClusterHealth, ClusterRecord, DeletedClusterRecord, Downtime, Incident, ManagementRecords,
+    MonitoringRecord, Protection, ReceiverRecord, Record, Silence,
 };
 
 use crate::snapshot::StateLoadError;
@@ -64,7 +64,7 @@ impl ClockReset {
 
     /// A later start was given as a date, which stays. The leader computes the next occurrence of a
     /// schedule again.
-    fn maintenance(self, window: &mut MaintenanceWindow) {
+    fn maintenance(self, window: &mut Silence) {
         if !window.schedule.is_empty() {
             window.start_us = 0;
             window.end_us = 0;
@@ -131,6 +131,10 @@ impl ClockReset {
             self.adjust_past(&mut attributes.maintenance_since_us);
             self.adjust_expiry(&mut attributes.maintenance_until_us);
             self.adjust_expiry(&mut attributes.muted_until_us);
+            for silence in &mut attributes.silences {
+                self.adjust_past(&mut silence.start_us);
+                self.adjust_expiry(&mut silence.end_us);
+            }
         }
         // The health is evaluated again with a full grace period, which also updates the incidents.
         cluster.health = cluster.health.take().and_then(|old| self.health(&old));

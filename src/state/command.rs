@@ -240,6 +240,7 @@ commands![
     DeclareOutage,
     StartMaintenance,
     EndMaintenance,
+    ChangeSilences,
     RecordServerEvent,
     AcknowledgeIncidents,
     RecordProblems,

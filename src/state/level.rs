@@ -137,6 +137,8 @@ pub enum Feature {
     RestartLease,
     /// A request without effect is no administrative change, and the download of a snapshot is one.
     AuditClasses,
+    /// A cluster can have several immediate silences. Any silence has an author, and may be no maintenance.
+    IndependentSilences,
 }
 
 impl Feature {
@@ -191,7 +193,10 @@ impl Feature {
             | Self::ExpiryDates
             | Self::ConditionalChanges
             | Self::NamedClusters => 8,
-            Self::ElapsedDowntime | Self::RestartLease | Self::AuditClasses => 9,
+            Self::ElapsedDowntime
+            | Self::RestartLease
+            | Self::AuditClasses
+            | Self::IndependentSilences => 9,
         }
     }
 }
@@ -228,6 +233,11 @@ impl State {
         if !self.has(Feature::People) && level >= Feature::People.level() {
             self.complete_accounts();
             self.complete_locks();
+        }
+
+        if !self.has(Feature::IndependentSilences) && level >= Feature::IndependentSilences.level()
+        {
+            self.fleet.list_silences_of_level_8(self.time);
         }
 
         let gets_timelines = !self.has(Feature::Timelines) && level >= Feature::Timelines.level();

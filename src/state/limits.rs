@@ -299,6 +299,9 @@ pub const SELECTOR_BYTES_MAX: usize = 2048;
 /// Maintenance windows: the index of their selectors has one bit for each.
 pub const MAINTENANCE_WINDOWS_MAX: usize = 100;
 
+/// Immediate silences of one cluster. A further one displaces a silence that a longer one makes redundant.
+pub const CLUSTER_SILENCES_MAX: usize = 20;
+
 pub const MAINTENANCE_NAME_BYTES_MAX: usize = 256;
 pub const MAINTENANCE_REASON_BYTES_MAX: usize = 1024;
 

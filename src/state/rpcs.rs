@@ -6,15 +6,15 @@
 
 use muster_log::{
     AcknowledgeIncidents, ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster,
-    AnnounceCa, ConfigureAuth, ConfigureIdentity, ConfirmPolicies, ConfirmRestore, CreateClient,
-    CreateConnector, CreateEnrollmentToken, DeactivateAuth, DeactivateEnterprise, DeclareOutage,
-    DeleteClient, DeleteCluster, DeleteConnector, DeleteExpiredTokens, DeleteIdentity,
-    EndMaintenance, EndSessions, EnrollCluster, HeartbeatEnterprise, IssueRobotToken, LockUser,
-    ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RefreshAccess, RemoveAccessPolicy,
-    RemoveLicenseAndClusters, RemoveReceiver, RequestRotation, RestoreToken, RetryDeliveries,
-    RevokeEnrollmentToken, RevokeToken, RevokeTokensOf, RotateRootToken, SetAccessPolicy,
-    SetClusterAttributes, SetGroups, SetReceiver, StartMaintenance, SubmitSecrets, UnlockPassword,
-    UnlockUser, UpdateClient, UpdateCluster, UpdateConnector,
+    AnnounceCa, ChangeSilences, ConfigureAuth, ConfigureIdentity, ConfirmPolicies, ConfirmRestore,
+    CreateClient, CreateConnector, CreateEnrollmentToken, DeactivateAuth, DeactivateEnterprise,
+    DeclareOutage, DeleteClient, DeleteCluster, DeleteConnector, DeleteExpiredTokens,
+    DeleteIdentity, EndMaintenance, EndSessions, EnrollCluster, HeartbeatEnterprise,
+    IssueRobotToken, LockUser, ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RefreshAccess,
+    RemoveAccessPolicy, RemoveLicenseAndClusters, RemoveReceiver, RequestRotation, RestoreToken,
+    RetryDeliveries, RevokeEnrollmentToken, RevokeToken, RevokeTokensOf, RotateRootToken,
+    SetAccessPolicy, SetClusterAttributes, SetGroups, SetReceiver, StartMaintenance, SubmitSecrets,
+    UnlockPassword, UnlockUser, UpdateClient, UpdateCluster, UpdateConnector,
 };
 use muster_pachyderm::auth_v2::Permission as P;
 
@@ -206,10 +206,13 @@ rpcs! {
     FLEET_DECLARE_OUTAGE = rpc("/muster.v1.Fleet/DeclareOutage", DeclareOutage::ACCESS, Always("declare", "a network {}"), USUAL, General);
     FLEET_DESCRIBE = rpc("/muster.v1.Fleet/Describe", FLEET_READ, Denials, USUAL, General);
     FLEET_END_MAINTENANCE = rpc("/muster.v1.Fleet/EndMaintenance", EndMaintenance::ACCESS, Always("end", "the maintenance {}"), USUAL, General);
+    FLEET_END_SILENCE = rpc("/muster.v1.Fleet/EndSilence", ChangeSilences::ACCESS, Always("end", "the silence {}"), USUAL, General);
     FLEET_EVENTS = rpc("/muster.v1.Fleet/Events", FLEET_READ, Denials, USUAL, General);
     FLEET_LIST = rpc("/muster.v1.Fleet/List", FLEET_READ, Denials, USUAL, General);
+    FLEET_LIST_SILENCES = rpc("/muster.v1.Fleet/ListSilences", FLEET_READ, Denials, USUAL, General);
     FLEET_REPORT = rpc("/muster.v1.Fleet/Report", FLEET_READ, Denials, USUAL, General);
     FLEET_SET_ATTRIBUTES = rpc("/muster.v1.Fleet/SetAttributes", SetClusterAttributes::ACCESS, Always("change", "the settings of {}"), USUAL, General);
+    FLEET_SET_SILENCE = rpc("/muster.v1.Fleet/SetSilence", ChangeSilences::ACCESS, Always("set", "the silence {}"), USUAL, General);
     FLEET_START_MAINTENANCE = rpc("/muster.v1.Fleet/StartMaintenance", StartMaintenance::ACCESS, Always("schedule", "the maintenance {}"), USUAL, General);
     FLEET_SUMMARY = rpc("/muster.v1.Fleet/Summary", FLEET_READ, Denials, USUAL, General);
     FLEET_WATCH = rpc("/muster.v1.Fleet/Watch", FLEET_READ, Denials, USUAL, General);

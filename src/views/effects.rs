@@ -18,6 +18,7 @@ pub struct EffectSum {
     is_incomplete: bool,
     /// The digests of the parts, one after the other.
     digest: Vec<u8>,
+    warnings: Vec<String>,
 }
 
 impl EffectSum {
@@ -47,6 +48,11 @@ impl EffectSum {
     pub fn add_all(&mut self, effects: Effects) {
         self.is_incomplete |= effects.incomplete;
         self.digest.extend(effects.digest);
+        for warning in effects.warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
         effects.effects.into_iter().for_each(|effect| self.add(effect));
     }
 
@@ -55,6 +61,7 @@ impl EffectSum {
             effects: self.effects.into_values().collect(),
             incomplete: self.is_incomplete,
             digest: self.digest,
+            warnings: self.warnings,
         }
     }
 }
@@ -62,7 +69,7 @@ impl EffectSum {
 /// Splits effects into what must stay the same until their confirmation, and the numbers of incidents
 /// that are too many to name. Those change all the time in a large fleet.
 pub fn to_confirm(effects: &Effects) -> (Effects, Vec<u64>) {
-    let mut stable = effects.clone();
+    let mut stable = Effects { warnings: Vec::new(), ..effects.clone() };
     let mut numbers = Vec::new();
     for effect in &mut stable.effects {
         if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())
@@ -88,12 +95,13 @@ pub fn are_same(shown: &Effects, current: &Effects) -> bool {
     shown_effects == current_effects && are_close(&shown_numbers, &current_numbers)
 }
 
-/// One line for each effect.
+/// One line for each effect and each warning.
 pub fn lines(effects: &Effects) -> Vec<String> {
     let more = effects
         .incomplete
         .then(|| "More effects are not shown: make a smaller change to see all of them".to_owned());
-    effects.effects.iter().map(line).chain(more).collect()
+    let warnings = effects.warnings.iter().map(|text| format!("Warning: {text}"));
+    effects.effects.iter().map(line).chain(more).chain(warnings).collect()
 }
 
 fn line(effect: &Effect) -> String {

@@ -27,11 +27,6 @@ pub fn maintenance_text(summary: &SummaryResponse) -> String {
     format!("{} of {total} clusters are in maintenance", summary.in_maintenance.min(total))
 }
 
-/// The server cannot filter by the attribute `muted`, so a list of silences looks through this many
-/// pages of clusters.
-pub const MUTED_PAGES_MAX: usize = 10;
-pub const MUTED_PAGE_SIZE: u32 = 1000;
-
 /// Muster registers itself for its license, but is not a cluster to its users. So counts for people omit it.
 pub fn subtract_own_registration(
     own: Option<&ClusterCount>,

@@ -12,6 +12,7 @@ pub mod label;
 pub mod management;
 pub mod review;
 pub mod shell;
+pub mod silences;
 pub mod upgrade;
 pub mod urgency;
 pub mod users;

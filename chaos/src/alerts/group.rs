@@ -6,8 +6,8 @@ use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet,
-    GroupMemberState, IncidentKind, Internal, Label, License, MaintenanceWindow, ReceiverKind,
-    ReceiverSettings, RecordHeartbeats, SetClusterAttributes, SetReceiver, StartMaintenance, reply,
+    GroupMemberState, IncidentKind, Internal, Label, License, ReceiverKind, ReceiverSettings,
+    RecordHeartbeats, SetClusterAttributes, SetReceiver, StartMaintenance, reply,
 };
 use muster_monitoring::schedule::EvaluationSchedule;
 use muster_notifications::dispatcher::{Dispatcher, Plan};
@@ -180,13 +180,13 @@ impl<'a> Group<'a> {
             }),
             Silence::RegionMaintenance(region) => Kind::StartMaintenance(StartMaintenance {
                 if_version: String::new(),
-                window: Some(MaintenanceWindow {
+                window: Some(muster_log::Silence {
                     name: region.to_owned(),
                     selector: format!("region={region}"),
                     start_us: log_time(now).as_micros(),
                     end_us,
                     reason: "upgrade".to_owned(),
-                    ..MaintenanceWindow::default()
+                    ..muster_log::Silence::default()
                 }),
             }),
         };

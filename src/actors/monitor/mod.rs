@@ -57,7 +57,7 @@ struct Leadership {
     availability_reported_at: Option<Instant>,
 }
 
-accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents, GrantRestartLease);
+accept_commands!(MonitorActor: SetClusterAttributes, ChangeSilences, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents, GrantRestartLease);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

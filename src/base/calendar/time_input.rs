@@ -22,7 +22,8 @@ pub struct TimeInput(Form);
 /// Times without an offset are in seconds, counted as in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    WithOffset(Timestamp),
+    /// The offset from UTC is in seconds.
+    WithOffset(Timestamp, i32),
     Date(i64),
     DateAndTime(i64),
     TimeOfDay(i64),
@@ -87,7 +88,10 @@ fn with_date(text: &str) -> Option<Form> {
     }
     let time = parse_time(&text)?;
     let nanos = time.nanosecond().try_into().ok()?;
-    Some(Form::WithOffset(Timestamp { seconds: time.unix_timestamp(), nanos }))
+    Some(Form::WithOffset(
+        Timestamp { seconds: time.unix_timestamp(), nanos },
+        time.offset().whole_seconds(),
+    ))
 }
 
 /// Also accepts a unit in words, as in `2 hours`.
@@ -171,6 +175,16 @@ impl TimeInput {
         matches!(self.0, Form::TimeOfDay(_) | Form::NamedDay(..))
     }
 
+    /// The zone that its form implies on a machine in the `local` zone. A duration implies none.
+    pub fn implied_zone(self, local: Zone) -> Option<Zone> {
+        match self.0 {
+            Form::WithOffset(time, offset) => local.with_offset(offset, time.seconds),
+            Form::Date(_) | Form::DateAndTime(_) => Some(Zone::default()),
+            Form::TimeOfDay(_) | Form::NamedDay(..) => Some(local),
+            Form::Duration(_) | Form::Ago(_) => None,
+        }
+    }
+
     /// Whether it is a day such as `tomorrow` or `next friday`, which the start of a period does not move.
     pub fn counts_from_today(self) -> bool {
         matches!(self.0, Form::NamedDay(Day::AfterToday(_) | Day::Adjacent(..), _))
@@ -180,7 +194,7 @@ impl TimeInput {
     pub fn start(self, context: TimeContext) -> Timestamp {
         let TimeContext { now, direction, local_zone, date_zone } = context;
         match self.0 {
-            Form::WithOffset(time) => time,
+            Form::WithOffset(time, _) => time,
             Form::Date(local) | Form::DateAndTime(local) => in_zone(local, date_zone),
             Form::TimeOfDay(seconds) => in_zone(context.nearest(seconds, DAY), local_zone),
             Form::NamedDay(day, time) => in_zone(context.local_time(day, time), local_zone),

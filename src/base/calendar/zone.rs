@@ -55,6 +55,15 @@ impl Zone {
         self.name
     }
 
+    /// A zone that is `offset` seconds ahead of UTC at this time: UTC or this one if they are, and
+    /// otherwise preferably one without daylight saving time.
+    pub fn with_offset(self, offset: i32, time: i64) -> Option<Zone> {
+        let fixed = NAMES.iter().map(String::as_str).filter(|name| name.starts_with("Etc/GMT"));
+        let others = fixed.chain(Zone::names()).map(|name| Zone { name });
+        let mut zones = [Zone::default(), self].into_iter().chain(others);
+        zones.find(|zone| zone.local(time) == Some(time + i64::from(offset)))
+    }
+
     /// In RFC 3339, with the offset of this zone.
     pub fn format(self, micros: u64) -> Option<String> {
         let local = self.date_time(i64::try_from(micros / 1_000_000).ok()?)?;

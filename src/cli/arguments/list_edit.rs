@@ -76,10 +76,10 @@ impl List {
 pub(crate) struct ClusterEdit {
     /// Add these clusters to those that are named already.
     #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "cluster", value_parser = NonEmptyStringValueParser::new())]
-    add_cluster: Vec<String>,
+    pub(crate) add_cluster: Vec<String>,
     /// Remove these clusters, and keep the others.
     #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "cluster")]
-    remove_cluster: Vec<String>,
+    pub(crate) remove_cluster: Vec<String>,
 }
 
 impl ClusterEdit {

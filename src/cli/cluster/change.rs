@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use muster_base::calendar::Zone;
 use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
 use muster_views::effects::clusters_text;
-use prost_types::Timestamp;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -15,6 +13,7 @@ use super::{effects, fleet_failure};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::client::remote::{Format, Remote};
+use crate::format::relative_time::whole_seconds;
 use crate::output::{self, Exit, Failure};
 
 /// IDs in a plan for people.
@@ -28,7 +27,7 @@ pub(crate) struct ChangeOptions {
     pub(crate) dry_run: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
-    yes: bool,
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) remote: Remote,
 }
@@ -62,7 +61,7 @@ impl Plan {
             .then(|| ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() })
     }
 
-    fn is_same(&self, other: &Plan) -> bool {
+    pub(crate) fn is_same(&self, other: &Plan) -> bool {
         (self.clusters, &self.ids) == (other.clusters, &other.ids)
             && effects::are_same(&self.effects, &other.effects)
     }
@@ -94,16 +93,6 @@ impl ChangeOptions {
         server: &Server,
         make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
     ) -> Result<(), Failure> {
-        self.change_in_zone(server, Zone::default(), make_request).await
-    }
-
-    /// The confirmation has the end of a silence in this zone.
-    pub(crate) async fn change_in_zone(
-        &self,
-        server: &Server,
-        zone: Zone,
-        make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
-    ) -> Result<(), Failure> {
         let request = make_request().await?;
         let plan = dry_run(server, &request).await?;
         check_found(request.filter.as_ref(), &plan)?;
@@ -121,7 +110,7 @@ impl ChangeOptions {
         let action = format!("{verb} {}", plan.text());
         let (plan, request) = self.confirm(&action, plan, request, current).await?;
 
-        let silence = silence_text(&request, zone);
+        let silence = muting_text(&request);
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -201,17 +190,10 @@ impl ChangeOptions {
     }
 }
 
-/// A line that says for how long the request silences its clusters, if it does.
-fn silence_text(request: &SetAttributesRequest, zone: Zone) -> String {
-    let in_zone = |time: Timestamp| {
-        let seconds = u64::try_from(time.seconds).ok().filter(|seconds| *seconds > 0)?;
-        zone.format(seconds.checked_mul(1_000_000)?)
-    };
-    if let Some(end) = request.maintenance_until.and_then(in_zone) {
-        return format!("in maintenance until {end}\n");
-    }
-    match (request.muted, request.muted_until.and_then(in_zone)) {
-        (Some(true), Some(end)) => format!("muted until {end}\n"),
+/// A line that says for how long the request mutes its clusters, if it does.
+fn muting_text(request: &SetAttributesRequest) -> String {
+    match (request.muted, &request.muted_until) {
+        (Some(true), Some(end)) => format!("muted until {}\n", whole_seconds(Some(end))),
         (Some(true), None) => "muted without an end\n".to_owned(),
         (Some(false) | None, _) => String::new(),
     }
@@ -233,11 +215,8 @@ async fn dry_run(server: &Server, request: &SetAttributesRequest) -> Result<Plan
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
     let is_dry_run = request.dry_run;
-    let explicit_changes = if request.maintenance_until.is_some() {
-        ExplicitChanges::maintenance(&request.maintenance_name)
-    } else {
-        ExplicitChanges { silences: request.muted == Some(true), ..ExplicitChanges::default() }
-    };
+    let explicit_changes =
+        ExplicitChanges { silences: request.muted == Some(true), ..ExplicitChanges::default() };
 
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
@@ -291,23 +270,6 @@ mod tests {
 
     fn plan(clusters: u64, listed: &[&str]) -> Plan {
         Plan { clusters, ids: ids(listed), ..Plan::default() }
-    }
-
-    #[test]
-    fn a_silence_is_confirmed_with_its_end() {
-        let berlin = "Europe/Berlin".parse().unwrap();
-        let end = Some(Timestamp { seconds: 1_896_091_200, nanos: 0 });
-        let empty = SetAttributesRequest::default;
-        for (request, text) in [
-            (
-                SetAttributesRequest { maintenance_until: end, ..empty() },
-                "in maintenance until 2030-01-31T13:00:00+01:00\n",
-            ),
-            (SetAttributesRequest { muted: Some(true), ..empty() }, "muted without an end\n"),
-            (SetAttributesRequest { maintenance_until: Some(Timestamp::default()), ..empty() }, ""),
-        ] {
-            assert_eq!(silence_text(&request, berlin), text);
-        }
     }
 
     #[test]

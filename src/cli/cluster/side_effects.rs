@@ -17,14 +17,6 @@ pub(crate) struct ExplicitChanges {
 }
 
 impl ExplicitChanges {
-    pub(crate) fn maintenance(name: &str) -> ExplicitChanges {
-        ExplicitChanges {
-            maintenance: vec![name.to_owned()],
-            silences: true,
-            ..ExplicitChanges::default()
-        }
-    }
-
     /// Whether a side effect changes roles or takes alerts away, and somebody can be asked.
     pub(crate) fn needs_answer(&self, effects: &Effects) -> bool {
         confirm::is_interactive() && effects.effects.iter().any(|effect| self.is_surprise(effect))

@@ -2,20 +2,16 @@
 
 use clap::Args;
 use muster_base::secrets::entropy;
-use muster_proto::v1::{
-    ClusterFilter, ListRequest, MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest,
-};
+use muster_proto::v1::{ClusterFilter, ListRequest, MaintenanceWindow, SetSilenceRequest};
+use prost_types::Timestamp;
 
-use super::format::settings;
+use super::matching;
 use super::selection::Selection;
 use super::times::Times;
-use super::{fetch_summary, matching, window};
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::ChangeOptions;
 use crate::cluster::list::fetch_page;
 use crate::cluster::no_match;
-use crate::cluster::update::server_time;
-use crate::format::changes::changes;
 use crate::output::{self, Exit, Failure};
 
 // Not a doc comment: clap would print it as the description of the commands.
@@ -37,10 +33,14 @@ pub(super) struct Settings {
     #[command(flatten)]
     pub(super) times: Times,
     #[command(flatten)]
-    pub(super) selection: Selection,
+    selection: Selection,
     /// Reason for other operators.
     #[arg(long, value_name = "TEXT")]
-    pub(super) reason: Option<String>,
+    reason: Option<String>,
+    /// Count downtime during the silence as maintenance, which does not lower the availability. A new
+    /// silence does, unless you give `--maintenance=false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    maintenance: Option<bool>,
     #[command(flatten)]
     pub(super) options: ChangeOptions,
 }
@@ -72,6 +72,22 @@ impl Settings {
         self.cluster.iter().chain(first).chain(&self.ids).cloned().collect()
     }
 
+    /// The request with the given settings. `stored` is the silence that it changes.
+    pub(super) fn request(
+        &self,
+        stored: Option<&MaintenanceWindow>,
+        now: Timestamp,
+    ) -> SetSilenceRequest {
+        SetSilenceRequest {
+            name: self.name().unwrap_or_default().to_owned(),
+            selector: self.selection.selector(stored.map_or("", |it| &it.selector)),
+            clusters: self.ids(),
+            reason: self.reason.clone(),
+            maintenance: self.maintenance,
+            ..self.times.request(stored, now)
+        }
+    }
+
     pub(super) async fn create(
         mut self,
         server: &Server,
@@ -80,60 +96,21 @@ impl Settings {
         self.times.use_zones(&invocation.environment, "");
         let name = self.name().map_or_else(generated_name, str::to_owned);
         let name_as_id = ClusterFilter { ids: vec![name.clone()], ..ClusterFilter::default() };
-        let (named_cluster, now) = matching(server, name_as_id.clone()).await?;
-        self.times.explain(now)?;
-
-        let selector = self.selection.selector("");
+        let (named_cluster, now) = matching(server, name_as_id).await?;
         let is_name_a_cluster = named_cluster.clusters > 0;
-        let clusters = match &selector {
-            Some(_) if !self.ids().is_empty() => {
-                return Err(Failure::new("IDs cannot be combined with --region or --selector")
-                    .exit(Exit::Usage));
-            }
-            Some(selector) => {
-                no_match::warn_of_selector(server, selector).await;
-                if is_name_a_cluster {
-                    self.options.ask_or_warn(&format!(
-                        "{name:?} is only the name of the silence, which covers all clusters that match {selector:?}"
-                    ))?;
-                }
-                Vec::new()
-            }
-            None => self.chosen_ids(server, &name, is_name_a_cluster).await?,
-        };
 
-        let is_window = selector.is_some() || self.times.is_planned();
-        let window = MaintenanceWindow {
-            name,
-            selector: selector.unwrap_or_default(),
-            clusters,
-            reason: self.reason.clone().unwrap_or_default(),
-            ..MaintenanceWindow::default()
-        };
-        let make_request = |now| self.times.new_window(window.clone(), now);
-        self.warn_of_replacement(server, &make_request(now)?, is_window).await?;
-        if is_window {
-            return window::store(server, &self.options, self.times.local_zone(), make_request)
-                .await;
+        let mut request = self.request(None, now);
+        if let Some(selector) = &request.selector {
+            no_match::warn_of_selector(server, selector).await;
+            if is_name_a_cluster {
+                self.options.ask_or_warn(&format!(
+                    "{name:?} is only the name of the silence, which covers all clusters that match {selector:?}"
+                ))?;
+            }
+        } else {
+            request.clusters = self.chosen_ids(server, &name, is_name_a_cluster).await?;
         }
-
-        let request = SetAttributesRequest {
-            filter: Some(ClusterFilter { ids: window.clusters, ..ClusterFilter::default() }),
-            maintenance_until: self.times.end(now)?,
-            maintenance_name: window.name,
-            maintenance_reason: window.reason,
-            ..SetAttributesRequest::default()
-        };
-        if !request.maintenance_reason.is_empty() {
-            server_time(server, &request, "store a reason for single clusters").await?;
-        }
-        let from_now = async || {
-            let (_, now) = matching(server, name_as_id.clone()).await?;
-            Ok(SetAttributesRequest { maintenance_until: self.times.end(now)?, ..request.clone() })
-        };
-        self.options
-            .change_in_zone(server, self.times.stored_zone().unwrap_or_default(), from_now)
-            .await
+        self.store(server, SetSilenceRequest { name, ..request }).await
     }
 
     async fn chosen_ids(
@@ -163,64 +140,6 @@ impl Settings {
             return Err(Failure::new(problem).exit(Exit::Usage));
         }
         Ok(ids)
-    }
-
-    /// A cluster has only one silence that was started by its ID, and that may be a colleague's.
-    fn warn_of_shortening(
-        &self,
-        new: &MaintenanceWindow,
-        active: &[MaintenanceWindow],
-    ) -> Result<(), Failure> {
-        let end = |silence: &MaintenanceWindow| silence.end.unwrap_or_default().seconds;
-        let shortened = active.iter().find(|other| {
-            let overlaps = other.clusters.iter().any(|id| new.clusters.contains(id));
-            overlaps && other.name != new.name && end(other) > end(new)
-        });
-        let Some(other) = shortened else { return Ok(()) };
-        self.options.ask_or_warn(&format!(
-            "for {}, this replaces the silence {:?}, which would last until {}. To keep both, add --at now",
-            other.clusters.join(", "),
-            other.name,
-            self.times.local_zone().describe(end(other))
-        ))
-    }
-
-    /// A silence with a name that is taken is rarely meant to remove or to bypass a planned one.
-    async fn warn_of_replacement(
-        &self,
-        server: &Server,
-        request: &StartMaintenanceRequest,
-        is_window: bool,
-    ) -> Result<(), Failure> {
-        let new = MaintenanceWindow {
-            start: request.start_at,
-            ..request.window.clone().unwrap_or_default()
-        };
-        let summary = fetch_summary(server).await?;
-        if !is_window {
-            self.warn_of_shortening(&new, &summary.cluster_maintenance)?;
-        }
-        let Some(stored) = summary.maintenance.iter().find(|window| window.name == new.name) else {
-            return Ok(());
-        };
-
-        let hint =
-            format!("To change only some of its settings, use muster silence update {}", new.name);
-        if !is_window {
-            return self.options.ask_or_warn(&format!(
-                "this starts now, beside the silence of the same name. {hint}"
-            ));
-        }
-        let zone = self.times.local_zone();
-        output::write_stderr(&changes(&settings(stored, zone), &settings(&new, zone)));
-        let loses_start = stored.waiting && !self.times.is_planned();
-        if loses_start || (!stored.reason.is_empty() && new.reason.is_empty()) {
-            let lost = if loses_start { "its planned start" } else { "its reason" };
-            return self
-                .options
-                .ask_or_warn(&format!("this replaces the silence, which loses {lost}. {hint}"));
-        }
-        Ok(())
     }
 }
 

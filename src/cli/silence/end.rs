@@ -1,30 +1,27 @@
 //! `muster silence end` and `muster silence delete`.
 
 use clap::Args;
-use muster_proto::v1::{
-    ClusterFilter, EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest, SummaryResponse,
-    plan_step,
-};
-use prost_types::Timestamp;
+use muster_proto::v1::{EndSilenceRequest, MaintenanceWindow, SilenceResult};
+use muster_views::silences::shown_name;
 use serde_json::json;
+use tonic::Code;
 
-use super::{fetch_summary, find_muted, matching, names};
+use super::plan::plan_of;
+use super::{check_registered, compat, unknown_silence};
 use crate::client::connect::{Invocation, Server};
 use crate::cluster::change::{ChangeOptions, Plan};
 use crate::cluster::{effects, fleet_failure};
-use crate::output::{self, Exit, Failure};
-
-const DELETE_HINT: &str = "add --delete to delete its schedule";
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct End {
-    /// Name of the silence, or the ID of a cluster that was silenced with `cluster update --mute`.
+    /// Name of the silence, or the ID of a silenced cluster.
     #[arg(required_unless_present_any = ["cluster", "name_flag"])]
     name: Option<String>,
     #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with_all = ["name", "cluster"])]
     name_flag: Option<String>,
-    /// End the silence of these clusters that was started with their IDs, and without `--at` or
-    /// `--schedule`.
+    /// End one silence that was started at once for each of these clusters: your own before somebody
+    /// else's, and a maintenance before any other. The command names the silences that remain.
     #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "name")]
     cluster: Vec<String>,
     /// Also delete the schedule, so that the silence does not start again.
@@ -42,139 +39,106 @@ impl End {
 
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect_for_plan(invocation).await?;
-        let Some(name) = self.name.or(self.name_flag) else {
-            return end_for_clusters(&server, self.cluster, &self.options).await;
+        check_registered(&server, &self.cluster).await?;
+        let request = EndSilenceRequest {
+            name: self.name.or(self.name_flag).unwrap_or_default(),
+            clusters: self.cluster,
+            delete_schedule: self.delete,
+            ..EndSilenceRequest::default()
         };
-
-        let summary = fetch_summary(&server).await?;
-        if !names(&summary).any(|known| *known == name)
-            && find_muted(&server, &name).await?.is_some()
-        {
-            let request = SetAttributesRequest {
-                filter: Some(ClusterFilter { ids: vec![name], ..ClusterFilter::default() }),
-                muted: Some(false),
-                ..SetAttributesRequest::default()
-            };
-            return self.options.change(&server, async || Ok(request.clone())).await;
-        }
-
-        let is_dry_run = self.options.dry_run;
-        let request = EndMaintenanceRequest { name: name.clone(), delete_schedule: self.delete };
-        let plan = plan_end(&server, request.clone()).await?;
-        let recurs = if is_dry_run {
-            would_recur(&summary, &request)?
+        if request.clusters.is_empty() {
+            end_by_name(&server, request, &self.options).await
         } else {
-            output::write_stderr(&effects::text(&plan.effects));
-            send_end(&server, request).await?
-        };
-
-        self.options.remote.output.print(
-            || {
-                let window = summary.maintenance.iter().find(|window| window.name == name);
-                let (done, planned, detail) = match window {
-                    _ if recurs => (
-                        "ended",
-                        "would end",
-                        " until its next start; --delete removes it permanently",
-                    ),
-                    Some(window) if !window.schedule.is_empty() => {
-                        ("deleted", "would delete", " with its schedule")
-                    }
-                    Some(window) if window.waiting => {
-                        ("cancelled", "would cancel", " before its start")
-                    }
-                    Some(_) | None => ("ended", "would end", ""),
-                };
-                let verb = if is_dry_run { planned } else { done };
-                let effects = self.options.effects_of_dry_run(&plan);
-                format!("{verb} the silence {name}{detail}\n{effects}")
-            },
-            || {
-                json!({
-                    "name": name,
-                    "dry_run": is_dry_run,
-                    "recurs": recurs,
-                    "effects": effects::json(&plan.effects),
-                })
-            },
-        )
+            end_for_clusters(&server, request, &self.options).await
+        }
     }
 }
 
-/// Ends the silences that were started at once with these IDs.
-pub(super) async fn end_for_clusters(
+async fn end_by_name(
     server: &Server,
-    ids: Vec<String>,
+    request: EndSilenceRequest,
     options: &ChangeOptions,
 ) -> Result<(), Failure> {
-    warn_of_windows(server, &fetch_summary(server).await?, &ids).await?;
-    let request = SetAttributesRequest {
-        filter: Some(ClusterFilter { ids, ..ClusterFilter::default() }),
-        maintenance_until: Some(Timestamp::default()),
-        ..SetAttributesRequest::default()
+    let mut result = dry_run(server, &request).await?;
+    let plan = plan_of(&result);
+    if !options.dry_run {
+        output::write_stderr(&effects::text(&plan.effects));
+        result = send(server, request).await?;
+    }
+
+    let recurs = !result.current.is_empty();
+    let ended = result.previous.into_iter().next().unwrap_or_default();
+    options.remote.output.print(
+        || {
+            format!(
+                "{}\n{}",
+                ended_text(&ended, recurs, options),
+                options.effects_of_dry_run(&plan)
+            )
+        },
+        || {
+            json!({
+                "name": shown_name(&ended),
+                "clusters": plan.clusters,
+                "ids": plan.ids,
+                "dry_run": options.dry_run,
+                "recurs": recurs,
+                "effects": effects::json(&plan.effects),
+            })
+        },
+    )
+}
+
+fn ended_text(ended: &MaintenanceWindow, recurs: bool, options: &ChangeOptions) -> String {
+    let (done, planned, detail) = if recurs {
+        ("ended", "would end", " until its next start; --delete removes it permanently")
+    } else if !ended.schedule.is_empty() {
+        ("deleted", "would delete", " with its schedule")
+    } else if ended.waiting {
+        ("cancelled", "would cancel", " before its start")
+    } else {
+        ("ended", "would end", "")
     };
-    options.change(server, async || Ok(request.clone())).await
+    let verb = if options.dry_run { planned } else { done };
+    format!("{verb} the silence {}{detail}", shown_name(ended))
 }
 
-/// Returns whether the maintenance will start again.
-async fn send_end(server: &Server, request: EndMaintenanceRequest) -> Result<bool, Failure> {
-    let response = server.call(server.fleet().end_maintenance(request)).await;
-    let response = response.map_err(|status| {
-        let is_waiting = status.code() == tonic::Code::InvalidArgument;
-        let hint = if is_waiting { DELETE_HINT } else { "muster silence list" };
-        fleet_failure(server, "cannot end a silence at", &status).hint(hint)
-    })?;
-    Ok(response.recurs)
-}
-
-/// Warns of the windows that continue to cover one of these clusters.
-async fn warn_of_windows(
+async fn end_for_clusters(
     server: &Server,
-    summary: &SummaryResponse,
-    ids: &[String],
+    request: EndSilenceRequest,
+    options: &ChangeOptions,
 ) -> Result<(), Failure> {
-    for MaintenanceWindow { name, clusters, selector, waiting, .. } in &summary.maintenance {
-        let (kind, covered) = if clusters.is_empty() && !waiting {
-            let filter =
-                ClusterFilter { ids: ids.to_vec(), selector: selector.clone(), ..<_>::default() };
-            ("silence", matching(server, filter).await?.0.ids)
-        } else {
-            ("planned silence", clusters.clone())
-        };
-        if let Some(id) = covered.iter().find(|id| ids.contains(id)) {
-            output::write_stderr_line(&format!(
-                "warning: {id} stays in the {kind} {name:?}; to end that, \
-                 run: muster silence end {name:?}"
-            ));
-        }
+    let plan = plan_of(&dry_run(server, &request).await?);
+    if plan.clusters == 0 {
+        compat::check_nothing_planned(server, &request.clusters).await?;
+        output::write_stderr_line("note: no silence was ended");
     }
-    Ok(())
+    if options.dry_run {
+        return options.print("would change", &plan);
+    }
+
+    let action = format!("end a silence of {}", plan.text());
+    let current = async { Ok((plan_of(&dry_run(server, &request).await?), ())) };
+    let (plan, ()) = options.confirm(&action, plan, (), current).await?;
+    let done = plan_of(&send(server, request).await?);
+    options.print("changed", &Plan { effects: plan.effects, ..done })
 }
 
-async fn plan_end(server: &Server, request: EndMaintenanceRequest) -> Result<Plan, Failure> {
-    let response = effects::plan(server, plan_step::Request::EndMaintenance(request)).await;
-    let response =
-        response.map_err(|status| fleet_failure(server, "cannot end a silence at", &status))?;
-    Ok(Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() })
+async fn dry_run(server: &Server, request: &EndSilenceRequest) -> Result<SilenceResult, Failure> {
+    send(server, EndSilenceRequest { dry_run: true, ..request.clone() }).await
 }
 
-/// Whether a schedule would remain after the end of a silence. Fails if ending it would fail.
-fn would_recur(
-    summary: &SummaryResponse,
-    request: &EndMaintenanceRequest,
-) -> Result<bool, Failure> {
-    let name = request.name.as_str();
-    let mut all = summary.maintenance.iter().chain(&summary.cluster_maintenance);
-    let window = all.find(|window| window.name == name).ok_or_else(|| {
-        Failure::new(format!("there is no silence {name:?}")).hint("muster silence list")
-    })?;
-
-    let recurs = !window.schedule.is_empty() && !request.delete_schedule;
-    let has_single_clusters = summary.cluster_maintenance.iter().any(|it| it.name == name);
-    if recurs && window.waiting && !has_single_clusters {
-        return Err(Failure::new(format!("the silence {name:?} is not running"))
-            .hint(DELETE_HINT)
-            .exit(Exit::Usage));
+async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResult, Failure> {
+    let status = match Box::pin(compat::end(server, &request)).await {
+        Ok(result) => return Ok(result),
+        Err(status) => status,
+    };
+    let failure = fleet_failure(server, "cannot end a silence at", &status);
+    if status.code() == Code::NotFound && request.clusters.is_empty() {
+        Err(unknown_silence(server, &request.name).await)
+    } else if status.code() == Code::InvalidArgument {
+        Err(failure.hint("add --delete to delete its schedule"))
+    } else {
+        Err(failure)
     }
-    Ok(recurs)
 }

@@ -1,125 +1,152 @@
-//! The output of `muster silence list`.
+//! The output of `muster silence list` and `describe`.
 
 use std::time::Duration;
 
 use muster_base::calendar::Zone;
-use muster_proto::v1::{FleetCluster, MaintenanceWindow, SummaryResponse};
+use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
 use muster_text::format_duration;
 use muster_views::fleet::maintenance_text;
+use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
+use super::compat::{released_entries, released_json};
 use crate::arguments::listing::{Listing, table_rows};
 use crate::cluster::json::time_json;
 use crate::format::changes::Settings;
 use crate::format::relative_time::{in_future, milliseconds_between, whole_seconds};
-use crate::format::table::{or_dash, table};
+use crate::format::table::{or_dash, properties, table};
 
-const RUNNING_HEADER: [&str; 5] = ["NAME", "CLUSTERS", "START", "END", "REASON"];
+const RUNNING_HEADER: [&str; 7] =
+    ["NAME", "CLUSTERS", "START", "END", "REASON", "AUTHOR", "MAINTENANCE"];
+const PLANNED_HEADER: [&str; 9] = [
+    "NAME",
+    "CLUSTERS",
+    "NEXT START",
+    "FOR",
+    "SCHEDULE",
+    "TIME ZONE",
+    "REASON",
+    "AUTHOR",
+    "MAINTENANCE",
+];
 
 pub(super) struct Silences {
+    pub(super) entries: Vec<MaintenanceWindow>,
     pub(super) summary: SummaryResponse,
-    /// The clusters that are silenced without a maintenance. Their IDs serve as names.
-    pub(super) muted: Vec<FleetCluster>,
 }
 
 impl Silences {
     pub(super) fn listing(mut self) -> Listing {
-        let mut json = windows_json(&self.summary);
-        let muted_json = |cluster: &FleetCluster| json!({ "id": cluster.id, "end": time_json(cluster.muted_until.as_ref()), "reason": cluster.mute_reason });
-        if let Some(fields) = json.as_object_mut() {
-            fields.insert("muted".to_owned(), self.muted.iter().map(muted_json).collect());
-        }
-
-        self.summary.maintenance.sort_by_key(urgency::of_maintenance);
-        let now = self.summary.time.as_ref();
-        let mut text = format_windows(&self.summary);
-        let muted: Vec<_> = self.muted.iter().map(|cluster| muted_row(cluster, now)).collect();
-        if !muted.is_empty() {
-            text.extend(["\nSilenced without a maintenance:\n", &table(RUNNING_HEADER, &muted)]);
-        }
+        let json = self.json();
+        self.entries.sort_by_key(urgency::of_maintenance);
+        let entries = released_entries(&self.entries);
 
         // For a pipe, the planned silences get the same columns as the others.
-        let windows = self.summary.maintenance.iter().chain(&self.summary.cluster_maintenance);
-        let rows: Vec<_> = windows.map(|window| running_row(window, now)).chain(muted).collect();
+        let rows: Vec<_> =
+            entries.iter().map(|it| running_row(it, self.summary.time.as_ref())).collect();
         let mut names: Vec<String> =
-            rows.iter().map(|[name, ..]| name.clone()).filter(|name| name != "-").collect();
+            self.entries.iter().map(|it| shown_name(it).to_owned()).collect();
         names.sort();
         names.dedup();
+        let text = tables(&entries, &self.summary);
         Listing { names, text, rows: table_rows(&table(RUNNING_HEADER, &rows), rows.len()), json }
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let mut fields = released_json(&self.entries);
+        fields.insert("silences".to_owned(), self.entries.iter().map(silence_json).collect());
+        fields.insert("clusters".to_owned(), self.summary.in_maintenance.into());
+        Value::Object(fields)
+    }
+
+    /// Times are in the zone of the silence, or else in the `local` one.
+    pub(super) fn description(&self, local: Zone) -> String {
+        let describe = |silence: &MaintenanceWindow| {
+            let zone = if silence.time_zone.is_empty() {
+                local
+            } else {
+                silence.time_zone.parse().unwrap_or(local)
+            };
+            let state = if silence.waiting { "planned" } else { "running" };
+            let mut lines =
+                vec![("name", shown_name(silence).to_owned()), ("state", state.to_owned())];
+            lines
+                .extend(settings(silence, zone).into_iter().filter(|(_, value)| !value.is_empty()));
+            properties(&lines)
+        };
+        self.entries.iter().map(describe).collect::<Vec<_>>().join("\n")
     }
 }
 
-fn muted_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 5] {
-    let end = cluster
-        .muted_until
-        .as_ref()
-        .map(|end| format!("{} ({})", whole_seconds(Some(end)), in_future(Some(end), now)));
-    let end = end.unwrap_or_else(|| "never".to_owned());
-    [cluster.id.clone(), cluster.id.clone(), "-".to_owned(), end, or_dash(&cluster.mute_reason)]
-}
-
-/// With times in this zone. A schedule determines the start and the end, so they are left out then.
-pub(super) fn settings(window: &MaintenanceWindow, zone: Zone) -> Settings {
-    let recurs = !window.schedule.is_empty();
-    let time = |time: Option<Timestamp>| match time {
-        _ if recurs => String::new(),
-        Some(time) => zone.describe(time.seconds),
-        None => "now".to_owned(),
-    };
+/// With times in this zone. For a schedule, they are those of the running or next occurrence.
+pub(super) fn settings(silence: &MaintenanceWindow, zone: Zone) -> Settings {
+    let recurs = !silence.schedule.is_empty();
+    let time = |time: Option<Timestamp>| time.map(|it| zone.describe(it.seconds));
     vec![
-        ("clusters", clusters_text(window)),
-        ("start", time(window.start)),
-        ("end", time(window.end)),
-        ("schedule", window.schedule.clone()),
-        ("duration", if recurs { format_duration(duration_ms(window)) } else { String::new() }),
-        ("time zone", time_zone(window).to_owned()),
-        ("reason", window.reason.clone()),
+        ("clusters", clusters_text(silence)),
+        ("start", time(silence.start).unwrap_or_default()),
+        ("end", time(silence.end).unwrap_or_else(|| "never".to_owned())),
+        ("schedule", silence.schedule.clone()),
+        ("duration", if recurs { format_duration(duration_ms(silence)) } else { String::new() }),
+        ("time zone", if recurs { time_zone(silence) } else { &silence.time_zone }.to_owned()),
+        ("maintenance", maintenance_flag(silence)),
+        ("author", silence.author.clone()),
+        ("reason", silence.reason.clone()),
     ]
 }
 
 /// What is running, and then what starts later. A recurring silence can be in both tables.
-fn format_windows(summary: &SummaryResponse) -> String {
+fn tables(entries: &[MaintenanceWindow], summary: &SummaryResponse) -> String {
     let now = summary.time.as_ref();
-    let running = summary.maintenance.iter().chain(&summary.cluster_maintenance);
-    let running = running.filter(|window| !window.waiting);
-    let rows: Vec<_> = running.map(|window| running_row(window, now)).collect();
-    let running = table(RUNNING_HEADER, &rows);
-    let mut text = format!("{running}{}\n", maintenance_text(summary));
+    let running: Vec<_> =
+        entries.iter().filter(|it| !it.waiting).map(|it| running_row(it, now)).collect();
+    let mut text = format!("{}{}\n", table(RUNNING_HEADER, &running), maintenance_text(summary));
 
-    let planned = summary.maintenance.iter().filter(|it| it.waiting || !it.schedule.is_empty());
-    let planned: Vec<_> = planned.map(|window| planned_row(window, now)).collect();
+    let planned = entries.iter().filter(|it| it.waiting || !it.schedule.is_empty());
+    let planned: Vec<_> = planned.map(|it| planned_row(it, now)).collect();
     if !planned.is_empty() {
-        let header = ["NAME", "CLUSTERS", "NEXT START", "FOR", "SCHEDULE", "TIME ZONE", "REASON"];
-        text.extend(["\nPlanned:\n", &table(header, &planned)]);
+        text.extend(["\nPlanned:\n", &table(PLANNED_HEADER, &planned)]);
     }
     text
 }
 
-fn running_row(window: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 5] {
-    let end = window.end.as_ref();
+fn running_row(silence: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 7] {
+    let end = match silence.end.as_ref() {
+        None => "never".to_owned(),
+        end => format!("{} ({})", whole_seconds(end), in_future(end, now)),
+    };
     [
-        or_dash(&window.name),
-        clusters_text(window),
-        whole_seconds(window.start.as_ref()),
-        format!("{} ({})", whole_seconds(end), in_future(end, now)),
-        or_dash(&window.reason),
+        shown_name(silence).to_owned(),
+        clusters_text(silence),
+        whole_seconds(silence.start.as_ref()),
+        end,
+        or_dash(&silence.reason),
+        or_dash(&silence.author),
+        maintenance_flag(silence),
     ]
 }
 
-fn planned_row(window: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 7] {
-    let next = window.next_start.as_ref();
-    let next = next.map(|at| format!("{} ({})", window.next_start_local, in_future(Some(at), now)));
+fn planned_row(silence: &MaintenanceWindow, now: Option<&Timestamp>) -> [String; 9] {
+    let next = silence.next_start.as_ref();
+    let next =
+        next.map(|at| format!("{} ({})", silence.next_start_local, in_future(Some(at), now)));
     [
-        window.name.clone(),
-        clusters_text(window),
+        silence.name.clone(),
+        clusters_text(silence),
         or_dash(&next.unwrap_or_default()),
-        format_duration(duration_ms(window)),
-        or_dash(&window.schedule),
-        time_zone(window).to_owned(),
-        or_dash(&window.reason),
+        format_duration(duration_ms(silence)),
+        or_dash(&silence.schedule),
+        time_zone(silence).to_owned(),
+        or_dash(&silence.reason),
+        or_dash(&silence.author),
+        maintenance_flag(silence),
     ]
+}
+
+fn maintenance_flag(silence: &MaintenanceWindow) -> String {
+    if is_maintenance(silence) { "yes" } else { "no" }.to_owned()
 }
 
 fn clusters_text(window: &MaintenanceWindow) -> String {
@@ -144,35 +171,21 @@ fn duration_ms(window: &MaintenanceWindow) -> u64 {
     }
 }
 
-fn windows_json(summary: &SummaryResponse) -> Value {
-    let windows = summary.maintenance.iter().map(|window| {
-        json!({
-            "name": window.name,
-            "selector": window.selector,
-            "ids": window.clusters,
-            "running": !window.waiting,
-            "start": time_json(window.start.as_ref()),
-            "end": time_json(window.end.as_ref()),
-            "reason": window.reason,
-            "schedule": window.schedule,
-            "time_zone": time_zone(window),
-            "duration_ms": duration_ms(window),
-            "next_start": window.next_start.map(|_| &window.next_start_local),
-        })
-    });
-    let single = summary.cluster_maintenance.iter().map(|it| {
-        json!({
-            "id": it.clusters.first(),
-            "name": it.name,
-            "start": time_json(it.start.as_ref()),
-            "end": time_json(it.end.as_ref()),
-            "reason": it.reason,
-        })
-    });
+pub(super) fn silence_json(silence: &MaintenanceWindow) -> Value {
     json!({
-        "maintenance": windows.collect::<Vec<_>>(),
-        "single_clusters": single.collect::<Vec<_>>(),
-        "clusters": summary.in_maintenance,
+        "name": shown_name(silence),
+        "author": silence.author,
+        "selector": silence.selector,
+        "ids": silence.clusters,
+        "running": !silence.waiting,
+        "maintenance": is_maintenance(silence),
+        "start": time_json(silence.start.as_ref()),
+        "end": time_json(silence.end.as_ref()),
+        "reason": silence.reason,
+        "schedule": silence.schedule,
+        "time_zone": time_zone(silence),
+        "duration_ms": silence.start.and(silence.end).map(|_| duration_ms(silence)),
+        "next_start": silence.next_start.map(|_| &silence.next_start_local),
     })
 }
 
@@ -204,28 +217,32 @@ mod tests {
             ..MaintenanceWindow::default()
         };
         let clusters = vec!["lab".to_owned()];
-        let single =
-            MaintenanceWindow { name: "disk".to_owned(), clusters, start: None, ..all.clone() };
+        let single = MaintenanceWindow {
+            name: "disk".to_owned(),
+            clusters,
+            start: None,
+            immediate: true,
+            ..all.clone()
+        };
+        let entries = vec![all, nightly, single];
         let summary = SummaryResponse {
-            maintenance: vec![all, nightly],
-            cluster_maintenance: vec![single],
             total: 7,
             in_maintenance: 7,
             time: Some(NOW),
             ..SummaryResponse::default()
         };
         expect![[r#"
-            NAME  CLUSTERS  START                 END                              REASON
-            all   all       2021-05-21T19:39:00Z  2021-05-21T21:39:00Z (in 1h59m)  -
-            disk  lab       -                     2021-05-21T21:39:00Z (in 1h59m)  -
+            NAME  CLUSTERS  START                 END                              REASON  AUTHOR  MAINTENANCE
+            all   all       2021-05-21T19:39:00Z  2021-05-21T21:39:00Z (in 1h59m)  -       -       yes
+            disk  lab       -                     2021-05-21T21:39:00Z (in 1h59m)  -       -       yes
             7 of 7 clusters are in maintenance
 
             Planned:
-            NAME     CLUSTERS   NEXT START                            FOR     SCHEDULE   TIME ZONE      REASON
-            nightly  region=eu  2021-05-22T02:00:00+02:00 (in 4h20m)  30m00s  0 2 * * *  Europe/Berlin  new release
+            NAME     CLUSTERS   NEXT START                            FOR     SCHEDULE   TIME ZONE      REASON       AUTHOR  MAINTENANCE
+            nightly  region=eu  2021-05-22T02:00:00+02:00 (in 4h20m)  30m00s  0 2 * * *  Europe/Berlin  new release  -       yes
         "#]]
-        .assert_eq(&format_windows(&summary));
-        let json = windows_json(&summary);
+        .assert_eq(&tables(&entries, &summary));
+        let json = Silences { entries, summary }.json();
         assert_eq!(json["maintenance"][0]["next_start"], Value::Null);
         assert_eq!(json["maintenance"][1]["next_start"], "2021-05-22T02:00:00+02:00");
         assert_eq!(json["single_clusters"][0]["id"], "lab");

@@ -1,16 +1,17 @@
 //! `muster silence …`.
 
+mod compat;
 mod create;
 mod end;
 mod format;
+mod plan;
 mod selection;
 pub(crate) mod times;
 mod update;
-mod window;
 
 use clap::{Args, Subcommand};
-use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SummaryRequest, SummaryResponse};
-use muster_views::fleet::{MUTED_PAGE_SIZE, MUTED_PAGES_MAX};
+use muster_proto::v1::{ClusterFilter, ListRequest, ListSilencesResponse, SummaryRequest};
+use muster_views::silences::shown_name;
 use prost_types::Timestamp;
 
 pub(crate) use self::create::Create;
@@ -21,10 +22,10 @@ use crate::arguments::listing::ListOptions;
 use crate::arguments::name::Name;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Remote;
-use crate::cluster::change::Plan;
+use crate::cluster::change::{Plan, check_found};
 use crate::cluster::list::fetch_page;
 use crate::cluster::{fleet_failure, no_match};
-use crate::output::Failure;
+use crate::output::{self, Failure};
 
 /// IDs of a plan that are requested from the server.
 const PLAN_IDS: u32 = 100;
@@ -36,19 +37,18 @@ pub(crate) enum Silence {
     List(ListOptions),
     /// Print a silence with its clusters and times.
     Describe(Describe),
-    /// Silence single clusters, or those that a selector matches, for a maintenance: now, later, or on
-    /// a schedule. Their downtime counts as planned, and problems are only notified if they remain after
-    /// the end. An existing silence with the same name is replaced. If that one has a schedule, the new
-    /// one needs a schedule too.
+    /// Silence single clusters, or those that a selector matches: now, later, or on a schedule.
+    ///
+    /// Problems are only notified if they remain after the end. An existing silence with the same name
+    /// is replaced, and all others stay as they are.
     #[command(alias = "start")]
     Create(Box<Create>),
     /// Change the given settings of a silence, and keep the others.
     ///
-    /// `--for` counts from the start of a planned silence, and from now for a running one. `--at` alone
-    /// moves a silence, and keeps its duration. Times are read in the silence's time zone, if it has
-    /// one. If the silence was created for single clusters without `--at` or `--schedule`, then
-    /// `--cluster` adds clusters to it. For any other silence, `--cluster` replaces its clusters. If no
-    /// silence has this name, and you give both clusters and an end, the command creates one.
+    /// `--for +2h` adds time, and `--until` sets the end. With a schedule, both change only the current
+    /// or next occurrence. `--for 2h` counts from the start of a planned silence, and from now for a
+    /// running one; with a schedule, it is the length of all occurrences. `--at` alone moves a silence,
+    /// and keeps its duration.
     Update(Box<Update>),
     /// End or cancel a silence. For a recurring silence, only the current occurrence ends.
     End(End),
@@ -68,7 +68,7 @@ pub(crate) struct Describe {
 pub(crate) async fn run(command: Silence, invocation: &Invocation) -> Result<(), Failure> {
     let change = match command {
         Silence::List(options) => {
-            let silences = fetch_all(&options.connect(invocation).await?).await?;
+            let silences = fetch_listing(&options.connect(invocation).await?, "").await?;
             return options.print(silences.listing());
         }
         Silence::Describe(command) => return command.run(invocation).await,
@@ -82,53 +82,50 @@ pub(crate) async fn run(command: Silence, invocation: &Invocation) -> Result<(),
 
 impl Describe {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let Silences { mut summary, mut muted } =
-            fetch_all(&self.remote.connect(invocation).await?).await?;
+        let server = self.remote.connect(invocation).await?;
         let name = self.name.get();
-        muted.retain(|cluster| cluster.id == name);
-        if muted.is_empty() && !names(&summary).any(|known| known == name) {
-            let failure = Failure::new(format!("there is no silence {name:?}"));
-            return Err(no_match::unknown_name(failure, "silence", name, names(&summary)));
+        let silences = fetch_listing(&server, name).await?;
+        if name.is_empty() || silences.entries.is_empty() {
+            return Err(unknown_silence(&server, name).await);
         }
 
-        summary.maintenance.retain(|it| it.name == name);
-        summary.cluster_maintenance.retain(|it| it.name == name);
-        let listing = Silences { summary, muted }.listing();
-        self.remote.output.print(|| listing.text, || listing.json)
+        let zone = invocation.environment.time_zone().unwrap_or_default();
+        self.remote.output.print(|| silences.description(zone), || silences.json())
     }
 }
 
-async fn fetch_all(server: &Server) -> Result<Silences, Failure> {
-    let summary = fetch_summary(server).await?;
-    let mut muted = Vec::new();
-    let mut request = ListRequest { page_size: MUTED_PAGE_SIZE, ..ListRequest::default() };
-    for _ in 0..MUTED_PAGES_MAX {
-        let page = fetch_page(server, request.clone()).await?;
-        muted.extend(page.clusters.into_iter().filter(|cluster| cluster.muted));
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
-    }
-    Ok(Silences { summary, muted })
-}
-
-async fn fetch_summary(server: &Server) -> Result<SummaryResponse, Failure> {
-    let response = server.call(server.fleet().summary(SummaryRequest {})).await;
+/// The silences with this name, or all if it is empty.
+async fn fetch(server: &Server, name: &str) -> Result<ListSilencesResponse, Failure> {
+    let response = Box::pin(compat::list(server, name)).await;
     response.map_err(|status| fleet_failure(server, "cannot list the silences of", &status))
 }
 
-/// The names of all silences that are a maintenance. One of several single clusters is repeated.
-fn names(summary: &SummaryResponse) -> impl Iterator<Item = &String> {
-    summary.maintenance.iter().chain(&summary.cluster_maintenance).map(|window| &window.name)
+async fn fetch_listing(server: &Server, name: &str) -> Result<Silences, Failure> {
+    let listed = fetch(server, name).await?;
+    if listed.incomplete {
+        output::write_stderr_line("warning: there are too many silences to list them all");
+    }
+    let summary = server.call(server.fleet().summary(SummaryRequest {})).await;
+    let summary =
+        summary.map_err(|status| fleet_failure(server, "cannot list the silences of", &status))?;
+    Ok(Silences { entries: listed.silences, summary })
 }
 
-/// The cluster with this ID, if it is silenced without a maintenance.
-async fn find_muted(server: &Server, id: &str) -> Result<Option<FleetCluster>, Failure> {
-    let filter = ClusterFilter { ids: vec![id.to_owned()], ..ClusterFilter::default() };
-    let found =
-        fetch_page(server, ListRequest { filter: Some(filter), ..ListRequest::default() }).await?;
-    Ok(found.clusters.into_iter().find(|cluster| cluster.muted))
+async fn unknown_silence(server: &Server, name: &str) -> Failure {
+    let all = fetch(server, "").await.unwrap_or_default().silences;
+    let names: Vec<String> = all.iter().map(|it| shown_name(it).to_owned()).collect();
+    let failure = Failure::new(format!("there is no silence {name:?}"));
+    no_match::unknown_name(failure, "silence", name, names.iter())
+}
+
+/// Names the IDs that are not registered. The server checks a longer list itself.
+async fn check_registered(server: &Server, ids: &[String]) -> Result<(), Failure> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let filter = ClusterFilter { ids: ids.to_vec(), ..ClusterFilter::default() };
+    let (found, _) = matching(server, filter.clone()).await?;
+    if found.clusters < u64::from(PLAN_IDS) { check_found(Some(&filter), &found) } else { Ok(()) }
 }
 
 /// The first clusters that match, their number up to a limit, and the server's time.

@@ -1,31 +1,30 @@
 //! The arguments that say when a silence takes place.
 
-use std::time::Duration;
-
 use clap::Args;
 use muster_base::calendar::CronExpression;
 use muster_base::calendar::{Direction, TimeContext, TimeInput, Zone};
 use muster_monitoring::recurrence::check_unambiguous;
-use muster_proto::v1::{MaintenanceWindow, StartMaintenanceRequest};
+use muster_proto::v1::set_silence_request::Length;
+use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest};
 use muster_text::go_duration;
 use prost_types::Timestamp;
 
 use crate::arguments::times::{end_text, utc_date_warning};
-use crate::cluster::update::after;
 use crate::environment::Environment;
-use crate::output::{self, Exit, Failure};
+use crate::output;
 
 // Not a doc comment: clap would print it as the description of the command.
 #[derive(Debug, Args)]
 pub(super) struct Times {
-    /// Duration of the silence or of each occurrence, such as `2h`.
+    /// Duration of the silence or of each occurrence, such as `2h`. With a plus sign, as in `+2h`, the
+    /// time is added to the current end.
     #[arg(
         long = "for",
         value_name = "DURATION",
         conflicts_with = "until",
-        value_parser = go_duration::parse
+        value_parser = parse_length
     )]
-    duration: Option<Duration>,
+    duration: Option<Length>,
     /// Start of the silence: a time in RFC 3339, or a date or a time such as `2030-01-31T02:00`
     /// or `saturday 02:00` in the time zone. Default: now. For a planned silence, a time of day alone keeps the day.
     #[arg(long, value_name = "TIME")]
@@ -44,12 +43,23 @@ pub(super) struct Times {
         value_parser = parse_schedule
     )]
     schedule: Option<String>,
-    /// Time zone of the schedule and of times without an offset, such as `Europe/Berlin`. Default:
-    /// UTC for a schedule or a date, and that of this machine for a time of day or a named day.
+    /// Time zone of all times in the command, such as `Europe/Berlin`. Default: the zone of the silence,
+    /// or else that of the first time: UTC for a schedule or a date, and this machine's for a time of
+    /// day or a named day.
     #[arg(long, value_name = "ZONE", value_parser = parse_zone)]
     time_zone: Option<Zone>,
     #[arg(skip)]
     machine_zone: Option<Zone>,
+}
+
+fn parse_length(text: &str) -> Result<Length, String> {
+    let duration = go_duration::parse(text).map_err(|problem| problem.to_string())?;
+    let duration = duration.try_into().map_err(|_| "it is too long")?;
+    Ok(if text.trim_start().starts_with('+') {
+        Length::Extension(duration)
+    } else {
+        Length::Duration(duration)
+    })
 }
 
 fn parse_schedule(text: &str) -> Result<String, String> {
@@ -76,15 +86,19 @@ impl Times {
         }
     }
 
-    /// The zone in which times are shown.
-    pub(super) fn local_zone(&self) -> Zone {
-        self.machine_zone.unwrap_or_default()
+    /// The zone in which all times of the command are read and shown.
+    pub(super) fn zone(&self) -> Zone {
+        let machine = self.machine_zone.unwrap_or_default();
+        let of_schedule = self.schedule.as_ref().map(|_| Zone::default());
+        let implied =
+            || self.at.into_iter().chain(self.until).find_map(|it| it.implied_zone(machine));
+        self.time_zone.or(of_schedule).or_else(implied).unwrap_or(machine)
     }
 
-    /// The zone that the silence keeps: the given one, or this machine's if a time was given in that.
-    pub(super) fn stored_zone(&self) -> Option<Zone> {
+    /// The zone that the user has chosen, by its name or by a time on this machine's clock.
+    pub(super) fn chosen_zone(&self) -> Option<Zone> {
         let is_local = self.at.or(self.until).is_some_and(TimeInput::is_local);
-        self.time_zone.or(self.machine_zone.filter(|_| is_local))
+        if is_local { self.time_zone.or(self.machine_zone) } else { self.time_zone }
     }
 
     /// Whether the server must start the silence by itself.
@@ -92,131 +106,73 @@ impl Times {
         self.at.is_some() || self.schedule.is_some()
     }
 
-    pub(super) fn has_end(&self) -> bool {
-        self.duration.is_some() || self.until.is_some()
-    }
-
-    /// People mean their own clock by a time of day or a named day. Dates stay in UTC, on which scripts rely.
-    fn context(&self, now: Timestamp) -> TimeContext {
-        TimeContext {
+    /// The times of a request. `stored` is the silence that it changes, and `now` is the server's time.
+    pub(super) fn request(
+        &self,
+        stored: Option<&MaintenanceWindow>,
+        now: Timestamp,
+    ) -> SetSilenceRequest {
+        let zone = self.zone();
+        let after = |now| TimeContext {
             now,
             direction: Direction::Future,
-            local_zone: self.time_zone.or(self.machine_zone).unwrap_or_default(),
-            date_zone: self.time_zone.unwrap_or_default(),
-        }
-    }
-
-    fn start(&self, now: Timestamp) -> Option<Timestamp> {
-        self.at.map(|at| at.start(self.context(now)))
-    }
-
-    pub(super) fn utc_date_warnings(&self, now: Timestamp) -> impl Iterator<Item = String> {
-        let flags = [("--at", self.at), ("--until", self.until)];
-        flags
-            .map(|(flag, typed)| utc_date_warning(flag, typed, self.context(now)))
-            .into_iter()
-            .flatten()
-    }
-
-    /// Tells on standard error what the times mean by this machine's clock.
-    pub(super) fn explain(&self, now: Timestamp) -> Result<(), Failure> {
-        let Some(end) = self.end(now)? else { return Ok(()) };
-        for warning in self.utc_date_warnings(now) {
-            output::write_stderr_line(&format!("warning: {warning}"));
-        }
-
-        let zone = self.local_zone();
-        let start =
-            self.start(now).map(|start| format!("starts on {} and ", zone.describe(start.seconds)));
-        output::write_stderr_line(&format!(
-            "the silence {}{}",
-            start.unwrap_or_default(),
-            end_text(end, self.until, zone)
-        ));
-        Ok(())
-    }
-
-    /// The end of a new silence; none with a schedule. `now` is the server's time.
-    pub(super) fn end(&self, now: Timestamp) -> Result<Option<Timestamp>, Failure> {
-        if self.schedule.is_some() {
-            return Ok(None);
-        }
-        self.given_end(self.start(now).unwrap_or(now), now)
-    }
-
-    /// The end that `--for` or `--until` gives to a silence with this start.
-    pub(super) fn given_end(
-        &self,
-        start: Timestamp,
-        now: Timestamp,
-    ) -> Result<Option<Timestamp>, Failure> {
-        let end = match (self.until, self.duration) {
-            (Some(until), _) if until.counts_from_today() => until.end(self.context(now)),
-            (Some(until), _) => until.end(self.context(start)),
-            (None, Some(duration)) => after(start, duration),
-            (None, None) => return Ok(None),
+            local_zone: zone,
+            date_zone: zone,
         };
-        if (end.seconds, end.nanos) <= (now.seconds, now.nanos) {
-            return Err(Failure::new("the end of the silence is in the past")
-                .hint("give a later time, or end a silence with muster silence end")
-                .exit(Exit::Usage));
+
+        let old_start = stored.and_then(|it| it.start);
+        let start = self.at.map(|at| at.start_instead_of(old_start.unwrap_or(now), after(now)));
+        let planned_start =
+            if stored.is_some_and(|it| it.waiting) { start.or(old_start) } else { start };
+        let end = self.until.map(|until| {
+            until.end(after(if until.counts_from_today() {
+                now
+            } else {
+                planned_start.unwrap_or(now)
+            }))
+        });
+
+        let kept_zone = match stored {
+            Some(_) => self.time_zone,
+            None if self.is_planned() => self.chosen_zone(),
+            None => None,
+        };
+        SetSilenceRequest {
+            start,
+            length: end.map(Length::End).or(self.duration),
+            schedule: self.schedule.clone(),
+            time_zone: kept_zone.map(|it| it.name().to_owned()),
+            ..SetSilenceRequest::default()
         }
-        Ok(Some(end))
     }
 
-    /// The request for a window that has no times yet.
-    pub(super) fn new_window(
-        &self,
-        mut window: MaintenanceWindow,
-        now: Timestamp,
-    ) -> Result<StartMaintenanceRequest, Failure> {
-        window.end = self.end(now)?;
-        if let Some(schedule) = &self.schedule {
-            window.schedule.clone_from(schedule);
-            window.duration = self.duration.and_then(|it| it.try_into().ok());
-        }
-        if let Some(zone) = self.stored_zone().filter(|_| self.is_planned()) {
-            zone.name().clone_into(&mut window.time_zone);
-        }
-        Ok(StartMaintenanceRequest {
-            window: Some(window),
-            start_at: self.start(now),
-            ..Default::default()
-        })
-    }
-
-    /// The request for a stored window, which keeps the times that are not given.
-    pub(super) fn changed_window(
-        &self,
-        mut window: MaintenanceWindow,
-        now: Timestamp,
-    ) -> Result<StartMaintenanceRequest, Failure> {
-        let (old_start, old_end) = (window.start.unwrap_or(now), window.end.unwrap_or(now));
-        let old_duration = Duration::from_secs(old_end.seconds.abs_diff(old_start.seconds));
-        window.schedule = self.schedule.clone().unwrap_or(window.schedule);
-        if let Some(zone) = self.time_zone {
-            zone.name().clone_into(&mut window.time_zone);
+    /// Tells on standard error when the silence will run.
+    pub(super) fn explain(&self, silence: &MaintenanceWindow) {
+        let Some(end) = silence.end else { return };
+        let zone = self.zone();
+        if self.time_zone.is_none() && zone == Zone::default() {
+            let local_zone = self.machine_zone.unwrap_or_default();
+            let context =
+                TimeContext { now: end, direction: Direction::Future, local_zone, date_zone: zone };
+            let flags = [("--at", self.at), ("--until", self.until)];
+            if let Some(warning) =
+                flags.into_iter().find_map(|(flag, typed)| utc_date_warning(flag, typed, context))
+            {
+                output::write_stderr_line(&format!("warning: {warning}"));
+            }
         }
 
-        let mut start_at = None;
-        if window.schedule.is_empty() {
-            let new_start = self.at.map(|at| at.start_instead_of(old_start, self.context(now)));
-            start_at = new_start.or(Some(old_start).filter(|_| window.waiting));
-            let moved_end = new_start.map(|start| after(start, old_duration));
-            window.end = self.given_end(start_at.unwrap_or(now), now)?.or(moved_end).or(window.end);
-        } else if self.at.is_some() || self.until.is_some() {
-            return Err(Failure::new(
-                "the silence has a schedule, which determines its start and its end",
-            )
-            .hint("change it with --schedule and --for, or add --no-schedule")
-            .exit(Exit::Usage));
-        } else {
-            let given = self.duration.and_then(|it| it.try_into().ok());
-            window.duration = given.or(window.duration).or(old_duration.try_into().ok());
-            window.end = None;
-        }
-
-        let if_version = window.version.clone();
-        Ok(StartMaintenanceRequest { window: Some(window), start_at, if_version, dry_run: false })
+        let subject = match (silence.schedule.is_empty(), silence.waiting) {
+            (true, _) => "the silence",
+            (false, true) => "the next occurrence",
+            (false, false) => "the current occurrence",
+        };
+        let start = match silence.start {
+            Some(start) if silence.waiting => {
+                format!("starts on {} and ", zone.describe(start.seconds))
+            }
+            Some(_) | None => String::new(),
+        };
+        output::write_stderr_line(&format!("{subject} {start}{}", end_text(end, self.until, zone)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use muster_log::{
     AgentReport, ClusterAttributes, Label, ProbeResult, Rejection, RejectionKind,
-    SetClusterAttributes, reply,
+    SetClusterAttributes, Silence, reply,
 };
 
 use crate::access::{AccessRule, FLEET_CHANGE, INCIDENT_RESPONSE};
@@ -14,7 +14,6 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, Fleet, cluster_unknown};
 use crate::level::Feature;
-use crate::monitoring::Monitoring;
 use crate::monitoring::sentences::format_seconds;
 use crate::monitoring::silences::windows::check_texts;
 use crate::names::{NoteRule, check_visible};
@@ -32,6 +31,9 @@ pub struct Attributes {
     pub labels: BTreeMap<String, String>,
     /// The expected time between two heartbeats in milliseconds; 0 = learned from the heartbeats.
     pub interval_ms: u64,
+    /// The immediate silences without their IDs. From feature level 9, the fields for the maintenance
+    /// and the muting only summarize the cluster's silences.
+    pub silences: Vec<Silence>,
     pub maintenance_since: LogTime,
     pub maintenance_until: LogTime,
     pub maintenance_name: String,
@@ -70,6 +72,7 @@ impl Attributes {
             tier: Arc::from(record.tier.as_str()),
             labels: load_labels(&record.labels),
             interval_ms: record.interval_ms,
+            silences: record.silences.clone(),
             maintenance_since: record.maintenance_since(),
             maintenance_until: record.maintenance_until(),
             maintenance_name: record.maintenance_name.clone(),
@@ -87,6 +90,7 @@ impl Attributes {
             tier: self.tier.as_ref().to_owned(),
             labels: label_records(&self.labels),
             interval_ms: self.interval_ms,
+            silences: self.silences.clone(),
             maintenance_since_us: self.maintenance_since.as_micros(),
             maintenance_until_us: self.maintenance_until.as_micros(),
             maintenance_name: self.maintenance_name.clone(),
@@ -123,7 +127,7 @@ impl AttributeChange<'_> {
         Ok(AttributeChange { command, removed_labels })
     }
 
-    /// The attributes of a cluster after the change, if they are within the limits.
+    /// The attributes of a cluster after the change, if they are within the limits. Its silences stay.
     pub fn apply_to(&self, cluster: &Cluster, fleet: &Fleet) -> Result<Attributes, Rejection> {
         let change = self.command;
         let mut new = cluster.attributes.as_deref().cloned().unwrap_or_default();
@@ -140,45 +144,21 @@ impl AttributeChange<'_> {
         }
         new.interval_ms = change.interval_ms.unwrap_or(new.interval_ms);
 
-        self.apply_maintenance(&mut new, &fleet.monitoring);
-        match change.muted {
-            Some(true) => {
-                new.muted = true;
-                new.muted_until = change.muted_until();
-                new.mute_reason.clone_from(&change.mute_reason);
-            }
-            Some(false) => new = new.unmuted(),
-            None => (),
-        }
-
         if new.labels.len() > limits::LABELS_MAX {
             return Err(rejection::too_many("labels", limits::LABELS_MAX));
         }
         fleet.counts().check_group(&new.region, &new.tier)?;
         Ok(new)
     }
-
-    /// Starts, extends or ends the maintenance by ID. An extension keeps the original start.
-    fn apply_maintenance(&self, attributes: &mut Attributes, monitoring: &Monitoring) {
-        let Some(until) = self.command.maintenance_until_us.map(LogTime::from_micros) else {
-            return;
-        };
-        let now = monitoring.now();
-
-        if until <= now {
-            attributes.maintenance_since = LogTime::NEVER;
-        } else if attributes.maintenance_until <= now && monitoring.has(Feature::ExactDowntimes) {
-            attributes.maintenance_since = now;
-        }
-
-        attributes.maintenance_until = until;
-        attributes.maintenance_name.clone_from(&self.command.maintenance_name);
-        attributes.maintenance_reason.clone_from(&self.command.maintenance_reason);
-    }
 }
 
 /// Describes a maintenance, such as `maintenance reboot for 30m00s (new disk)`.
-fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) -> String {
+pub(super) fn describe_maintenance(
+    until: LogTime,
+    name: &str,
+    reason: &str,
+    now: LogTime,
+) -> String {
     if until <= now {
         return "no maintenance".to_owned();
     }
@@ -192,7 +172,7 @@ fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) 
 pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
     let mut parts: Vec<String> = Vec::new();
     match change.muted {
-        Some(true) => parts.push(describe_muting(change, now)),
+        Some(true) => parts.push(describe_muting(change.muted_until(), &change.mute_reason, now)),
         Some(false) => parts.push("unmuted".to_owned()),
         None => (),
     }
@@ -230,12 +210,12 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
     sanitized(&parts.join(", "), limits::ATTRIBUTE_CHANGE_BYTES_MAX)
 }
 
-fn describe_muting(change: &SetClusterAttributes, now: LogTime) -> String {
-    let duration = match (change.muted_until() - now).started_seconds() {
+pub(super) fn describe_muting(until: LogTime, reason: &str, now: LogTime) -> String {
+    let duration = match (until - now).started_seconds() {
         0 => String::new(),
         seconds => format!(" for {}", format_seconds(seconds)),
     };
-    match change.mute_reason.as_str() {
+    match reason {
         "" => format!("muted{duration}"),
         reason => format!("muted{duration} ({reason})"),
     }
@@ -387,7 +367,13 @@ impl ReplicatedCommand for SetClusterAttributes {
         let mut changes_policies = false;
         for id in &self.clusters {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
-            let attributes = change.apply_to(cluster, &state.fleet)?;
+            let mut attributes = change.apply_to(cluster, &state.fleet)?;
+            state.fleet.monitoring.apply_silence_fields(
+                self,
+                caller.name(),
+                cluster,
+                &mut attributes,
+            );
             changes_policies |= state.check_policy_selection(caller, id, cluster, &attributes)?;
 
             // Consecutive clusters with equal attributes share one allocation.
@@ -404,7 +390,7 @@ impl ReplicatedCommand for SetClusterAttributes {
             String::new()
         };
         if self.maintenance_until_us.is_some() {
-            state.fleet.record_maintenance(&changed, caller.name());
+            state.fleet.record_silences(&changed, caller.name());
         }
         for (id, attributes) in changed {
             state.fleet.set_attributes(id, attributes, caller.name(), &description);

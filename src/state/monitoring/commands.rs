@@ -63,7 +63,7 @@ impl ReplicatedCommand for EvaluateFleet {
             }
         }
         state.fleet.end_windows(now);
-        state.fleet.end_maintenance_by_id(&self.clusters, now);
+        state.fleet.end_immediate_silences(&self.clusters, now);
 
         if has_incidents {
             state.evaluate_group();

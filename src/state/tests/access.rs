@@ -142,10 +142,13 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Fleet/DeclareOutage: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/Describe: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Fleet/EndMaintenance: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Fleet/EndSilence: (off) clusterAdmin licenseAdmin onCall root
         /muster.v1.Fleet/Events: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Fleet/List: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
+        /muster.v1.Fleet/ListSilences: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Fleet/Report: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Fleet/SetAttributes: (off) clusterAdmin licenseAdmin onCall root
+        /muster.v1.Fleet/SetSilence: (off) clusterAdmin licenseAdmin onCall root
         /muster.v1.Fleet/StartMaintenance: (off) clusterAdmin licenseAdmin onCall root
         /muster.v1.Fleet/Summary: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
         /muster.v1.Fleet/Watch: (off) accessViewer clusterAdmin fleetViewer licenseAdmin onCall root
@@ -232,7 +235,9 @@ fn the_on_call_role_adds_only_acknowledgements_and_silences_to_viewing() {
         differences,
         [
             "Fleet/EndMaintenance",
+            "Fleet/EndSilence",
             "Fleet/SetAttributes",
+            "Fleet/SetSilence",
             "Fleet/StartMaintenance",
             "Incident/Acknowledge",
             "Management/Plan"

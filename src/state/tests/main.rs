@@ -32,6 +32,7 @@ mod random;
 mod replica_problems;
 mod revocations;
 mod sign_ins;
+mod silences;
 mod snapshot;
 mod years;
 

@@ -24,9 +24,9 @@ pub(super) struct Plan {
 
 /// What to say if a change that selects clusters affects none.
 fn warning_without_effects(step: &Step) -> Option<&'static str> {
-    // An edit, which has a version, often leaves the clusters as they are.
-    if let Step::StartMaintenance(request) = step {
-        let is_new = request.if_version.is_empty();
+    // An edit often leaves the clusters as they are.
+    if let Step::SetSilence(request) = step {
+        let is_new = !request.update && request.selector.is_some();
         return is_new.then_some("The silence covers no further cluster: check the selector");
     }
     let Step::SetReceiver(request) = step else { return None };
@@ -42,9 +42,9 @@ impl Plan {
         }
 
         let without_effects = warning_without_effects(&step);
-        let is_removal = matches!(step, Step::EndMaintenance(_) | Step::RemoveReceiver(_));
-        let own_maintenance = if let Step::SetAttributes(request) = &step {
-            request.maintenance_until.map(|_| request.maintenance_name.clone())
+        let is_removal = matches!(step, Step::EndSilence(_) | Step::RemoveReceiver(_));
+        let own_maintenance = if let Step::SetSilence(request) = &step {
+            (request.clusters == [context.get("cluster")]).then(|| request.name.clone())
         } else {
             None
         };

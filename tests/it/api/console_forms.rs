@@ -150,13 +150,13 @@ async fn entering_the_name_of_a_maintenance_does_not_count_as_a_changed_plan() {
     call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
     let root = Visitor::sign_in(&server, ROOT_TOKEN);
     let path = "/maintenance/start?cluster=a";
-    root.post(path, "name=first&seconds=3600").text(303);
+    root.post(path, "name=second&seconds=86400").text(303);
 
-    // A second maintenance replaces the first one, so it has an effect to confirm.
+    // The same name with a shorter time has an effect to confirm.
     let empty_form = root.get(path).text(200);
     assert!(!empty_form.contains(r#"name="confirmed""#), "{empty_form}");
     let plan = root.post(path, "name=second&seconds=3600").text(200);
-    assert!(plan.contains("Silence first no longer covers"), "{plan}");
+    assert!(plan.contains("Silence second ends earlier"), "{plan}");
     assert!(!plan.contains("no longer the one shown"), "{plan}");
 
     // Another duration has the same effects.

@@ -279,7 +279,7 @@ async fn each_update_changes_only_its_setting() {
 }
 
 #[tokio::test]
-async fn a_silence_does_not_displace_another_one_unnoticed() {
+async fn a_new_end_applies_to_the_running_silence_of_a_name() {
     let fixture = Fixture::start().await;
     let mut fleet = FleetClient::new(fixture.client.channel.clone());
     let mut summary = async || fleet.summary(SummaryRequest {}).await.unwrap().into_inner();
@@ -292,13 +292,6 @@ async fn a_silence_does_not_displace_another_one_unnoticed() {
     let ends = |all: &[MaintenanceWindow]| all.iter().map(|it| it.end).collect::<Vec<_>>();
     assert_eq!(ends(&extended.maintenance), ends(&before.maintenance));
     assert_eq!(ends(&extended.cluster_maintenance), ["2098-01-01T00:00:00Z".parse().ok()]);
-
-    let shorter = fixture.cli.run(&["silence", "create", "reboot", "b", "--for=10m", "--dry-run"]);
-    assert!(format!("{shorter:?}").contains("To keep both, add --at now"), "{shorter:?}");
-    fixture.change("silence create reboot b --for 10m --at now");
-    let both = summary().await;
-    assert!(both.maintenance.iter().any(|it| it.name == "reboot"));
-    assert_eq!(ends(&both.cluster_maintenance), ends(&extended.cluster_maintenance));
 }
 
 #[tokio::test]

@@ -220,7 +220,7 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("maintenance start x -l a=b", 2, "--for"),
         ("maintenance start pach-1 pach-2 --for 2h", 2, "is a cluster"),
         ("maintenance start x --until 2020-01-01 --region eu", 2, "in the past"),
-        ("maintenance end x", 1, "there is no maintenance"),
+        ("maintenance end x", 1, "there is no silence"),
         ("outage --from 1h --until 2h", 2, "invalid outage"),
         ("events --type lost", 2, "ClusterLost"),
     ] {

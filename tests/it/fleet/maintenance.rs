@@ -203,7 +203,7 @@ fn check_schedule_stays(cli: &Cli) {
 async fn check_end_by_cluster(client: &Client, cli: &Cli) {
     let end = || cli.run(&["fleet", "maintenance", "end", "--cluster", "bench"]);
     let refused = end();
-    assert!(refused.code == 2 && refused.err.contains("silence end \"move\""), "{refused:?}");
+    assert!(refused.code == 2 && refused.err.contains("silence delete move"), "{refused:?}");
 
     let mut soon = now(client).await;
     soon.seconds += 1;

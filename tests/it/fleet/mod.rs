@@ -8,3 +8,4 @@ mod queries;
 mod receivers;
 mod report;
 mod server_events;
+mod silences;

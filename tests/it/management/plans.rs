@@ -184,11 +184,8 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     assert_eq!(effects("start work a --for 9h"), of_window[0], "an extension hides more");
     assert_eq!(effects("start work a --for 2h")[0]["kind"], "maintenance_shortens");
     admin.ok("fleet maintenance start wide -l team --for 1h");
-    admin.fails(
-        "fleet maintenance end --cluster a --dry-run",
-        0,
-        "a stays in the silence \"wide\"",
-    );
+    let plan = admin.ok("fleet maintenance end --cluster a --dry-run");
+    assert!(plan.contains("a stays in the silence \"wide\""), "{plan}");
     assert_eq!(effects("end work"), of_window[1]);
     assert_eq!(of_window[1][0]["ids"], json!(["a"]));
 }

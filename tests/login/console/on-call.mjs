@@ -58,7 +58,9 @@ export function onCallScenarios(site, pictures) {
       await follow(page, link(page, 'Open the cluster'));
       assert.equal(await page.getByRole('link', { name: /^(Edit|Delete)/ }).count(), 0);
       await inspect(page, '3 cluster');
+      await page.goBack();
       await follow(page, link(page, 'Silence'));
+      assert.equal(await page.getByLabel('Duration').inputValue(), '7200');
       await fill(page, { reason: 'the secret is being replaced' });
       await inspect(page, '4 silence');
       while (await button(page, 'Silence the cluster').count()) await follow(page, button(page, 'Silence the cluster'));

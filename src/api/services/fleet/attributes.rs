@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use super::query::Query;
 use super::require_incidents;
+use super::silences::warn_of_remaining;
 use crate::dry_run::DryRun;
 use crate::times::check_time;
 
@@ -156,6 +157,9 @@ pub(crate) fn rehearse(
 
     let change = Change { command, ids };
     change.rehearse(run)?;
+    if request.muted == Some(false) {
+        warn_of_remaining(run, change.ids.iter().map(String::as_str));
+    }
     Ok(change)
 }
 
@@ -233,11 +237,7 @@ pub(super) fn milliseconds(field: &str, duration: &Duration) -> Result<u64, Stat
 
 pub(super) fn log_time(field: &str, time: Option<&Timestamp>) -> Result<Option<LogTime>, Status> {
     check_time(field, time)?;
-    Ok(time.map(|time| {
-        let seconds = u64::try_from(time.seconds).unwrap_or(0);
-        let micros = u64::try_from(time.nanos).unwrap_or(0) / 1000;
-        LogTime::from_micros(seconds.saturating_mul(1_000_000).saturating_add(micros))
-    }))
+    Ok(time.copied().map(muster_views::silences::message::log_time))
 }
 
 #[cfg(test)]

@@ -12,11 +12,12 @@ use muster_state::monitoring::cluster_health::status::Status as Health;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
+use muster_views::silences::message::to_message;
 use tonic::Status;
 
 use super::availability::component_name;
 use super::events::event_message;
-use super::maintenance::window_message;
+use super::silences::stored::covering_messages;
 use crate::search::Search;
 use crate::services::management::management_message;
 
@@ -42,7 +43,8 @@ pub(super) fn fleet_cluster(
     let attributes = cluster.attributes.as_deref();
     let by_attributes =
         attributes.map(|it| (it.maintenance_until, &it.maintenance_name, &it.maintenance_reason));
-    let windows = monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting);
+    let windows =
+        monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting && it.is_maintenance());
     let by_windows = windows.map(|it| (it.end(), &it.name, &it.reason));
     let maintained = by_windows.chain(by_attributes).max().filter(|(end, ..)| *end > now);
 
@@ -77,6 +79,7 @@ pub(super) fn fleet_cluster(
         muted: attributes.is_some_and(|it| it.muted),
         muted_until: attributes.and_then(|it| it.muted_until.to_proto()),
         mute_reason: attributes.map(|it| it.mute_reason.clone()).unwrap_or_default(),
+        silences: covering_messages(state, id, cluster, now),
         flapping: cluster.health.flapping,
         unobserved: cluster.health.is_unobserved(),
         restarting: cluster.health.restarting,
@@ -168,7 +171,7 @@ pub(super) fn describe(
     let windows = monitoring.maintenance().iter();
     let running = windows.filter(|parsed| !parsed.window.is_waiting && parsed.selects(id, cluster));
     Ok(DescribeResponse {
-        maintenance: running.map(|parsed| window_message(&parsed.window, now)).collect(),
+        maintenance: running.map(|parsed| to_message(&parsed.window, now)).collect(),
         cluster: Some(fleet_cluster(state, id, cluster, now)),
         heartbeats: heartbeats.collect(),
         events: events.take(EVENTS_MAX).map(|event| event_message(event)).collect(),

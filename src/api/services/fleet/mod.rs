@@ -4,9 +4,9 @@ pub(super) mod attributes;
 mod availability;
 mod cluster;
 mod events;
-pub(super) mod maintenance;
 mod query;
 mod report;
+pub(crate) mod silences;
 mod version;
 mod watch;
 
@@ -14,10 +14,11 @@ use muster_actors::context::ServerContext;
 use muster_log as log;
 use muster_proto::v1::{
     DeclareOutageRequest, DeclareOutageResponse, DescribeRequest, DescribeResponse,
-    EndMaintenanceRequest, EndMaintenanceResponse, EventsRequest, EventsResponse, ListRequest,
-    ListResponse, ReportRequest, ReportResponse, SetAttributesRequest, SetAttributesResponse,
-    StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest, SummaryResponse,
-    WatchRequest, WatchResponse, fleet_server,
+    EndMaintenanceRequest, EndMaintenanceResponse, EndSilenceRequest, EventsRequest,
+    EventsResponse, ListRequest, ListResponse, ListSilencesRequest, ListSilencesResponse,
+    ReportRequest, ReportResponse, SetAttributesRequest, SetAttributesResponse, SetSilenceRequest,
+    SilenceResult, StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest,
+    SummaryResponse, WatchRequest, WatchResponse, fleet_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
@@ -146,14 +147,50 @@ impl fleet_server::Fleet for FleetService {
         Ok(Response::new(response))
     }
 
+    async fn list_silences(
+        &self,
+        request: Request<ListSilencesRequest>,
+    ) -> Result<Response<ListSilencesResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        let now = time(&state, self.server.now());
+        let name = request.into_inner().name;
+        let list = move |search: &_| silences::stored::list(search, &state, &name, now);
+        Ok(response_with_age(self.admission.search(&call, list).await?, age))
+    }
+
+    async fn set_silence(
+        &self,
+        request: Request<SetSilenceRequest>,
+    ) -> Result<Response<SilenceResult>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let request = request.into_inner();
+        let change =
+            self.change_silence(call, request.dry_run, move |run| silences::set(run, &request));
+        Ok(Response::new(Box::pin(change).await?))
+    }
+
+    async fn end_silence(
+        &self,
+        request: Request<EndSilenceRequest>,
+    ) -> Result<Response<SilenceResult>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let request = request.into_inner();
+        let change =
+            self.change_silence(call, request.dry_run, move |run| silences::end(run, &request));
+        Ok(Response::new(Box::pin(change).await?))
+    }
+
     async fn start_maintenance(
         &self,
         request: Request<StartMaintenanceRequest>,
     ) -> Result<Response<StartMaintenanceResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let state = self.monitored_state(&call).await?;
-        let started = Box::pin(maintenance::start(self, &call, state, request.into_inner()));
-        Ok(Response::new(started.await?))
+        let request = request.into_inner();
+        let change = self.change_silence(call, request.dry_run, move |run| {
+            silences::compat::start(run, &request)
+        });
+        Ok(Response::new(Box::pin(change).await?))
     }
 
     async fn end_maintenance(
@@ -161,8 +198,10 @@ impl fleet_server::Fleet for FleetService {
         request: Request<EndMaintenanceRequest>,
     ) -> Result<Response<EndMaintenanceResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let state = self.monitored_state(&call).await?;
-        Ok(Response::new(maintenance::end(self, &call, state, request.into_inner()).await?))
+        let request = request.into_inner();
+        let change =
+            self.change_silence(call, false, move |run| silences::compat::end(run, request));
+        Ok(Response::new(Box::pin(change).await?))
     }
 
     async fn declare_outage(

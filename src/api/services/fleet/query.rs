@@ -16,12 +16,13 @@ use muster_state::notifications::Route;
 use muster_state::selector::Selector;
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
+use muster_views::silences::message::to_message;
 use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::milliseconds;
 use super::cluster::{fleet_cluster, state_message, urgency};
-use super::maintenance::{single_cluster_messages, window_message};
+use super::silences::compat::single_cluster_messages;
 use crate::search::Search;
 
 /// Maximum and default page size.
@@ -395,7 +396,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
         disruptions: disruptions
             .map(|it| Disruption { region: it.subject.clone(), since: it.opened().to_proto() })
             .collect(),
-        maintenance: windows.map(|it| window_message(&it.window, now)).collect(),
+        maintenance: windows.map(|it| to_message(&it.window, now)).collect(),
         cluster_maintenance: match in_maintenance {
             0 => Vec::new(),
             _ => single_cluster_messages(search, state, now),

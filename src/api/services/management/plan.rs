@@ -4,7 +4,10 @@ use muster_base::secrets::data_key::DataKey;
 use muster_log::{ConfirmPolicies, ModifyRoleBinding, RemoveReceiver, Resource};
 use muster_pachyderm::auth_v2::ResourceType;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{PlanFailure, PlanRequest, PlanResponse, PlanStep, ServerRoles};
+use muster_proto::v1::{
+    EndSilenceRequest, PlanFailure, PlanRequest, PlanResponse, PlanStep, ServerRoles,
+    SetSilenceRequest, StartMaintenanceRequest,
+};
 use muster_replica::Call;
 use muster_replica::status::required;
 use muster_state::State;
@@ -12,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::{ManagementService, policies};
 use crate::dry_run::DryRun;
-use crate::services::fleet::{attributes, maintenance};
+use crate::services::fleet::{attributes, silences};
 use crate::services::notification;
 
 pub(super) async fn plan(
@@ -45,6 +48,7 @@ pub(super) async fn plan(
     service.admission.dry_run(&call, &state, plan).await
 }
 
+/// A step with `dry_run` would compute effects of its own, which nobody reads.
 fn rehearse(
     run: &mut DryRun<'_>,
     call: &Call,
@@ -53,8 +57,22 @@ fn rehearse(
 ) -> Result<(), Status> {
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
-        Step::StartMaintenance(request) => maintenance::rehearse_start(run, request).map(drop),
-        Step::EndMaintenance(request) => maintenance::End::new(run, request).rehearse(run),
+        Step::SetSilence(request) => {
+            let rehearsed = silences::set(run, &SetSilenceRequest { dry_run: false, ..request })?;
+            if rehearsed.response.removes_time {
+                let text = "this removes silenced time. To keep both silences, create one with another name";
+                run.warnings.push(text.to_owned());
+            }
+            Ok(())
+        }
+        Step::EndSilence(request) => {
+            silences::end(run, &EndSilenceRequest { dry_run: false, ..request }).map(drop)
+        }
+        Step::StartMaintenance(request) => {
+            silences::compat::start(run, &StartMaintenanceRequest { dry_run: false, ..request })
+                .map(drop)
+        }
+        Step::EndMaintenance(request) => silences::compat::end(run, request).map(drop),
         Step::SetPolicy(request) => run.execute(policies::command(run.before, call, request)?),
         Step::RemovePolicy(request) => run.execute(policies::removal(run.before, request)),
         Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),

@@ -97,7 +97,11 @@ impl Kind for Cluster {
         }
 
         let mut old = Cluster::exported(stored);
+        // A silence with a name can mute the cluster too, but this section does not change that one.
+        let has_mute =
+            stored.silences.is_empty() || stored.silences.iter().any(|it| it.name.is_empty());
         if stored.muted
+            && has_mute
             && let Some(until) = stored.muted_until
         {
             old.muted = Some(true);

@@ -51,6 +51,9 @@ pub(in crate::apply) struct Maintenance {
     /// For other operators.
     #[serde(skip_serializing_if = "is_default")]
     reason: String,
+    /// Whether downtime counts as maintenance, which does not lower the availability. Default: true.
+    #[serde(rename = "maintenance", skip_serializing_if = "is_default")]
+    excuses_downtime: Option<bool>,
 }
 
 impl Kind for Maintenance {
@@ -78,6 +81,7 @@ impl Kind for Maintenance {
             end: time(stored.end),
             time_zone: stored.time_zone.clone(),
             reason: stored.reason.clone(),
+            excuses_downtime: stored.maintenance.filter(|is_maintenance| !is_maintenance),
         }
     }
 
@@ -97,6 +101,12 @@ impl Kind for Maintenance {
         let checked = context.server.call(context.server.fleet().start_maintenance(check)).await?;
         let old = target.stored.map(Maintenance::exported);
         let new = Maintenance::exported(&checked.window.unwrap_or_default());
+        if self.excuses_downtime == Some(false) && new.excuses_downtime.is_none() {
+            return Err(EntryProblem::new(
+                "maintenance",
+                "the server's release does not support it",
+            ));
+        }
 
         let mut change =
             Change::new(Request::StartMaintenance(request)).compare(old.as_ref(), &new);
@@ -158,6 +168,7 @@ impl Maintenance {
             clusters: self.clusters.clone(),
             end: time("end", self.end.as_deref())?,
             reason: self.reason.clone(),
+            maintenance: Some(self.excuses_downtime.unwrap_or(true)),
             schedule: self.schedule.clone(),
             time_zone: self.time_zone.clone(),
             duration: self.duration.and_then(Duration::to_message),

@@ -62,8 +62,10 @@ pub struct Evaluation {
     pub(crate) alarm: Option<Alarm>,
     /// The time for which the cluster was muted is over.
     pub ends_muting: bool,
-    /// The time of the cluster's maintenance by ID is over.
-    pub ends_maintenance: bool,
+    /// The attributes do not have the cluster's current muting yet.
+    pub stores_muting: bool,
+    /// The time of one of the cluster's immediate silences is over.
+    pub ends_silence: bool,
 }
 
 impl Evaluation {
@@ -127,14 +129,9 @@ impl Monitoring {
         }
 
         self.evaluate_problems(cluster, &mut new, now, &mut next);
-        if let Some(attributes) = &cluster.attributes {
-            let muted_until = attributes.muted_until;
-            new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
-            new.ends_maintenance =
-                attributes.unfinished_maintenance().is_some_and(|end| next.has_come(end, now));
-        }
+        let is_muted = self.evaluate_silences(cluster, &mut new, now, &mut next);
 
-        let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
+        let is_watched = maintenance_end.is_none() && !is_muted;
         let needs_incident;
         if self.has(Feature::Timelines) {
             self.evaluate_timeline(cluster, &mut new, maintenance_end, now, &mut next);

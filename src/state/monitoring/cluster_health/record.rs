@@ -211,7 +211,8 @@ impl ClusterHealth {
             downtime: self.timeline().current_downtime(),
             alarm: self.alarm(),
             ends_muting: false,
-            ends_maintenance: false,
+            stores_muting: false,
+            ends_silence: false,
             maintenance_absence: self.maintenance_absence(),
         }
     }

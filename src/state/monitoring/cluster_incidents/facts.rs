@@ -48,6 +48,9 @@ impl Fleet {
         let (new, _) = self.monitoring.evaluate(cluster, now);
         let unmuted = if new.ends_muting { cluster.attributes.as_deref() } else { None };
         let unmuted = unmuted.cloned().map(Attributes::unmuted);
+        if new.stores_muting {
+            self.store_muting(id);
+        }
         if has_timelines {
             self.modify(id, |cluster| cluster.health.apply(new, now));
         } else {

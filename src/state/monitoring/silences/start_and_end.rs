@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_log::{FleetEvent, FleetEventKind, MaintenanceWindow, NextOccurrence};
+use muster_log::{FleetEvent, FleetEventKind, NextOccurrence, Silence};
 
 use crate::fleet::Fleet;
 use crate::level::Feature;
 use crate::monitoring::attributes::Attributes;
+use crate::monitoring::silences::immediate::silence_event;
 use crate::monitoring::silences::windows::{MaintenanceWindows, ParsedWindow, clusters_text};
 use crate::selector::Selector;
 use crate::time::{DurationExt as _, LogTime};
@@ -28,18 +29,19 @@ impl ParsedWindow {
     }
 }
 
-fn is_within(window: &MaintenanceWindow, now: LogTime) -> bool {
+fn is_within(window: &Silence, now: LogTime) -> bool {
     (window.start()..window.end()).contains(&now)
 }
 
 /// Whether the `new` window extends the `old` one: both run, for the same clusters. A window with a
 /// schedule keeps its own start, because the next occurrence is computed from it.
-fn continues(old: &MaintenanceWindow, new: &MaintenanceWindow, now: LogTime) -> bool {
+fn continues(old: &Silence, new: &Silence, now: LogTime) -> bool {
     is_within(old, now)
         && is_within(new, now)
         && new.schedule.is_empty()
         && old.selector == new.selector
         && old.clusters == new.clusters
+        && old.is_maintenance() == new.is_maintenance()
 }
 
 impl MaintenanceWindows {
@@ -59,7 +61,7 @@ impl Fleet {
             let is_over = !window.schedule.is_empty() && window.end() <= now;
             if is_over && window.start_us == next.previous_start_us {
                 let end_us = next.start_us.saturating_add(window.duration_us);
-                let new = MaintenanceWindow { start_us: next.start_us, end_us, ..window.clone() };
+                let new = Silence { start_us: next.start_us, end_us, ..window.clone() };
                 let new = (new, old.selector.clone());
                 self.replace_window(&next.name, Some(new), "", now);
             }
@@ -89,7 +91,7 @@ impl Fleet {
     pub(crate) fn replace_window(
         &mut self,
         name: &str,
-        new: Option<(MaintenanceWindow, Selector)>,
+        new: Option<(Silence, Selector)>,
         principal: &str,
         now: LogTime,
     ) {
@@ -129,21 +131,15 @@ impl Fleet {
     fn record_window_events(
         &mut self,
         name: &str,
-        stopped: Option<&MaintenanceWindow>,
-        started: Option<&MaintenanceWindow>,
+        stopped: Option<&Silence>,
+        started: Option<&Silence>,
         principal: &str,
         now: LogTime,
     ) {
-        let event = |kind: FleetEventKind| FleetEvent {
-            kind: kind.into(),
-            subject: name.to_owned(),
-            principal: principal.to_owned(),
-            ..FleetEvent::default()
-        };
+        let event = |kind| silence_event(kind, name, principal);
 
         // A running window that is replaced by another running one continues.
-        let is_past_occurrence =
-            |it: &MaintenanceWindow| !it.schedule.is_empty() && it.end() <= now;
+        let is_past_occurrence = |it: &Silence| !it.schedule.is_empty() && it.end() <= now;
         if let Some(ended) = stopped
             && (started.is_none() || is_past_occurrence(ended))
         {

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_log::{
-    EndMaintenance, MaintenanceWindow, Rejection, RejectionKind, StartMaintenance, reply,
-};
+use muster_log::{EndMaintenance, Rejection, RejectionKind, Silence, StartMaintenance, reply};
 
 use crate::access::{AccessRule, INCIDENT_RESPONSE};
 use crate::auth::principal::Principal;
@@ -30,15 +28,17 @@ pub const SCHEDULE_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub struct MaintenanceWindows {
     windows: OrdMap<String, Arc<ParsedWindow>>,
-    /// The selectors of the running windows, with their starts and ends.
+    /// The selectors of the running windows that are a maintenance, with their starts and ends.
     index: SelectorIndex<(LogTime, LogTime)>,
+    /// The selectors of the other running windows, with their ends.
+    muting_index: SelectorIndex<LogTime>,
 }
 
 const _: () = assert!(limits::MAINTENANCE_WINDOWS_MAX <= SELECTORS_MAX);
 
 #[derive(Clone, Debug)]
 pub struct ParsedWindow {
-    pub window: MaintenanceWindow,
+    pub window: Silence,
     pub selector: Selector,
     /// The position in the index. A window that is waiting or has IDs is not indexed.
     position: Option<usize>,
@@ -58,12 +58,18 @@ impl ParsedWindow {
 
 impl MaintenanceWindows {
     /// Adds a window, or replaces the one with its name.
-    pub(crate) fn insert(&mut self, window: MaintenanceWindow, selector: Selector) {
+    pub(crate) fn insert(&mut self, window: Silence, selector: Selector) {
         self.remove(&window.name);
         let period = (window.start(), window.end());
         let is_indexed = !window.is_waiting && window.clusters.is_empty();
         // The index has room for the maximum number of windows.
-        let position = if is_indexed { self.index.insert(&selector, period) } else { None };
+        let position = if !is_indexed {
+            None
+        } else if window.is_maintenance() {
+            self.index.insert(&selector, period)
+        } else {
+            self.muting_index.insert(&selector, window.end())
+        };
         self.windows
             .insert(window.name.clone(), Arc::new(ParsedWindow { window, selector, position }));
     }
@@ -71,7 +77,11 @@ impl MaintenanceWindows {
     pub(crate) fn remove(&mut self, name: &str) -> Option<Arc<ParsedWindow>> {
         let removed = self.windows.remove(name)?;
         if let Some(position) = removed.position {
-            self.index.remove(&removed.selector, position);
+            if removed.window.is_maintenance() {
+                self.index.remove(&removed.selector, position);
+            } else {
+                self.muting_index.remove(&removed.selector, position);
+            }
         }
         Some(removed)
     }
@@ -86,14 +96,30 @@ impl MaintenanceWindows {
     }
 
     /// The running and waiting windows that have the ID of the cluster.
-    pub fn naming(&self, cluster: &Cluster) -> impl Iterator<Item = &MaintenanceWindow> {
+    pub fn naming(&self, cluster: &Cluster) -> impl Iterator<Item = &Silence> {
         let names = cluster.attributes.iter().flat_map(|it| &it.maintenance_windows);
         names.filter_map(|name| self.get(name)).map(|it| &it.window)
     }
 
+    /// Of the cluster's running windows that are no maintenance, the one that ends last.
+    pub(super) fn muting(&self, cluster: &Cluster) -> Option<&Silence> {
+        if self.windows.is_empty() {
+            return None;
+        }
+        let by_selector =
+            self.muting_index.matching(cluster.selectable_labels()).max().and_then(|end| {
+                let mut indexed =
+                    self.iter().filter(|it| it.position.is_some() && !it.window.is_maintenance());
+                // The selector of a window has no IDs.
+                indexed.find(|it| it.window.end() == end && cluster.matches("", &it.selector))
+            });
+        let by_id = self.naming(cluster).filter(|it| !it.is_waiting && !it.is_maintenance());
+        by_id.chain(by_selector.map(|it| &it.window)).max_by_key(|it| it.end())
+    }
+
     /// The starts and ends of all maintenance of the cluster that is not waiting.
     fn periods_of(&self, cluster: &Cluster) -> impl Iterator<Item = (LogTime, LogTime)> {
-        let by_id = self.naming(cluster).filter(|it| !it.is_waiting);
+        let by_id = self.naming(cluster).filter(|it| !it.is_waiting && it.is_maintenance());
         let by_id = by_id.map(|it| (it.start(), it.end()));
         let in_attributes =
             cluster.attributes.as_ref().map(|it| (it.maintenance_since, it.maintenance_until));
@@ -115,9 +141,7 @@ impl MaintenanceWindows {
         running.map(|(start, _)| start).min().unwrap_or(LogTime::NEVER)
     }
 
-    pub(crate) fn load(
-        windows: &[MaintenanceWindow],
-    ) -> Result<MaintenanceWindows, StateLoadError> {
+    pub(crate) fn load(windows: &[Silence]) -> Result<MaintenanceWindows, StateLoadError> {
         let mut loaded = MaintenanceWindows::default();
         for window in windows {
             let selector = Selector::parse(&window.selector)
@@ -128,11 +152,11 @@ impl MaintenanceWindows {
     }
 }
 
-fn required(window: Option<&MaintenanceWindow>) -> Result<&MaintenanceWindow, Rejection> {
+fn required(window: Option<&Silence>) -> Result<&Silence, Rejection> {
     window.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "window"))
 }
 
-fn check_window_names(window: &MaintenanceWindow, notes: NoteRule) -> Result<(), Rejection> {
+fn check_window_names(window: &Silence, notes: NoteRule) -> Result<(), Rejection> {
     check_visible("name", &window.name)?;
     notes.check("reason", &window.reason)
 }
@@ -146,7 +170,7 @@ pub(crate) fn check_texts(name: &str, reason: &str, notes: NoteRule) -> Result<(
 }
 
 /// Whether the window has a field that requires [`Feature::Incidents`].
-pub fn is_extended(window: &MaintenanceWindow) -> bool {
+pub fn is_extended(window: &Silence) -> bool {
     window.is_waiting
         || window.duration_us > 0
         || !(window.schedule.is_empty() && window.time_zone.is_empty())
@@ -154,13 +178,13 @@ pub fn is_extended(window: &MaintenanceWindow) -> bool {
 }
 
 /// The selector or the IDs; empty = all clusters.
-pub(crate) fn clusters_text(window: &MaintenanceWindow) -> String {
+pub(crate) fn clusters_text(window: &Silence) -> String {
     if window.clusters.is_empty() { window.selector.clone() } else { window.clusters.join(", ") }
 }
 
 /// Checks that a maintenance can be started at `now`, and returns its selector.
-fn check_window(
-    window: &MaintenanceWindow,
+pub(super) fn check_window(
+    window: &Silence,
     state: &State,
     now: LogTime,
 ) -> Result<Selector, Rejection> {
@@ -185,7 +209,7 @@ fn check_window(
     Ok(selector)
 }
 
-fn check_extensions(window: &MaintenanceWindow, state: &State) -> Result<(), Rejection> {
+fn check_extensions(window: &Silence, state: &State) -> Result<(), Rejection> {
     if !state.has(Feature::Incidents) {
         return Err(rejection::new(RejectionKind::CommandIncomplete));
     }
@@ -203,8 +227,30 @@ fn check_extensions(window: &MaintenanceWindow, state: &State) -> Result<(), Rej
         return Err(invalid("selector", "it cannot be combined with IDs"));
     }
     limits::check_text("list of IDs", &clusters_text(window), limits::SELECTOR_BYTES_MAX)?;
-    let unknown = window.clusters.iter().find(|id| state.fleet.get(id).is_none());
+
+    // A silence can still be changed after one of its clusters was deleted.
+    let stored = state.fleet.monitoring.maintenance.get(&window.name);
+    let was_listed = |id| {
+        state.has(Feature::IndependentSilences)
+            && stored.is_some_and(|it| it.window.clusters.contains(id))
+    };
+    let unknown =
+        window.clusters.iter().find(|id| state.fleet.get(id).is_none() && !was_listed(id));
     unknown.map_or(Ok(()), |id| Err(cluster_unknown(id)))
+}
+
+/// The times of a window, for the audit log.
+pub(super) fn times_text(window: &Silence, now: LogTime) -> Option<String> {
+    let (duration, when) = if !window.schedule.is_empty() {
+        let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
+        (window.duration(), format!(" on the schedule {} in {zone}", window.schedule))
+    } else if window.is_waiting && window.start() > now {
+        let start = window.start().to_proto()?;
+        (window.end() - window.start(), format!(" from {start}"))
+    } else {
+        (window.end() - now, String::new())
+    };
+    Some(format!("for {}{when}", format_seconds(duration.started_seconds())))
 }
 
 /// Starts or schedules a maintenance, or replaces the one with the same name.
@@ -217,17 +263,7 @@ impl ReplicatedCommand for StartMaintenance {
     }
 
     fn audited_change(&self, state: &State) -> Option<String> {
-        let window = self.window.as_ref()?;
-        let (duration, when) = if !window.schedule.is_empty() {
-            let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
-            (window.duration(), format!(" on the schedule {} in {zone}", window.schedule))
-        } else if window.is_waiting && window.start() > state.time {
-            let start = window.start().to_proto()?;
-            (window.end() - window.start(), format!(" from {start}"))
-        } else {
-            (window.end() - state.time, String::new())
-        };
-        Some(format!("for {}{when}", format_seconds(duration.started_seconds())))
+        times_text(self.window.as_ref()?, state.time)
     }
 
     fn check_names(&self, state: &State) -> Result<(), Rejection> {
@@ -243,9 +279,17 @@ impl ReplicatedCommand for StartMaintenance {
 
         let start_us =
             if window.is_waiting { window.start_us.max(now.as_micros()) } else { now.as_micros() };
-        let new = (MaintenanceWindow { start_us, ..window.clone() }, selector);
+        let new = (Silence { start_us, ..window.clone() }, selector);
         state.fleet.replace_window(&window.name, Some(new), caller.name(), now);
         Ok(DONE)
+    }
+
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        let stored = |state: &State| {
+            let parsed = state.fleet.monitoring.maintenance.get(&self.window.as_ref()?.name)?;
+            Some(parsed.window.clone())
+        };
+        !after.has(Feature::AuditClasses) || stored(before) != stored(after)
     }
 }
 
@@ -275,11 +319,8 @@ impl ReplicatedCommand for EndMaintenance {
         }
 
         let now = state.time;
-        let ended_window = MaintenanceWindow {
-            start_us: now.as_micros(),
-            end_us: now.as_micros(),
-            ..old.window.clone()
-        };
+        let ended_window =
+            Silence { start_us: now.as_micros(), end_us: now.as_micros(), ..old.window.clone() };
         let new = recurs.then(|| (ended_window, old.selector.clone()));
         state.fleet.replace_window(&self.name, new, caller.name(), now);
         Ok(DONE)

@@ -10,8 +10,8 @@ use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, AgentReport, CompareStates, ConfigureMonitoring, DeclareOutage,
     EndMaintenance, EvaluateFleet, FleetEventKind, GrantRestartLease, GroupMemberState, Label,
-    LastingProblem, MaintenanceWindow, NextOccurrence, Outage, RecordProblems, RecordServerEvent,
-    RestartLease, SetClusterAttributes, StartMaintenance,
+    LastingProblem, NextOccurrence, Outage, RecordProblems, RecordServerEvent, RestartLease,
+    SetClusterAttributes, Silence, StartMaintenance,
 };
 use muster_monitoring::recurrence::next_occurrences;
 use muster_state::monitoring::cluster_health::status::Status;
@@ -64,7 +64,7 @@ impl ScriptLine<'_> {
             }),
             "maintenance" => Kind::StartMaintenance(StartMaintenance {
                 if_version: self.text("version"),
-                window: Some(MaintenanceWindow {
+                window: Some(Silence {
                     name: self.word(1),
                     selector: self.text("selector").replace(':', "="),
                     start_us: seconds("start").unwrap_or(0),
@@ -75,7 +75,12 @@ impl ScriptLine<'_> {
                     time_zone: self.text("zone"),
                     duration_us: seconds("for").unwrap_or(0),
                     clusters: self.words[2..].iter().map(|id| (*id).to_owned()).collect(),
+                    is_without_maintenance: text("muting").is_some(),
+                    ..Silence::default()
                 }),
+            }),
+            "silence" => Kind::ChangeSilences(muster_log::ChangeSilences {
+                changes: vec![self.silence_change()],
             }),
             "server-event" => Kind::RecordServerEvent(RecordServerEvent {
                 expires_at: self.text("date"),
@@ -116,6 +121,22 @@ impl ScriptLine<'_> {
             }),
             _ => return None,
         })
+    }
+
+    /// `NAME ID… was=SECONDS end=SECONDS`: the ends of the old and of the new immediate silence.
+    fn silence_change(&self) -> muster_log::SilenceChange {
+        let until = |seconds: u64| Silence {
+            name: self.word(1),
+            clusters: self.words[2..].iter().map(|id| (*id).to_owned()).collect(),
+            end_us: seconds * 1_000_000,
+            is_without_maintenance: self.values.contains_key("muting"),
+            is_immediate: true,
+            ..Silence::default()
+        };
+        muster_log::SilenceChange {
+            old: self.number("was").map(until),
+            new: self.number("end").map(until),
+        }
     }
 
     /// `region=R every=SECONDS problem=P warning=W`, as from an agent. `down=COMPONENT` is a problem of

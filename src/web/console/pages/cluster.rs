@@ -12,6 +12,7 @@ use muster_views::fleet::{
     NO_PROBES, assigned_labels, flags, interval_text, marked_region, probe_outcome_name,
     reported_labels,
 };
+use muster_views::silences::{is_maintenance, shown_name};
 use tonic::Status;
 
 use super::availability_bar::{
@@ -41,12 +42,10 @@ struct Cluster<'a> {
     query: String,
     /// `?cluster=…`
     filter: String,
-    is_muted: bool,
+    is_silenced: bool,
     is_own: bool,
     status_cards: Vec<StatusCard>,
     remarks: Vec<String>,
-    is_in_maintenance: bool,
-    windows: Vec<MaintenanceWindow>,
     /// Oldest first, each with its time.
     heartbeats: Vec<(Badge, String)>,
     legend: Vec<(Badge, usize)>,
@@ -102,7 +101,7 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         frame: context.frame(id, muster("cluster describe").argument(id)),
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
-        is_muted: cluster.muted,
+        is_silenced: !cluster.silences.is_empty(),
         is_own: is_own(&cluster),
         status_cards: vec![
             state(context, &cluster, worst),
@@ -110,8 +109,6 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
             availability,
         ],
         remarks: remarks(context, &cluster),
-        is_in_maintenance: cluster.maintenance_until.is_some(),
-        windows: described.maintenance,
         heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
         legend: results.into_iter().filter(|(_, heartbeats)| *heartbeats > 0).collect(),
         last_heartbeat: Time::exact(cluster.last_heartbeat),
@@ -308,23 +305,28 @@ fn available(availability: Option<&Availability>) -> StatusCard {
 
 /// What else an operator must know about the state.
 fn remarks(context: &RequestContext, cluster: &FleetCluster) -> Vec<String> {
-    let remark = |flag: &str| {
-        let (state, until, reason) = match flag {
-            "in maintenance" => {
-                ("silenced for maintenance", cluster.maintenance_until, &cluster.maintenance_reason)
-            }
-            "muted" => ("silenced", cluster.muted_until, &cluster.mute_reason),
-            "no incident" | "probe warning" => return None,
-            _ => return Some(sentence(flag)),
-        };
-        let end = until.map(|_| format!(" That ends {}.", context.relative(until).text()));
-        let end = end.unwrap_or_default();
-        Some(format!(
-            "The cluster is {state}, so its problems open no incident.{end} {}",
-            sentence(reason)
-        ))
+    let is_shown_elsewhere = |flag: &&str| match *flag {
+        "in maintenance" | "muted" => !cluster.silences.is_empty(),
+        "no incident" | "probe warning" => true,
+        _ => false,
     };
-    flags(cluster).filter_map(remark).collect()
+    let silences = cluster.silences.iter().map(|silence| silence_remark(context, silence));
+    silences.chain(flags(cluster).filter(|flag| !is_shown_elsewhere(flag)).map(sentence)).collect()
+}
+
+fn silence_remark(context: &RequestContext, silence: &MaintenanceWindow) -> String {
+    let state = if is_maintenance(silence) { "silenced for maintenance" } else { "silenced" };
+    let author =
+        if silence.author.is_empty() { String::new() } else { format!(" by {}", silence.author) };
+    let end = match silence.end {
+        None => "has no end".to_owned(),
+        end => format!("ends {}", context.relative(end).text()),
+    };
+    format!(
+        "The cluster is {state}, so its problems open no incident. The silence {}{author} {end}. {}",
+        shown_name(silence),
+        sentence(&silence.reason)
+    )
 }
 
 fn facts(cluster: &FleetCluster) -> Vec<(&'static str, String)> {

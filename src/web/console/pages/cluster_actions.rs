@@ -25,8 +25,10 @@ use crate::console::problem::present;
 use crate::console::request_context::RequestContext;
 use crate::console::text::cluster_url;
 
-const MUTE_DURATIONS: [(&str, &str); 5] = [
+const MUTE_DURATIONS: [(&str, &str); 7] = [
     ("3600", "1 hour"),
+    ("7200", "2 hours"),
+    ("28800", "8 hours"),
     ("86400", "1 day"),
     ("604800", "7 days"),
     ("2592000", "30 days"),
@@ -112,7 +114,7 @@ fn edited(context: &RequestContext) -> Result<SetAttributesRequest, Status> {
 
 pub(in crate::console) async fn mute(context: &RequestContext) -> Outcome {
     let id = present(describe(context).await?.cluster)?.id;
-    let chosen = if context.is_post() { context.get("seconds") } else { "86400" };
+    let chosen = if context.is_post() { context.get("seconds") } else { "7200" };
     let request = if MUTE_DURATIONS.iter().any(|(seconds, _)| *seconds == chosen) {
         let until =
             chosen.parse().ok().map(|seconds| context.server.now() + Duration::from_secs(seconds));
@@ -126,7 +128,7 @@ pub(in crate::console) async fn mute(context: &RequestContext) -> Outcome {
         Err(Status::invalid_argument("choose a duration"))
     };
 
-    let command = muster("cluster update --mute --for 1d").argument(&id);
+    let command = muster("cluster update --mute --for 2h").argument(&id);
     let form = Form::new(context, &format!("Silence {id}"), command, &cluster_url(&id))
         .effect(MUTE_EFFECT)
         .field(Field::new("seconds", "Duration", chosen).options(&MUTE_DURATIONS))
@@ -214,12 +216,12 @@ pub(in crate::console) async fn delete(context: &RequestContext) -> Outcome {
 /// The request, or what is wrong with the form's input.
 type Entered = Result<SetAttributesRequest, Status>;
 
-pub(super) fn of_cluster(id: &str, request: Entered) -> Entered {
+fn of_cluster(id: &str, request: Entered) -> Entered {
     let filter = ClusterFilter { ids: vec![id.to_owned()], ..ClusterFilter::default() };
     Ok(SetAttributesRequest { filter: Some(filter), ..request? })
 }
 
-pub(super) async fn change(
+async fn change(
     context: &RequestContext,
     form: Form<'_>,
     button: &'static str,

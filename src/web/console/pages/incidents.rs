@@ -190,6 +190,7 @@ struct Incident<'a> {
     runbook_url: String,
     /// The page of the thing that the incident is about.
     subject: Link,
+    silence_url: Option<String>,
     facts: Vec<(&'static str, String)>,
     timeline: Vec<(String, Time)>,
     deliveries: Vec<IncidentDelivery>,
@@ -202,6 +203,9 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
 
     let text =
         if is_about_cluster(&incident) { "Open the cluster" } else { "Show what is affected" };
+    let can_silence = is_about_cluster(&incident)
+        && incident.resolved_at.is_none()
+        && context.may(rpcs::FLEET_SET_SILENCE);
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
     let time = |time| or_dash(Time::exact(time).text());
     Ok(context.show(&Incident {
@@ -209,6 +213,8 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         row: Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE)),
         next_step: next_step(&incident),
         runbook_url: runbook_url(&incident.runbook),
+        silence_url: can_silence
+            .then(|| url("/console/cluster/mute", &[("id", &incident.subject)])),
         subject: Link { text, url: incident.page.clone() },
         facts: vec![
             ("Incident", incident.id.to_string()),

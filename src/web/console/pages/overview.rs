@@ -7,6 +7,7 @@ use muster_proto::v1::{
 };
 use muster_state::rpcs;
 use muster_views::fleet::subtract_own_registration;
+use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::upgrade::PendingUpgrade;
 use tonic::{Response, Status};
 
@@ -83,16 +84,14 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     let status_cards =
         [StatusCard::of_group(context, health.as_ref()), StatusCard::of_fleet(&summary)];
     let license = license.map(|license| StatusCard::of_license(context, &license));
-    let running = summary
-        .maintenance
-        .iter()
-        .chain(&summary.cluster_maintenance)
-        .filter(|window| !window.waiting);
-    let windows = running.take(WINDOWS).map(|window| {
-        let name =
-            if window.name.is_empty() { window.clusters.join(", ") } else { window.name.clone() };
-        (name, context.relative(window.end))
-    });
+    let silences = if summary.in_maintenance > 0 {
+        super::silences::list(context, "").await?
+    } else {
+        Vec::new()
+    };
+    let running = silences.iter().filter(|it| !it.waiting && is_maintenance(it));
+    let windows =
+        running.take(WINDOWS).map(|it| (shown_name(it).to_owned(), context.relative(it.end)));
     Ok(context.show(&Overview {
         frame: Frame {
             critical: critical(&incidents),

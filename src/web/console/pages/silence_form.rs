@@ -2,16 +2,14 @@
 
 use muster_base::calendar::TimeInput;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{
-    MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest, SummaryRequest,
-};
+use muster_proto::v1::set_silence_request::Length;
+use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest, SilenceResult};
 use muster_state::selector::named_clusters::ClusterChoice;
-use prost_types::Timestamp;
+use muster_views::silences::{is_maintenance, shown_name};
 use tonic::Status;
 
-use super::cluster_actions::{change, of_cluster};
 use super::silence_schedule;
-use super::silences::PATH;
+use super::silences::{PATH, find};
 use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
@@ -35,10 +33,9 @@ pub(super) const DURATIONS: [(&str, &str); 7] = [
 const DEFAULT_SECONDS: u64 = 3600;
 const CREATE: &str = "Create the silence";
 const START_EFFECT: &str = "When the silence starts, open incidents are closed. Receivers are \
-    notified only of problems that remain afterwards. Downtime during it counts as maintenance.";
+    notified only of problems that remain afterwards.";
 
 pub(in crate::console) async fn start(context: &RequestContext) -> Outcome {
-    let cluster = context.get("cluster");
     let form = start_form(context).await;
 
     // The plan depends on the name. A preview without one would be outdated as soon as it is entered.
@@ -46,20 +43,7 @@ pub(in crate::console) async fn start(context: &RequestContext) -> Outcome {
         return form.run(CREATE, async { Err(Status::invalid_argument("enter a name")) }).await;
     }
 
-    let request = entered_request(context, &MaintenanceWindow::default());
-    if let Ok(StartMaintenanceRequest { window: Some(window), start_at: None, .. }) = &request
-        && !cluster.is_empty()
-    {
-        let attributes = SetAttributesRequest {
-            maintenance_until: window.end,
-            maintenance_name: window.name.clone(),
-            maintenance_reason: window.reason.clone(),
-            ..SetAttributesRequest::default()
-        };
-        let notice = notice(context, window, 1);
-        return change(context, form, CREATE, of_cluster(cluster, Ok(attributes)), &notice).await;
-    }
-    save(context, form, CREATE, request).await
+    save(context, form, CREATE, entered_request(context)).await
 }
 
 async fn start_form(context: &RequestContext) -> Form<'_> {
@@ -86,14 +70,12 @@ async fn start_form(context: &RequestContext) -> Form<'_> {
         )
         .field(zone_field(shown_zone(context)))
         .field(duration_field(DEFAULT_SECONDS))
-        .field(reason_field(""))
+        .fields(purpose_fields(&MaintenanceWindow::default()))
 }
 
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let name = context.get("name");
-    let fleet = context.fleet().summary(SummaryRequest {}).await?.into_inner();
-    let found = fleet.maintenance.into_iter().find(|window| window.name == name);
-    let stored = found.ok_or_else(|| Status::not_found("this silence does not exist"))?;
+    let stored = find(context).await?;
 
     let command = muster("silence update --for 1h").argument(name);
     let form = Form::new(context, &format!("Edit the silence {name}"), command, PATH)
@@ -116,8 +98,8 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
         )
         .field(zone_field(zone))
         .field(duration_field(end.abs_diff(start)))
-        .field(reason_field(&stored.reason));
-    save(context, form, "Save the silence", entered_request(context, &stored)).await
+        .fields(purpose_fields(&stored));
+    save(context, form, "Save the silence", entered_request(context).map(as_update)).await
 }
 
 pub(super) async fn cluster_fields(
@@ -141,17 +123,23 @@ pub(super) fn duration_field(seconds: u64) -> Field {
     Field::new("seconds", "Duration", &value).options(&options).required()
 }
 
-pub(super) fn reason_field(reason: &str) -> Field {
-    Field::new("reason", "Reason", reason).hint("For other operators; optional.")
+pub(super) fn purpose_fields(shown: &MaintenanceWindow) -> [Field; 2] {
+    let options = [("yes", "Counts as maintenance"), ("no", "Lowers the availability")];
+    [
+        Field::new("maintenance", "Downtime", if is_maintenance(shown) { "yes" } else { "no" })
+            .options(&options),
+        Field::new("reason", "Reason", &shown.reason).hint("For other operators; optional."),
+    ]
 }
 
-pub(super) fn entered_seconds(context: &RequestContext) -> Result<u32, Status> {
-    let seconds = context.get("seconds").parse().ok().filter(|seconds| *seconds > 0);
-    seconds.ok_or_else(|| Status::invalid_argument("choose a duration"))
+pub(super) fn entered_duration(context: &RequestContext) -> Result<prost_types::Duration, Status> {
+    let seconds = context.get("seconds").parse::<u32>().ok().filter(|seconds| *seconds > 0);
+    let seconds = seconds.ok_or_else(|| Status::invalid_argument("choose a duration"))?;
+    Ok(prost_types::Duration { seconds: seconds.into(), nanos: 0 })
 }
 
-/// The name, the clusters and the reason.
-pub(super) fn entered_window(context: &RequestContext) -> Result<MaintenanceWindow, Status> {
+/// Everything but the start.
+pub(super) fn entered_settings(context: &RequestContext) -> Result<SetSilenceRequest, Status> {
     let ClusterChoice { ids, labels } = match context.get("cluster") {
         "" => check_scope(context).map(|()| entered_choice(context))?,
         cluster => ClusterChoice { ids: vec![cluster.to_owned()], labels: String::new() },
@@ -159,45 +147,41 @@ pub(super) fn entered_window(context: &RequestContext) -> Result<MaintenanceWind
     if !ids.is_empty() && !labels.is_empty() {
         return Err(Status::invalid_argument("a silence has either IDs of clusters or labels"));
     }
-    Ok(MaintenanceWindow {
+    Ok(SetSilenceRequest {
         name: context.get("name").trim().to_owned(),
-        selector: labels,
+        if_version: context.get("version").to_owned(),
+        selector: ids.is_empty().then_some(labels),
         clusters: ids,
-        reason: context.get("reason").trim().to_owned(),
-        ..MaintenanceWindow::default()
+        length: Some(Length::Duration(entered_duration(context)?)),
+        maintenance: Some(context.get("maintenance") != "no"),
+        reason: Some(context.get("reason").trim().to_owned()),
+        ..SetSilenceRequest::default()
     })
 }
 
-fn entered_request(
-    context: &RequestContext,
-    stored: &MaintenanceWindow,
-) -> Result<StartMaintenanceRequest, Status> {
-    let start_at = entered_time(context, "start", TimeInput::start)?;
-    let start = start_at.or(context.server.now().to_proto()).unwrap_or_default();
-    let window = MaintenanceWindow {
-        end: Some(later(start, entered_seconds(context)?)),
-        time_zone: stored.time_zone.clone(),
-        ..entered_window(context)?
-    };
-    let if_version = context.get("version").to_owned();
-    Ok(StartMaintenanceRequest { window: Some(window), start_at, if_version, dry_run: false })
+fn entered_request(context: &RequestContext) -> Result<SetSilenceRequest, Status> {
+    let start = entered_time(context, "start", TimeInput::start)?;
+    Ok(SetSilenceRequest { start, ..entered_settings(context)? })
+}
+
+pub(super) fn as_update(request: SetSilenceRequest) -> SetSilenceRequest {
+    SetSilenceRequest { update: true, ..request }
 }
 
 pub(super) async fn save(
     context: &RequestContext,
     form: Form<'_>,
     button: &'static str,
-    request: Result<StartMaintenanceRequest, Status>,
+    request: Result<SetSilenceRequest, Status>,
 ) -> Outcome {
-    let form = form.planned(request.clone().map(Step::StartMaintenance));
-    let action = async {
-        let started = context.fleet().start_maintenance(request?).await?.into_inner();
-        Ok(notice(context, &started.window.unwrap_or_default(), started.clusters))
-    };
+    let form = form.planned(request.clone().map(Step::SetSilence));
+    let action =
+        async { Ok(notice(context, &context.fleet().set_silence(request?).await?.into_inner())) };
     Box::pin(form.run(button, action)).await
 }
 
-fn notice(context: &RequestContext, window: &MaintenanceWindow, clusters: u64) -> String {
+pub(super) fn notice(context: &RequestContext, result: &SilenceResult) -> String {
+    let window = result.current.first().cloned().unwrap_or_default();
     let zone = shown_zone(context);
     let [start, end] =
         [window.start, window.end].map(|time| zone.describe(time.unwrap_or_default().seconds));
@@ -206,8 +190,11 @@ fn notice(context: &RequestContext, window: &MaintenanceWindow, clusters: u64) -
         (true, true) => format!("from {start} until {end}"),
         (true, false) => format!("on its schedule, next from {start} until {end}"),
     };
-    let text =
-        format!("The silence {} covers {} {period}.", window.name, count(clusters, "cluster"));
+    let text = format!(
+        "The silence {} covers {} {period}.",
+        shown_name(&window),
+        count(result.clusters, "cluster")
+    );
 
     let own_zone = visitor_zone::current();
     match window.start {
@@ -216,8 +203,4 @@ fn notice(context: &RequestContext, window: &MaintenanceWindow, clusters: u64) -
         }
         Some(_) | None => text,
     }
-}
-
-pub(super) fn later(time: Timestamp, seconds: u32) -> Timestamp {
-    Timestamp { seconds: time.seconds + i64::from(seconds), ..time }
 }

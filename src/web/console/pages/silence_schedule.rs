@@ -3,11 +3,11 @@
 use std::fmt;
 
 use muster_base::calendar::Zone;
-use muster_proto::v1::{MaintenanceWindow, StartMaintenanceRequest};
+use muster_proto::v1::{MaintenanceWindow, SetSilenceRequest};
 use tonic::Status;
 
 use super::silence_form::{
-    cluster_fields, duration_field, entered_seconds, entered_window, reason_field, save,
+    as_update, cluster_fields, duration_field, entered_settings, purpose_fields, save,
 };
 use super::silences::PATH;
 use crate::console::Outcome;
@@ -99,16 +99,13 @@ pub(in crate::console) async fn create(context: &RequestContext) -> Outcome {
         .hint("Such as patch-day. A silence with the same name is replaced.");
 
     let form = Form::new(context, "Create a recurring silence", command, PATH)
-        .effect(
-            "During each occurrence, receivers are not notified of problems of these clusters, and \
-             downtime counts as maintenance.",
-        )
+        .effect("During each occurrence, receivers are not notified of problems of these clusters.")
         .field(name.required())
         .fields(cluster_fields(context, &MaintenanceWindow::default()).await)
         .fields(Recurrence { hour: 2, minute: 0, days: Vec::new(), week: "" }.fields())
         .field(zone_field(shown_zone(context)))
         .field(duration_field(DEFAULT_SECONDS))
-        .field(reason_field(""));
+        .fields(purpose_fields(&MaintenanceWindow::default()));
     save(context, form, "Create the silence", entered_request(context)).await
 }
 
@@ -129,23 +126,15 @@ pub(super) async fn edit(
     let form = form
         .field(zone_field(stored.time_zone.parse::<Zone>().unwrap_or_default()))
         .field(duration_field(stored.duration.unwrap_or_default().seconds.unsigned_abs()))
-        .field(reason_field(&stored.reason));
-    save(context, form, "Save the silence", entered_request(context)).await
+        .fields(purpose_fields(stored));
+    save(context, form, "Save the silence", entered_request(context).map(as_update)).await
 }
 
-fn entered_request(context: &RequestContext) -> Result<StartMaintenanceRequest, Status> {
-    let window = entered_window(context)?;
-    let window = MaintenanceWindow {
-        schedule: entered_schedule(context)?,
-        time_zone: entered_zone(context)?.name().to_owned(),
-        duration: Some(prost_types::Duration {
-            seconds: entered_seconds(context)?.into(),
-            nanos: 0,
-        }),
-        ..window
-    };
-    let if_version = context.get("version").to_owned();
-    Ok(StartMaintenanceRequest { window: Some(window), start_at: None, if_version, dry_run: false })
+fn entered_request(context: &RequestContext) -> Result<SetSilenceRequest, Status> {
+    let settings = entered_settings(context)?;
+    let schedule = Some(entered_schedule(context)?);
+    let time_zone = Some(entered_zone(context)?.name().to_owned());
+    Ok(SetSilenceRequest { schedule, time_zone, ..settings })
 }
 
 fn entered_schedule(context: &RequestContext) -> Result<String, Status> {

@@ -1,9 +1,10 @@
 //! The list of running and planned silences.
 
 use askama::Template;
-use muster_proto::v1::{FleetCluster, ListRequest, MaintenanceWindow, SummaryRequest};
+use muster_proto::v1::{ListSilencesRequest, MaintenanceWindow, SummaryRequest};
 use muster_state::rpcs;
-use muster_views::fleet::{MUTED_PAGE_SIZE, MUTED_PAGES_MAX, maintenance_text};
+use muster_views::fleet::maintenance_text;
+use muster_views::silences::{is_maintenance, shown_name};
 use muster_views::urgency;
 use tonic::Status;
 
@@ -19,7 +20,6 @@ pub(super) const PATH: &str = "/console/maintenance";
 const EDIT_PATH: &str = "/console/maintenance/edit";
 const END_PATH: &str = "/console/maintenance/end";
 const EXTEND_PATH: &str = "/console/maintenance/extend";
-/// The API returns no more than this of single clusters.
 const ROWS_MAX: usize = 100;
 /// IDs that a row names.
 const IDS_MAX: usize = 3;
@@ -35,6 +35,8 @@ struct Silences<'a> {
 
 struct Row {
     name: String,
+    author: String,
+    is_maintenance: bool,
     state: Badge,
     clusters: String,
     schedule: String,
@@ -46,81 +48,76 @@ struct Row {
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
-    let mut fleet = context.fleet().summary(SummaryRequest {}).await?.into_inner();
-    fleet.maintenance.sort_by_key(urgency::of_maintenance);
+    let summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let mut silences = list(context, "").await?;
+    silences.sort_by_key(urgency::of_maintenance);
 
-    let running = fleet.maintenance.partition_point(|window| !window.waiting);
-    let windows = fleet
-        .maintenance
-        .iter()
-        .map(|window| Row::new(context, window, window_actions(context, window)));
-    let may_change = context.may(rpcs::FLEET_SET_ATTRIBUTES);
-    let single = fleet.cluster_maintenance.iter().map(|window| {
-        let actions = if may_change { cluster_actions(window) } else { Vec::new() };
-        Row::new(context, window, actions)
-    });
-    let muted_clusters = muted_clusters(context).await?;
-    let muted = muted_clusters.iter().map(|cluster| Row::of_muted(context, cluster, may_change));
-    let running_rows = windows.clone().take(running).chain(single).chain(muted);
-    let planned_rows = windows.skip(running);
-
-    let is_cut = fleet.maintenance.len() + fleet.cluster_maintenance.len() + muted_clusters.len()
-        >= ROWS_MAX;
-    let cut =
-        if is_cut { format!(". The first {ROWS_MAX} entries are shown.") } else { String::new() };
+    let cut = if silences.len() > ROWS_MAX {
+        format!(". The first {ROWS_MAX} entries are shown.")
+    } else {
+        String::new()
+    };
     Ok(context.show(&Silences {
         frame: context.frame("Silences", muster("silence list")),
-        rows: running_rows.chain(planned_rows).take(ROWS_MAX).collect(),
-        summary: maintenance_text(&fleet) + &cut,
+        rows: silences.iter().take(ROWS_MAX).map(|it| Row::new(context, it)).collect(),
+        summary: maintenance_text(&summary) + &cut,
     }))
 }
 
-/// The clusters that are silenced without a maintenance.
-async fn muted_clusters(context: &RequestContext) -> Result<Vec<FleetCluster>, Status> {
-    let mut muted = Vec::new();
-    let mut request = ListRequest { page_size: MUTED_PAGE_SIZE, ..ListRequest::default() };
-    for _ in 0..MUTED_PAGES_MAX {
-        let page = context.fleet().list(request.clone()).await?.into_inner();
-        muted.extend(page.clusters.into_iter().filter(|cluster| cluster.muted));
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
+pub(super) async fn list(
+    context: &RequestContext,
+    name: &str,
+) -> Result<Vec<MaintenanceWindow>, Status> {
+    let request = ListSilencesRequest { name: name.to_owned() };
+    Ok(context.fleet().list_silences(request).await?.into_inner().silences)
+}
+
+/// The silence that the address names. Several can have one name, so links also have its version as `entry`.
+pub(super) async fn find(context: &RequestContext) -> Result<MaintenanceWindow, Status> {
+    let name = context.get("name");
+    let mut silences = list(context, name).await?;
+    silences
+        .retain(|it| !name.is_empty() || it.clusters.iter().any(|id| id == context.get("cluster")));
+    let found = silences.into_iter().min_by_key(|it| it.version != context.get("entry"));
+    found.ok_or_else(|| Status::not_found("this silence does not exist"))
+}
+
+fn actions(context: &RequestContext, silence: &MaintenanceWindow) -> Vec<Link> {
+    let mut actions = Vec::new();
+    if !context.may(rpcs::FLEET_SET_SILENCE) {
+        return actions;
     }
-    Ok(muted)
-}
-
-fn cluster_actions(window: &MaintenanceWindow) -> Vec<Link> {
-    let Some(id) = window.clusters.first() else { return Vec::new() };
-    vec![
-        Link { text: "Extend", url: url(EXTEND_PATH, &[("cluster", id)]) },
-        Link { text: "End", url: url(END_PATH, &[("cluster", id)]) },
-    ]
-}
-
-fn window_actions(context: &RequestContext, window: &MaintenanceWindow) -> Vec<Link> {
-    let link = |text, delete: &str| Link {
+    let link = |text, path, delete: &str| Link {
         text,
-        url: url(END_PATH, &[("name", &window.name), ("delete", delete)]),
+        url: url(
+            path,
+            &[("name", shown_name(silence)), ("entry", &silence.version), ("delete", delete)],
+        ),
     };
-    let edit = Link { text: "Edit", url: url(EDIT_PATH, &[("name", &window.name)]) };
-    match (window.waiting, window.schedule.is_empty()) {
-        _ if !context.may(rpcs::FLEET_END_MAINTENANCE) => Vec::new(),
-        (false, true) => vec![
-            Link { text: "Extend", url: url(EXTEND_PATH, &[("name", &window.name)]) },
-            link("End", ""),
-        ],
-        (false, false) => vec![edit, link("End", ""), link("Delete", "1")],
-        (true, true) => vec![edit, link("Cancel", "")],
-        (true, false) => vec![edit, link("Delete", "1")],
+
+    let recurs = !silence.schedule.is_empty();
+    if silence.waiting || recurs {
+        actions.push(link("Edit", EDIT_PATH, ""));
     }
+    if !silence.waiting {
+        actions.extend(silence.end.map(|_| link("Extend", EXTEND_PATH, "")));
+        actions.push(link("End", END_PATH, ""));
+    }
+    if recurs {
+        actions.push(link("Delete", END_PATH, "1"));
+    } else if silence.waiting {
+        actions.push(link("Cancel", END_PATH, ""));
+    }
+    actions
 }
 
 impl Row {
-    fn new(context: &RequestContext, window: &MaintenanceWindow, actions: Vec<Link>) -> Row {
+    fn new(context: &RequestContext, window: &MaintenanceWindow) -> Row {
         let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
         Row {
-            name: if window.name.is_empty() { "Unnamed" } else { &window.name }.to_owned(),
+            name: shown_name(window).to_owned(),
+            author: window.author.clone(),
+            is_maintenance: is_maintenance(window),
             state: if window.waiting { Badge::new(Tone::Idle, "Planned") } else { RUNNING },
             clusters: match window.clusters.split_at_checked(IDS_MAX) {
                 Some((first, rest)) if !rest.is_empty() => {
@@ -143,27 +140,10 @@ impl Row {
                 Some((start, end)) if window.waiting => {
                     format!("for {}", span(end.seconds.abs_diff(start.seconds)))
                 }
+                _ if window.end.is_none() => "has no end".to_owned(),
                 _ => format!("ends {}", context.relative(window.end).text()),
             },
-            actions,
-        }
-    }
-
-    fn of_muted(context: &RequestContext, cluster: &FleetCluster, may_change: bool) -> Row {
-        let end = Link { text: "End", url: url("/console/cluster/unmute", &[("id", &cluster.id)]) };
-        Row {
-            name: cluster.id.clone(),
-            state: RUNNING,
-            clusters: "Without maintenance".to_owned(),
-            schedule: String::new(),
-            reason: or_dash(&cluster.mute_reason),
-            start: Time::default(),
-            end: Time::minute(cluster.muted_until),
-            duration: match cluster.muted_until {
-                None => "has no end".to_owned(),
-                end => format!("ends {}", context.relative(end).text()),
-            },
-            actions: if may_change { vec![end] } else { Vec::new() },
+            actions: actions(context, window),
         }
     }
 }

@@ -1,0 +1,164 @@
+//! Output, exit codes and questions on which released scripts rely. They tell three kinds of
+//! silences apart: windows, the maintenance of single clusters, and mutes.
+
+use muster_base::calendar::Zone;
+use muster_proto::v1::{ClusterFilter, MaintenanceWindow, SetSilenceRequest, SilenceResult};
+use muster_views::shell::quote;
+use muster_views::silences::message::{from_message, log_time};
+use muster_views::silences::{is_maintenance, remaining_warning};
+use serde_json::{Map, Value, json};
+
+use crate::client::connect::Server;
+use crate::client::remote::Format;
+use crate::cluster::change::ChangeOptions;
+use crate::cluster::json::time_json;
+use crate::format::relative_time::whole_seconds;
+use crate::output::{self, Exit, Failure};
+use crate::silence::format::silence_json;
+use crate::silence::plan::plan_of;
+use crate::silence::{fetch, matching, unknown_silence};
+
+/// The windows, and then an entry for each cluster of the other silences, with the mutes last.
+pub(crate) fn released_entries(silences: &[MaintenanceWindow]) -> Vec<MaintenanceWindow> {
+    let mut single = Vec::new();
+    for mut silence in silences.iter().filter(|it| it.immediate).cloned() {
+        for id in std::mem::take(&mut silence.clusters) {
+            single.push(MaintenanceWindow { clusters: vec![id], ..silence.clone() });
+        }
+    }
+    single.sort_by_cached_key(|it| (!is_maintenance(it), it.clusters.clone()));
+    silences.iter().filter(|it| !it.immediate).cloned().chain(single).collect()
+}
+
+pub(crate) fn released_json(silences: &[MaintenanceWindow]) -> Map<String, Value> {
+    let mut windows = Vec::new();
+    let mut single_clusters = Vec::new();
+    let mut muted = Vec::new();
+    for silence in released_entries(silences) {
+        let id = silence.clusters.first();
+        let start = time_json(silence.start.as_ref());
+        let end = time_json(silence.end.as_ref());
+        if !silence.immediate {
+            windows.push(silence_json(&silence));
+        } else if is_maintenance(&silence) {
+            single_clusters.push(json!({ "id": id, "name": silence.name, "start": start, "end": end, "reason": silence.reason }));
+        } else {
+            muted.push(json!({ "id": id, "end": end, "reason": silence.reason }));
+        }
+    }
+
+    let lists = [("maintenance", windows), ("single_clusters", single_clusters), ("muted", muted)];
+    lists.into_iter().map(|(key, list)| (key.to_owned(), Value::Array(list))).collect()
+}
+
+/// Whether a script needs `--yes`, which it does if one entry has several clusters.
+pub(crate) fn needs_confirmation(request: &SetSilenceRequest, preview: &SilenceResult) -> bool {
+    let has_several = |it: &MaintenanceWindow| !it.immediate || it.clusters.len() > 1;
+    preview.clusters > 1
+        && (preview.current.iter().any(has_several) || request.remove_clusters.len() > 1)
+}
+
+pub(crate) fn print_result(
+    options: &ChangeOptions,
+    result: &SilenceResult,
+    zone: Zone,
+) -> Result<(), Failure> {
+    let plan = plan_of(result);
+    let stored = result.current.first();
+    if let Some(window) = stored.filter(|it| !it.immediate) {
+        return options.print_with_starts(
+            &window_text(window, options),
+            &plan,
+            &result.next_starts_local,
+        );
+    }
+    if options.dry_run {
+        return options.print("would change", &plan);
+    }
+
+    options.print("changed", &plan)?;
+    let (Some(stored), Format::Table) = (stored, options.remote.output) else { return Ok(()) };
+    match stored.end.and_then(|end| zone.format(log_time(end).as_micros())) {
+        Some(end) => output::data(&format!("{} until {end}\n", condition(stored))),
+        None => output::data("muted without an end\n"),
+    }
+}
+
+fn condition(silence: &MaintenanceWindow) -> &'static str {
+    if is_maintenance(silence) { "in maintenance" } else { "muted" }
+}
+
+fn window_text(window: &MaintenanceWindow, options: &ChangeOptions) -> String {
+    let start = &window.next_start_local;
+    let end = if window.time_zone.is_empty() {
+        whole_seconds(window.end.as_ref())
+    } else {
+        window.end_local.clone()
+    };
+    match (options.dry_run, window.waiting) {
+        (true, true) => format!("would start a silence at {start} of"),
+        (true, false) => "would start a silence of".to_owned(),
+        (false, true) if is_maintenance(window) => format!("maintenance starts at {start}:"),
+        (false, true) => format!("the silence starts at {start}:"),
+        (false, false) => format!("{} until {end}:", condition(window)),
+    }
+}
+
+/// `end --cluster` fails if it ends nothing although a window lists one of the clusters.
+pub(crate) async fn check_nothing_planned(server: &Server, ids: &[String]) -> Result<(), Failure> {
+    for window in fetch(server, "").await?.silences.iter().filter(|it| !it.immediate) {
+        if let Some(id) = window.clusters.iter().find(|id| ids.contains(id)) {
+            return Err(Failure::new("no silence was ended")
+                .cause(remaining_warning(id, &from_message(window)))
+                .exit(Exit::Usage));
+        }
+    }
+    Ok(())
+}
+
+/// Scripts may create a silence with `update`. That is refused if they must have meant an existing one.
+pub(crate) async fn check_creation_by_update(
+    server: &Server,
+    request: &SetSilenceRequest,
+    options: &ChangeOptions,
+) -> Result<(), Failure> {
+    let name = &request.name;
+    let is_cluster = async |selector: &str| {
+        let filter = ClusterFilter {
+            ids: vec![name.clone()],
+            selector: selector.to_owned(),
+            ..<_>::default()
+        };
+        matching(server, filter).await.map(|(found, _)| found.clusters > 0)
+    };
+
+    let starts_now = request.start.is_none() && request.schedule().is_empty();
+    for window in fetch(server, "").await?.silences.iter().filter(|it| it.waiting && starts_now) {
+        if window.clusters.contains(name)
+            || (window.clusters.is_empty() && is_cluster(&window.selector).await?)
+        {
+            return Err(Failure::new(format!("there is no silence {name:?}"))
+                .cause(format!(
+                    "that is a cluster, which the planned silence {:?} covers",
+                    window.name
+                ))
+                .hint(format!(
+                    "to change that one: muster silence update {} …",
+                    quote(&window.name)
+                ))
+                .hint(format!(
+                    "to silence the cluster now: muster silence create {} --for DURATION",
+                    quote(name)
+                ))
+                .exit(Exit::Usage));
+        }
+    }
+
+    let has_clusters =
+        !request.clusters.is_empty() || request.selector.is_some() || is_cluster("").await?;
+    let edits_list = !request.add_clusters.is_empty() || !request.remove_clusters.is_empty();
+    if !has_clusters || request.length.is_none() || edits_list {
+        return Err(unknown_silence(server, name).await.exit(Exit::Usage));
+    }
+    options.ask_or_warn(&format!("there is no silence {name:?}, so this creates one"))
+}

@@ -1,0 +1,230 @@
+//! The command that creates, changes and ends silences.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use muster_log::{ChangeSilences, Rejection, RejectionKind, Silence, SilenceChange, reply};
+
+use super::windows::{check_texts, check_window, clusters_text, times_text};
+use crate::access::{AccessRule, INCIDENT_RESPONSE};
+use crate::audit::command_records::sanitized;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::{Fleet, cluster_unknown};
+use crate::level::Feature;
+use crate::monitoring::attributes::{Attributes, describe_maintenance, describe_muting, invalid};
+use crate::names::NoteRule;
+use crate::selector::Selector;
+use crate::{LogTime, State, limits, rejection};
+
+impl ReplicatedCommand for ChangeSilences {
+    const ACCESS: AccessRule = INCIDENT_RESPONSE;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        let Some(SilenceChange { old, new }) = self.changes.last() else {
+            return Some(String::new());
+        };
+        let silence = new.as_ref().or(old.as_ref())?;
+        Some(match silence.clusters.as_slice() {
+            [id] if silence.is_immediate && self.changes.len() == 1 => format!("cluster:{id}"),
+            _ if silence.is_immediate || new.is_none() => {
+                format!("maintenance:{}", silence.shown_name())
+            }
+            _ => format!("maintenance:{} of {}", silence.name, clusters_text(silence)),
+        })
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let mut texts = Vec::new();
+        for change in &self.changes {
+            let silence = change.new.as_ref().or(change.old.as_ref())?;
+            let text = describe(change, state.time);
+            if silence.is_immediate && (silence.clusters.len() > 1 || self.changes.len() > 1) {
+                texts.push(format!("{text}; IDs: {}", clusters_text(silence)));
+            } else {
+                texts.push(text);
+            }
+        }
+        Some(texts.join("; "))
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::IndependentSilences)?;
+        let mut checked = CheckedChanges::default();
+        for change in &self.changes {
+            checked.add(change, state)?;
+        }
+
+        checked.apply(&mut state.fleet, caller.name());
+        Ok(DONE)
+    }
+
+    fn has_effect(&self, _: &State, _: &State) -> bool {
+        self.changes.iter().any(|change| change.old != change.new)
+    }
+}
+
+#[derive(Default)]
+struct CheckedChanges<'a> {
+    /// The new attributes of each cluster, with the last change of them.
+    clusters: BTreeMap<&'a str, (Attributes, &'a SilenceChange)>,
+    /// The name of the window that changes, and what is stored under it.
+    window: Option<(&'a str, Option<(Silence, Selector)>)>,
+}
+
+impl<'a> CheckedChanges<'a> {
+    fn add(&mut self, change: &'a SilenceChange, state: &State) -> Result<(), Rejection> {
+        let has_window = change.old.iter().chain(&change.new).any(|it| !it.is_immediate);
+        if has_window && self.window.is_some() {
+            return Err(invalid(
+                "silences",
+                "only one with a selector or a start can change at a time",
+            ));
+        }
+
+        if let Some(old) = &change.old {
+            self.remove(old, change, state)?;
+        }
+        match &change.new {
+            Some(new) if new.is_immediate => self.store_immediate(new, change, state)?,
+            Some(new) => self.window = Some((&new.name, Some(checked_window(new, state)?))),
+            None => (),
+        }
+        Ok(())
+    }
+
+    fn remove(
+        &mut self,
+        old: &'a Silence,
+        change: &'a SilenceChange,
+        state: &State,
+    ) -> Result<(), Rejection> {
+        let conflict = || rejection::with_subject(RejectionKind::VersionDiffers, "silence");
+        if !old.is_immediate {
+            let stored = state.fleet.monitoring.maintenance.get(&old.name);
+            if stored.is_none_or(|stored| stored.window != *old) {
+                return Err(conflict());
+            }
+            self.window = Some((&old.name, None));
+            return Ok(());
+        }
+
+        let entry = old.for_clusters(Vec::new());
+        for id in &old.clusters {
+            let silences = &mut self.attributes(id, change, state)?.silences;
+            let position = silences.iter().position(|it| *it == entry).ok_or_else(conflict)?;
+            silences.remove(position);
+        }
+        Ok(())
+    }
+
+    fn store_immediate(
+        &mut self,
+        new: &'a Silence,
+        change: &'a SilenceChange,
+        state: &State,
+    ) -> Result<(), Rejection> {
+        check_texts(&new.name, &new.reason, NoteRule::of(state))?;
+        if new.is_endless() && !new.is_mute() {
+            return Err(invalid("end", "a silence with a name needs one"));
+        }
+        if !new.is_running(state.time) {
+            return Err(invalid("end", "it is in the past"));
+        }
+
+        let entry = new.for_clusters(Vec::new());
+        for id in &new.clusters {
+            self.attributes(id, change, state)?.store_silence(entry.clone(), state.time);
+        }
+        Ok(())
+    }
+
+    fn attributes(
+        &mut self,
+        id: &'a str,
+        change: &'a SilenceChange,
+        state: &State,
+    ) -> Result<&mut Attributes, Rejection> {
+        let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
+        let stored = || (cluster.attributes.as_deref().cloned().unwrap_or_default(), change);
+        let (attributes, last_change) = self.clusters.entry(id).or_insert_with(stored);
+        *last_change = change;
+        Ok(attributes)
+    }
+
+    fn apply(self, fleet: &mut Fleet, principal: &str) {
+        let now = fleet.monitoring.now();
+        // The window comes first, so that a cluster which moves into it is silenced throughout.
+        if let Some((name, new)) = self.window {
+            fleet.replace_window(name, new, principal, now);
+        }
+
+        let mut changed = Vec::new();
+        let mut descriptions = Vec::new();
+        for (id, (Attributes { silences, .. }, change)) in self.clusters {
+            let Some(cluster) = fleet.get(id) else { continue };
+            let stored = cluster.attributes.as_deref().cloned().unwrap_or_default();
+            let mut attributes = Attributes { silences, ..stored };
+            fleet.monitoring.summarize_silences(cluster, &mut attributes);
+            changed.push((id, Arc::new(attributes)));
+            descriptions
+                .push(sanitized(&describe(change, now), limits::ATTRIBUTE_CHANGE_BYTES_MAX));
+        }
+
+        fleet.record_silences(&changed, principal);
+        for ((id, attributes), description) in changed.into_iter().zip(descriptions) {
+            fleet.set_attributes(id, attributes, principal, &description);
+        }
+    }
+}
+
+fn checked_window(new: &Silence, state: &State) -> Result<(Silence, Selector), Rejection> {
+    let now = state.time;
+    let stored = state.fleet.monitoring.maintenance.get(&new.name);
+    if let Some(stored) = stored
+        && ends_occurrence(&stored.window, new)
+    {
+        let ended =
+            Silence { start_us: now.as_micros(), end_us: now.as_micros(), ..stored.window.clone() };
+        return Ok((ended, stored.selector.clone()));
+    }
+
+    let selector = check_window(new, state, now)?;
+    // A start in the past would turn earlier downtime of further clusters into maintenance.
+    let keeps_start = stored.is_some_and(|it| {
+        let old = &it.window;
+        old.start() == new.start()
+            && old.selector == new.selector
+            && old.clusters == new.clusters
+            && old.is_maintenance() == new.is_maintenance()
+    });
+    let start = if keeps_start {
+        new.start()
+    } else if new.is_waiting {
+        new.start().max(now)
+    } else {
+        now
+    };
+    Ok((Silence { start_us: start.as_micros(), ..new.clone() }, selector))
+}
+
+/// An occurrence ends when it is replaced by one without any length.
+fn ends_occurrence(old: &Silence, new: &Silence) -> bool {
+    old.recurs() && new.recurs() && new.start() == new.end()
+}
+
+/// What a change does, for the audit log and the events of clusters.
+fn describe(change: &SilenceChange, now: LogTime) -> String {
+    match (&change.old, &change.new) {
+        (Some(old), Some(new)) if ends_occurrence(old, new) => "ends one occurrence".to_owned(),
+        (_, Some(new)) if !new.is_immediate => times_text(new, now).unwrap_or_default(),
+        (_, Some(new)) if new.is_maintenance() => {
+            describe_maintenance(new.end(), &new.name, &new.reason, now)
+        }
+        (_, Some(new)) => describe_muting(new.end(), &new.reason, now),
+        (Some(old), None) if old.recurs() => "deletes the schedule".to_owned(),
+        (Some(old), None) if old.is_mute() => "unmuted".to_owned(),
+        (Some(old), None) => format!("end of the silence {}", old.shown_name()),
+        (None, None) => String::new(),
+    }
+}

@@ -1,0 +1,238 @@
+//! The silences that a cluster stores itself, and the summary in its attributes, which the
+//! evaluation of its health reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use muster_log::{FleetEvent, FleetEventKind, Silence};
+
+use crate::audit::command_records::sanitized;
+use crate::fleet::{Cluster, Fleet};
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::attributes::Attributes;
+use crate::monitoring::cluster_health::evaluation::{Earliest, Evaluation};
+use crate::time::DurationExt as _;
+use crate::{LogTime, limits};
+
+/// Whether the silence can be the caller's. Silences from before feature level 9 have no author.
+pub fn may_be_by(silence: &Silence, caller: &str) -> bool {
+    silence.author.is_empty() || silence.author == caller
+}
+
+/// Which of a cluster's silences is meant by a caller who names only the cluster. A deployment
+/// script ends what it has just started, and leaves the silences of others alone.
+pub fn silence_to_end<'a>(
+    silences: impl Iterator<Item = &'a Silence>,
+    caller: &str,
+) -> Option<&'a Silence> {
+    silences.max_by_key(|it| (may_be_by(it, caller), it.is_maintenance(), it.start()))
+}
+
+impl Attributes {
+    /// Adds a silence. If it replaces a running one, it keeps that start.
+    pub(super) fn store_silence(&mut self, mut new: Silence, now: LogTime) {
+        if let Some(old) = self.silences.iter_mut().find(|it| it.has_name_of(&new)) {
+            if old.is_running(now) {
+                new.start_us = old.start_us;
+            }
+            *old = new;
+            return;
+        }
+
+        if self.silences.len() >= limits::CLUSTER_SILENCES_MAX {
+            self.remove_redundant_silence();
+        }
+        self.silences.push(new);
+    }
+
+    fn remove_redundant_silence(&mut self) {
+        let is_redundant = |silence: &&Silence| {
+            self.silences.iter().any(|other| {
+                other != *silence
+                    && other.is_maintenance() == silence.is_maintenance()
+                    && other.lasts_until() >= silence.lasts_until()
+            })
+        };
+        let shortest = self.silences.iter().filter(is_redundant).min_by_key(|it| it.lasts_until());
+        if let Some(shortest) = shortest.cloned() {
+            self.silences.retain(|it| *it != shortest);
+        }
+    }
+}
+
+impl Monitoring {
+    /// The running immediate silences of a cluster, without its ID.
+    pub fn immediate_silences(&self, cluster: &Cluster, now: LogTime) -> Vec<Silence> {
+        let Some(attributes) = &cluster.attributes else { return Vec::new() };
+        let mut silences = if self.has(Feature::IndependentSilences) {
+            attributes.silences.clone()
+        } else {
+            attributes.silences_at_level_8(now)
+        };
+        silences.retain(|it| it.is_running(now));
+        silences
+    }
+
+    /// Of the running silences that are no maintenance, the one that ends last.
+    fn muting<'a>(
+        &'a self,
+        cluster: &Cluster,
+        immediate: &'a [Silence],
+        now: LogTime,
+    ) -> Option<&'a Silence> {
+        let all = self.maintenance.muting(cluster).into_iter().chain(immediate);
+        all.filter(|it| !it.is_maintenance() && it.is_running(now))
+            .max_by_key(|it| it.lasts_until())
+    }
+
+    /// Brings the summary in the `attributes` of a cluster up to date with their silences.
+    pub(crate) fn summarize_silences(&self, cluster: &Cluster, attributes: &mut Attributes) {
+        let now = self.now();
+        let was_in_maintenance = attributes.maintenance_until > now;
+        let running = attributes.silences.iter().filter(|it| it.is_running(now));
+        let maintenance = running.filter(|it| it.is_maintenance()).max_by_key(|it| it.end());
+        if maintenance.is_none() {
+            attributes.maintenance_since = LogTime::NEVER;
+        } else if !was_in_maintenance {
+            attributes.maintenance_since = now;
+        }
+        let maintenance = maintenance.cloned().unwrap_or_default();
+        attributes.maintenance_until = maintenance.end();
+        attributes.maintenance_name = maintenance.name;
+        attributes.maintenance_reason = maintenance.reason;
+
+        let muting = self.muting(cluster, &attributes.silences, now);
+        attributes.muted = muting.is_some();
+        attributes.muted_until = muting.map_or(LogTime::NEVER, Silence::end);
+        attributes.mute_reason = muting.map(|it| it.reason.clone()).unwrap_or_default();
+    }
+
+    /// Notes in the `new` evaluation what must change in the cluster's attributes. Returns whether
+    /// the cluster is muted at `now`.
+    pub(crate) fn evaluate_silences(
+        &self,
+        cluster: &Cluster,
+        new: &mut Evaluation,
+        now: LogTime,
+        next: &mut Earliest,
+    ) -> bool {
+        let attributes = cluster.attributes.as_deref();
+        let stored_end = attributes.map_or(LogTime::NEVER, |it| it.muted_until);
+        let has_expired = stored_end != LogTime::NEVER && next.has_come(stored_end, now);
+        if !self.has(Feature::IndependentSilences) {
+            let maintenance_end = attributes.and_then(Attributes::unfinished_maintenance);
+            new.ends_silence = maintenance_end.is_some_and(|end| next.has_come(end, now));
+            new.ends_muting = has_expired;
+            return cluster.is_muted() && !has_expired;
+        }
+
+        let immediate = attributes.map(|it| it.silences.as_slice()).unwrap_or_default();
+        let first_end = immediate.iter().filter(|it| !it.is_endless()).map(Silence::end).min();
+        new.ends_silence = first_end.is_some_and(|end| next.has_come(end, now));
+
+        let Some(muting) = self.muting(cluster, immediate, now) else {
+            new.ends_muting = cluster.is_muted();
+            return false;
+        };
+        new.stores_muting = !attributes.is_some_and(|it| {
+            it.muted && it.muted_until == muting.end() && it.mute_reason == muting.reason
+        });
+        true
+    }
+}
+
+impl Fleet {
+    /// A window cannot change all of its clusters in one entry, so their next evaluations do that.
+    pub(crate) fn store_muting(&mut self, id: &str) {
+        let Some(cluster) = self.get(id) else { return };
+        let mut attributes = cluster.attributes.as_deref().cloned().unwrap_or_default();
+        self.monitoring.summarize_silences(cluster, &mut attributes);
+        self.modify(id, |cluster| cluster.attributes = Some(Arc::new(attributes)));
+    }
+
+    /// Removes the immediate silences of these clusters whose time is over.
+    pub(crate) fn end_immediate_silences(&mut self, ids: &[String], now: LogTime) {
+        if !self.monitoring.has(Feature::IndependentSilences) {
+            self.end_maintenance_at_level_8(ids, now);
+            return;
+        }
+
+        let mut changed = Vec::new();
+        for id in ids {
+            if let Some(cluster) = self.get(id)
+                && let Some(old) = cluster.attributes.as_deref()
+                && old.silences.iter().any(|it| !it.is_running(now))
+            {
+                let mut new = old.clone();
+                new.silences.retain(|it| it.is_running(now));
+                self.monitoring.summarize_silences(cluster, &mut new);
+                changed.push((id.as_str(), Arc::new(new)));
+            }
+        }
+
+        self.record_silences(&changed, "");
+        for (id, new) in changed {
+            self.modify(id, |cluster| {
+                cluster.attributes = (*new != Attributes::default()).then_some(new)
+            });
+        }
+    }
+
+    /// Records which silences start, change or end. It must be called before the clusters get the
+    /// `changed` attributes. A mute is only recorded as an update of its cluster.
+    pub(crate) fn record_silences(&mut self, changed: &[(&str, Arc<Attributes>)], principal: &str) {
+        if !self.monitoring.has(Feature::IndependentSilences) {
+            self.record_maintenance_at_level_8(changed, principal);
+            return;
+        }
+
+        let now = self.monitoring.now();
+        let mut ended = BTreeMap::<String, BTreeSet<&str>>::new();
+        let mut started = BTreeMap::<_, BTreeSet<&str>>::new();
+        for (id, new) in changed {
+            let old = self.get(id).and_then(|cluster| cluster.attributes.as_deref());
+            let old = old.map(|it| it.silences.as_slice()).unwrap_or_default();
+            for silence in old.iter().filter(|it| !it.is_mute() && !new.silences.contains(it)) {
+                let continues = silence.is_running(now)
+                    && new.silences.iter().any(|it| it.has_name_of(silence));
+                if !continues {
+                    ended.entry(silence.name.clone()).or_default().insert(id);
+                }
+            }
+            for silence in new.silences.iter().filter(|it| !it.is_mute() && !old.contains(it)) {
+                started
+                    .entry((&silence.name, silence.end(), &silence.reason))
+                    .or_default()
+                    .insert(id);
+            }
+        }
+
+        for (name, ids) in ended {
+            let end = silence_event(FleetEventKind::MaintenanceEnded, &name, principal);
+            self.monitoring.record_event(FleetEvent { previous: ids_text(ids), ..end });
+        }
+        for ((name, end, reason), ids) in started {
+            self.monitoring.record_event(FleetEvent {
+                current: ids_text(ids),
+                reason: reason.clone(),
+                duration_us: (end - now).to_micros(),
+                ..silence_event(FleetEventKind::MaintenanceStarted, name, principal)
+            });
+        }
+    }
+}
+
+pub(super) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -> FleetEvent {
+    FleetEvent {
+        kind: kind.into(),
+        subject: name.to_owned(),
+        principal: principal.to_owned(),
+        ..FleetEvent::default()
+    }
+}
+
+/// Lists the IDs, within the size limit that the list of a window has.
+pub(super) fn ids_text(ids: BTreeSet<&str>) -> String {
+    sanitized(&Vec::from_iter(ids).join(", "), limits::SELECTOR_BYTES_MAX)
+}

@@ -1,0 +1,263 @@
+//! Two operators in different time zones use silences.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost_types::Timestamp;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::Value;
+
+use crate::support::auth::{
+    ROOT_TOKEN, create_robot_token, root_cli, set_roles, start_with_auth, use_token,
+};
+use crate::support::cli::{Cli, CommandOutput};
+use crate::support::replicas::Replicas;
+use crate::support::terminal::{at_terminal, unattended};
+
+const CLUSTERS: [&str; 3] = ["a", "b", "c"];
+const HOUR: i64 = 3600;
+
+struct Operator {
+    name: String,
+    zone: &'static str,
+    /// Hours ahead of UTC in January.
+    offset: i64,
+    cli: Cli,
+}
+
+impl Operator {
+    /// `_` is a space within an argument.
+    fn run(&self, command: &str) -> CommandOutput {
+        let words: Vec<_> = command.split_whitespace().map(|word| word.replace('_', " ")).collect();
+        let ran = self.cli.run(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(ran.code, 0, "{command}: {ran:?}");
+        ran
+    }
+
+    fn json(&self, command: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{command} -o json")).out).unwrap()
+    }
+
+    fn silences(&self) -> Vec<Value> {
+        self.json("silence list")["silences"].as_array().unwrap().clone()
+    }
+
+    fn names(&self) -> String {
+        self.run("silence list -o name").out
+    }
+}
+
+async fn start() -> (Replicas, [Operator; 2]) {
+    let replicas = start_with_auth(1).await;
+    let client = replicas.client(0);
+    let root = root_cli(&replicas, 0);
+    for id in CLUSTERS {
+        root.ok(&["license", "add-cluster", "--id", id, "--address", "grpc://127.0.0.1:1"]);
+    }
+
+    let operator = async |robot: &str, zone, offset| {
+        let name = format!("robot:{robot}");
+        set_roles(&client, ROOT_TOKEN, &name, &["onCall"]).await.unwrap();
+        let mut cli = Cli::connected(&replicas.pachd_address(0));
+        use_token(&cli, &create_robot_token(&client, robot, 0).await);
+        cli.set_variable("TZ", zone);
+        Operator { name, zone, offset, cli }
+    };
+    let operators =
+        [operator("berlin", "Europe/Berlin", 1).await, operator("tokyo", "Asia/Tokyo", 9).await];
+    (replicas, operators)
+}
+
+fn seconds(time: &Value) -> i64 {
+    time.as_str().unwrap().parse::<Timestamp>().unwrap().seconds
+}
+
+/// Times are hours from the start of 2099-01-31 in UTC.
+#[derive(Clone, Debug, PartialEq)]
+struct PlainSilence {
+    author: String,
+    clusters: BTreeSet<String>,
+    /// `None` if it is running.
+    start: Option<i64>,
+    end: i64,
+    is_maintenance: bool,
+}
+
+type PlainList = BTreeMap<String, PlainSilence>;
+
+fn listed(operator: &Operator) -> PlainList {
+    let hours = |time| (seconds(time) - seconds(&"2099-01-31T00:00:00Z".into())) / HOUR;
+    let mut list = PlainList::new();
+    for entry in &operator.silences() {
+        let silence = PlainSilence {
+            author: entry["author"].as_str().unwrap().to_owned(),
+            clusters: serde_json::from_value(entry["ids"].clone()).unwrap(),
+            start: (entry["running"] == false).then(|| hours(&entry["start"])),
+            end: hours(&entry["end"]),
+            is_maintenance: entry["maintenance"] == true,
+        };
+        assert_eq!(list.insert(entry["name"].as_str().unwrap().to_owned(), silence), None);
+    }
+    list
+}
+
+fn random_creation(random: &mut StdRng, operator: &Operator) -> (String, PlainSilence) {
+    let Operator { zone, offset, .. } = operator;
+    let first = random.random_range(10..16);
+    let last = random.random_range(16..24);
+    let at = format!("--at 2099-01-31T{first}:00");
+    let (times, start, end) = match random.random_range(0..6) {
+        0 => (format!("{at} --until {last}:00"), Some(first), last),
+        1 => (
+            format!("{at} --until {last}:00 --time-zone {zone}"),
+            Some(first - offset),
+            last - offset,
+        ),
+        2 => (format!("{at}+03:00 --until {last}:00"), Some(first - 3), last - 3),
+        3 => (format!("--until 2099-01-31T{last}:00 --time-zone {zone}"), None, last - offset),
+        _ => (format!("--until 2099-01-31T{last}:00"), None, last),
+    };
+
+    let count = random.random_range(1..=2);
+    let ids: Vec<String> =
+        CLUSTERS.choose_multiple(random, count).map(|id| (*id).to_owned()).collect();
+    let is_maintenance = random.random();
+    let arguments = format!("{} {times} --maintenance={is_maintenance}", ids.join(" "));
+    let clusters = ids.into_iter().collect();
+    (
+        arguments,
+        PlainSilence { author: operator.name.clone(), clusters, start, end, is_maintenance },
+    )
+}
+
+/// Returns a command, and applies it to the plain list.
+fn random_command(random: &mut StdRng, operator: &Operator, list: &mut PlainList) -> String {
+    let name = format!("s{}", random.random_range(0..4));
+    let Some(silence) = list.get_mut(&name) else {
+        let (arguments, silence) = random_creation(random, operator);
+        list.insert(name.clone(), silence);
+        return format!("create {name} {arguments}");
+    };
+
+    let id = *CLUSTERS.choose(random).unwrap();
+    let change = match random.random_range(0..7) {
+        0 => {
+            silence.end += 2;
+            "--for +2h".to_owned()
+        }
+        1 => {
+            silence.end = 20;
+            "--until 2099-01-31T20:00Z".to_owned()
+        }
+        2 => {
+            silence.is_maintenance ^= true;
+            format!("--maintenance={}", silence.is_maintenance)
+        }
+        3 | 4 if silence.clusters.insert(id.to_owned()) => format!("--add-cluster {id}"),
+        3 | 4 if silence.clusters.len() > 1 => {
+            silence.clusters.remove(id);
+            format!("--remove-cluster {id}")
+        }
+        _ => {
+            list.remove(&name);
+            return format!("end {name}");
+        }
+    };
+    format!("update {name} {change}")
+}
+
+#[tokio::test]
+async fn random_commands_agree_with_a_plain_list_of_silences() {
+    let (_replicas, operators) = start().await;
+    let mut random = StdRng::seed_from_u64(1);
+    let mut list = PlainList::new();
+    for _ in 0..60 {
+        let operator = operators.choose(&mut random).unwrap();
+        let command = random_command(&mut random, operator, &mut list);
+        println!("{}: {command}", operator.name);
+        operator.json(&format!("silence {command} --yes"));
+        assert_eq!(listed(operator), list);
+
+        for cluster in operator.json("cluster list")["clusters"].as_array().unwrap() {
+            let id = cluster["id"].as_str().unwrap();
+            for (field, is_maintenance) in [("maintenance_until", true), ("muted_until", false)] {
+                let running =
+                    list.values().filter(|it| it.start.is_none() && it.clusters.contains(id));
+                let end =
+                    running.filter(|it| it.is_maintenance == is_maintenance).map(|it| it.end).max();
+                let expected =
+                    end.map(|hours| seconds(&"2099-01-31T00:00:00Z".into()) + hours * HOUR);
+                assert_eq!(
+                    cluster[field].is_string().then(|| seconds(&cluster[field])),
+                    expected,
+                    "{cluster}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn ending_by_cluster_spares_a_colleague_and_names_what_remains() {
+    let (_replicas, [person, script]) = start().await;
+    person.run("cluster update a --mute");
+    script.run("silence create deployment a --for 10m");
+    person.run("silence create migration a --for 8h");
+
+    let ended = script.run("silence end --cluster a");
+    assert_eq!(script.names(), "a\nmigration\n");
+    for hint in ["muster silence end migration", "muster cluster update a --unmute"] {
+        assert!(ended.err.contains(hint), "{ended:?}");
+    }
+
+    person.run("silence end migration");
+    assert_eq!(script.json("silence end --cluster a")["clusters"], 0);
+    assert_eq!(person.json("silence end --cluster a")["clusters"], 1);
+    assert_eq!(person.names(), "");
+}
+
+#[tokio::test]
+async fn more_time_prolongs_the_current_occurrence() {
+    let (_replicas, [operator, _]) = start().await;
+    let now = seconds(&operator.json("cluster list")["time"]);
+    let start = (now - 100 * 60) / 60 * 60;
+    let schedule = format!("{}_{}_*_*_*", start / 60 % 60, start / HOUR % 24);
+    operator.run(&format!("silence create nightly a b --schedule {schedule} --for 2h --yes"));
+    let update = |flags: &str| {
+        operator.run(&format!("silence update nightly {flags} --yes"));
+        let silence = operator.silences().remove(0);
+        (seconds(&silence["end"]) - start, silence["duration_ms"].as_i64().unwrap() / 1000)
+    };
+
+    assert_eq!(update("--for +1h"), (3 * HOUR, 2 * HOUR));
+    assert_eq!(update("--reason late"), (3 * HOUR, 2 * HOUR));
+    let end = Timestamp { seconds: start + 5 * HOUR, nanos: 0 };
+    assert_eq!(update(&format!("--until {end}")), (5 * HOUR, 2 * HOUR));
+    assert_eq!(update("--for 3h"), (5 * HOUR, 3 * HOUR));
+    let (end, duration) = update("--for 1h");
+    assert!(start + end >= now + HOUR && duration == HOUR, "{end} {duration}");
+}
+
+#[tokio::test]
+async fn a_terminal_asks_only_if_silenced_time_is_removed() {
+    let (_replicas, [first, second]) = start().await;
+    first.run("silence create a --for 6h");
+    first.run("silence create move b c --at 2099-01-31T22:00 --for 4h --yes");
+    first.run("cluster update c --mute");
+    let before = first.silences();
+
+    for command in [
+        "create a --for 30m",
+        "create move b c --at 2099-02-02T22:00 --for 4h",
+        "update move --remove-cluster c",
+        "update c --for 1h",
+    ] {
+        let shown = at_terminal(&second.cli, &format!("silence {command}"), || "n");
+        assert!(shown.contains("robot:berlin. To keep both"), "{shown}");
+    }
+    assert_eq!(first.silences(), before);
+
+    unattended(&second.cli, "silence create reboot a --for 30m");
+    unattended(&second.cli, "silence update a --for +1h");
+}
