@@ -10,6 +10,7 @@ use muster_state::auth::bindings::Resource;
 use muster_state::{LogTime, State, rpcs};
 use tonic::Status;
 
+use crate::coverage::warnings_of_change;
 use crate::effects::{Comparison, named};
 use crate::middleware::admission::RequestAdmission;
 use crate::search::Search;
@@ -85,9 +86,12 @@ impl DryRun<'_> {
 
         let mut effects = comparison.into_effects();
         effects.effects.extend(self.ended_own_roles());
+
+        effects.warnings.extend(warnings_of_change(self.before, &self.after, &effects.effects));
+        effects.warnings.extend_from_slice(&self.warnings);
         let mut seen = BTreeSet::new();
-        let distinct = self.warnings.iter().filter(|text| seen.insert(*text));
-        effects.warnings.extend(distinct.take(WARNINGS_MAX).cloned());
+        effects.warnings.retain(|text| seen.insert(text.clone()));
+        effects.warnings.truncate(WARNINGS_MAX);
         effects
     }
 

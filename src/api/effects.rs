@@ -16,6 +16,7 @@ use muster_views::effects::{EffectSum, clusters_text};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
+use crate::coverage::tier_warning;
 use crate::role_effects::ClusterRoles;
 
 pub(crate) struct Comparison<'a> {
@@ -29,6 +30,8 @@ pub(crate) struct Comparison<'a> {
     receivers: Vec<Routes<'a>>,
     /// The clusters whose current outage becomes a maintenance.
     excused_outages: Vec<String>,
+    /// The clusters that are new without a tier, or lose theirs.
+    without_tier: Vec<String>,
     sum: EffectSum,
     digest: Sha256,
 }
@@ -92,6 +95,7 @@ impl<'a> Comparison<'a> {
             changed_policies,
             receivers: Vec::new(),
             excused_outages: Vec::new(),
+            without_tier: Vec::new(),
             sum: EffectSum::default(),
             digest: Sha256::new(),
         }
@@ -108,7 +112,7 @@ impl<'a> Comparison<'a> {
 
     pub(crate) fn into_effects(mut self) -> Effects {
         self.digest_replaced();
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(tier_warning(&self.without_tier));
         if !self.excused_outages.is_empty() {
             let total = u64::try_from(self.excused_outages.len()).unwrap_or(u64::MAX);
             warnings.push(format!(
@@ -168,6 +172,9 @@ impl<'a> Comparison<'a> {
             && after.fleet().monitoring().maintenance_end(new, after.time()).is_some()
         {
             self.excused_outages.push(id.to_owned());
+        }
+        if new.tier().is_empty() && old.is_none_or(|old| !old.tier().is_empty()) {
+            self.without_tier.push(id.to_owned());
         }
         if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
             effects.push(named(EffectKind::SimilarTier, new.tier()));

@@ -3,6 +3,7 @@
 
 mod caller;
 mod conditions;
+mod coverage;
 mod doctor;
 mod dry_run;
 mod effects;

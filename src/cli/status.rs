@@ -13,12 +13,14 @@ use muster_proto::v1::{
 };
 use muster_text::escape::escape;
 use muster_text::{format_duration, go_duration};
-use muster_views::fleet::{STATES, state_name, subtract_own_registration};
+use muster_views::condition::{LIVENESSES, count_where, is_outage_alert};
+use muster_views::fleet::{STATES, liveness_name, state_name, subtract_own_registration};
 use muster_views::group_health::findings::{including_outside_failures, is_cut_off, quorum_text};
 use muster_views::upgrade::PendingUpgrade;
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
+use super::cluster::condition::liveness_problems;
 use super::cluster::json::cluster_json;
 use super::cluster::overview::ManagementOverview;
 use super::incident::format::list_json;
@@ -40,8 +42,8 @@ pub const STALENESS_MAX: Duration = Duration::from_hours(1);
 /// Clusters or incidents that a problem names.
 const SHOWN_MAX: u8 = 3;
 
-/// Print the state of the group, its license and the fleet. Open incidents follow, the most severe
-/// first, and each problem comes with a command to try next. The exit code is 0 if the group is
+/// Print the state of the group, its license and the fleet. Clusters that do not work and open
+/// incidents follow, and each problem comes with a command to try next. The exit code is 0 if the group is
 /// healthy, 7 if it is degraded and 8 if it is down. If your roles allow you to see only some of this
 /// information, that part is printed, and the exit code is not 0.
 #[derive(Debug, Args)]
@@ -272,11 +274,23 @@ fn count(fleet: &SummaryResponse, state: ClusterState) -> u64 {
     fleet.counts.iter().filter(|it| it.state() == state).map(|it| it.clusters).sum()
 }
 
+fn counts_by_liveness(fleet: &SummaryResponse) -> [(u64, String); 3] {
+    LIVENESSES.map(|(liveness, _)| {
+        let clusters = count_where(&fleet.liveness_counts, |it| it.liveness() == liveness);
+        (clusters, liveness_name(liveness).to_owned())
+    })
+}
+
 fn fleet_text(fleet: &SummaryResponse) -> String {
     let mut fleet = fleet.clone();
     subtract_own_registration(fleet.own_registration.as_ref(), &mut fleet.total, &mut fleet.counts);
 
-    let counts = STATES.map(|state| (count(&fleet, state), state_name(state).to_lowercase()));
+    let counts = if fleet.liveness_counts.is_empty() {
+        // An earlier release counts only the states.
+        STATES.map(|state| (count(&fleet, state), state_name(state).to_lowercase())).to_vec()
+    } else {
+        counts_by_liveness(&fleet).to_vec()
+    };
     let parts: Vec<String> = counts
         .into_iter()
         .filter(|(count, _)| *count > 0)
@@ -306,7 +320,11 @@ fn problems(
     // Findings with the same command share a paragraph.
     let mut problems = Vec::<StatusProblem>::new();
     let mut findings: Vec<_> = health.findings.iter().collect();
-    let of_incidents = incidents.map(|response| incident_problems(response, &mut findings));
+    let by_liveness = fleet.filter(|it| !it.liveness_counts.is_empty());
+    let of_incidents = incidents.cloned().map(|mut response| {
+        response.counts.retain(|it| by_liveness.is_none() || !is_outage_alert(&it.alert));
+        incident_problems(&response, &mut findings)
+    });
     findings.sort_by_key(|finding| finding.effect() == HealthEffect::Notice);
     for HealthFinding { text, command, .. } in findings {
         match problems.iter_mut().find(|problem| problem.command == *command) {
@@ -315,7 +333,10 @@ fn problems(
         }
     }
 
-    if let Some(of_incidents) = of_incidents {
+    if let Some(fleet) = by_liveness {
+        problems.extend(liveness_problems(fleet));
+        problems.extend(of_incidents.unwrap_or_default());
+    } else if let Some(of_incidents) = of_incidents {
         problems.extend(of_incidents);
         problems.extend(fleet.and_then(suppressed_problem));
     } else {
@@ -382,7 +403,12 @@ fn fleet_json(fleet: &SummaryResponse) -> Value {
         .into_iter()
         .map(|state| (state_name(state).to_lowercase(), count(fleet, state).into()))
         .collect();
+    let by_liveness: serde_json::Map<String, Value> = counts_by_liveness(fleet)
+        .into_iter()
+        .map(|(clusters, name)| (name, clusters.into()))
+        .collect();
     json!({
+        "by_liveness": (!fleet.liveness_counts.is_empty()).then_some(by_liveness),
         "total": fleet.total,
         "by_state": by_state,
         "in_maintenance": fleet.in_maintenance,

@@ -111,6 +111,22 @@ impl ProblemDescription {
     pub fn of_event(event: &FleetEvent) -> ProblemDescription {
         let problem = ProblemDescription::of(event.kind());
         let Some(component) = failed_component(event) else { return problem };
+        ProblemDescription { alert: problem.alert, ..ProblemDescription::of_component(component) }
+    }
+
+    /// The problem of a cluster whose heartbeats are missing.
+    pub fn of_absence(has_agent: bool) -> ProblemDescription {
+        let (advice, runbook) = if has_agent {
+            (CHECK_AGENT, AGENT_IS_SILENT)
+        } else {
+            (CHECK_CLUSTER, PACHD_IS_SILENT)
+        };
+        ProblemDescription { advice, runbook, ..ProblemDescription::of(Kind::ClusterMissing) }
+    }
+
+    /// The problem of a cluster that is down.
+    pub fn of_component(component: Component) -> ProblemDescription {
+        let problem = ProblemDescription::of(Kind::ClusterDown);
         #[expect(clippy::wildcard_enum_match_arm, reason = "most components share their advice")]
         let advice = match component {
             Component::Registration => REGISTER_AGAIN,

@@ -149,7 +149,7 @@ impl ClockReset {
 
     fn monitoring(self, record: &mut MonitoringRecord) {
         if let Some(own) = &mut record.own_timeline {
-            own.periods.retain(|period| period.end_us <= self.now);
+            own.periods.retain(|period| period.start_us.max(period.end_us) <= self.now);
             own.days.retain(|day| day.end_us <= self.now);
             self.adjust_past(&mut own.known_since_us);
         }

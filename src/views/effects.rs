@@ -97,11 +97,15 @@ pub fn are_same(shown: &Effects, current: &Effects) -> bool {
 
 /// One line for each effect and each warning.
 pub fn lines(effects: &Effects) -> Vec<String> {
+    let warnings = effects.warnings.iter().map(|text| format!("Warning: {text}"));
+    effect_lines(effects).into_iter().chain(warnings).collect()
+}
+
+pub fn effect_lines(effects: &Effects) -> Vec<String> {
     let more = effects
         .incomplete
         .then(|| "More effects are not shown: make a smaller change to see all of them".to_owned());
-    let warnings = effects.warnings.iter().map(|text| format!("Warning: {text}"));
-    effects.effects.iter().map(line).chain(more).chain(warnings).collect()
+    effects.effects.iter().map(line).chain(more).collect()
 }
 
 fn line(effect: &Effect) -> String {

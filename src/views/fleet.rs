@@ -61,16 +61,6 @@ pub fn liveness_name(liveness: Liveness) -> &'static str {
     }
 }
 
-/// Such as `down: object store`.
-pub fn liveness_text(cluster: &FleetCluster) -> String {
-    let name = liveness_name(cluster.liveness());
-    if cluster.component.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{name}: {}", cluster.component)
-    }
-}
-
 /// The reason of a problem, and why it is not notified; empty for a healthy cluster.
 pub fn remarks(cluster: &FleetCluster) -> String {
     let has_problem = cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
@@ -103,6 +93,13 @@ pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
         (has(|it| it.has_newer_state), "newer policies than Muster"),
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)
+}
+
+/// The [`flags`] that add something to the cluster's condition. One that does not work protects nothing either.
+pub fn further_flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
+    let is_up = cluster.liveness() == Liveness::Up;
+    let implied = ["unprotected", "agent cannot apply changes", "no incident"];
+    flags(cluster).filter(move |flag| is_up || !implied.contains(flag))
 }
 
 pub fn probe_outcome_name(outcome: ProbeOutcome) -> &'static str {

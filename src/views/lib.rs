@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod availability;
+pub mod condition;
 pub mod denials;
 pub mod directory;
 pub mod effects;
@@ -13,6 +14,7 @@ pub mod management;
 pub mod review;
 pub mod shell;
 pub mod silences;
+pub mod similar;
 pub mod upgrade;
 pub mod urgency;
 pub mod users;

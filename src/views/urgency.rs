@@ -2,7 +2,8 @@
 //! most urgent one.
 
 use muster_proto::v1::{
-    ClusterSample, LockStatus, MaintenanceWindow, PolicyStatus, ReceiverStatus, Report,
+    ClusterSample, ClusterUrgency, LockStatus, MaintenanceWindow, PolicyStatus, ReceiverStatus,
+    Report,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +23,37 @@ impl Urgency {
             Urgency::Normal => 2,
             Urgency::Past => 3,
         }
+    }
+}
+
+/// The parts of a list of clusters, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ListPart {
+    Critical,
+    Warning,
+    /// The outage is not confirmed yet, or is a maintenance.
+    Failing,
+    Recovered,
+    Other,
+    Muted,
+}
+
+/// Whether a cluster has an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutagePhase {
+    None,
+    Ongoing,
+    Recovered,
+}
+
+pub fn of_cluster(urgency: ClusterUrgency, outage: OutagePhase) -> ListPart {
+    match (urgency, outage) {
+        (ClusterUrgency::Muted, _) => ListPart::Muted,
+        (_, OutagePhase::Recovered) => ListPart::Recovered,
+        (ClusterUrgency::Critical, _) => ListPart::Critical,
+        (ClusterUrgency::Warning, _) => ListPart::Warning,
+        (_, OutagePhase::Ongoing) => ListPart::Failing,
+        (_, OutagePhase::None) => ListPart::Other,
     }
 }
 
@@ -53,7 +85,7 @@ pub fn of_receiver(status: &ReceiverStatus) -> Urgency {
         || !status.failed.is_empty()
         || status.attempts.iter().any(|attempt| !attempt.error.is_empty())
         || status.credentials.iter().any(|name| name == "unreadable");
-    if is_failing { Urgency::Failing } else { Urgency::Normal }
+    if is_failing || !status.warnings.is_empty() { Urgency::Failing } else { Urgency::Normal }
 }
 
 pub fn of_replica(report: &Report) -> Urgency {

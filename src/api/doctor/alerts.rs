@@ -17,6 +17,7 @@ use muster_state::notifications::Route;
 use muster_views::group_health::findings;
 
 use super::{FINDINGS_MAX, Facts, advice, clusters};
+use crate::coverage;
 
 const ADD_RECEIVER: &str = "muster receiver create slack NAME URL";
 
@@ -70,6 +71,35 @@ pub(super) fn tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
         )
     });
     findings.collect()
+}
+
+pub(super) fn missing_tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let Some(gap) = coverage::tier_gap(state, |_, _| true) else { return Vec::new() };
+    vec![advice(
+        &sentence(gap),
+        "Give the tier production to each cluster that must page, and another one, such as test, to the rest.",
+        "muster cluster update ID --tier production",
+    )]
+}
+
+pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let finding =
+        |gap, command| advice(&sentence(gap), "Correct its clusters, or delete it.", command);
+    let of_receivers = state.receivers().iter().flat_map(|it| coverage::receiver_gaps(state, it));
+    let of_policies =
+        state.management().policies().iter().flat_map(|it| coverage::policy_gaps(state, it));
+    let findings = of_receivers.map(|gap| finding(gap, "muster receiver list"));
+    findings
+        .chain(of_policies.map(|gap| finding(gap, "muster policy list")))
+        .take(FINDINGS_MAX)
+        .collect()
+}
+
+fn sentence(mut text: String) -> String {
+    if let Some(first_letter) = text.get_mut(..1) {
+        first_letter.make_ascii_uppercase();
+    }
+    text + "."
 }
 
 pub(super) fn watchdog(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {

@@ -252,6 +252,22 @@ const CHECKS: &[Check] = &[
         find: alerts::tiers,
     },
     Check {
+        name: "missing_tiers",
+        subject: "Tiers",
+        passed_text: "Every cluster has a tier",
+        goal: "Every cluster has a tier",
+        added_in: Some(Release::V0_9),
+        find: alerts::missing_tiers,
+    },
+    Check {
+        name: "matches",
+        subject: "Clusters of receivers and policies",
+        passed_text: "None is missing or unknown",
+        goal: "Every receiver and policy matches a cluster, and names only registered ones",
+        added_in: Some(Release::V0_9),
+        find: alerts::matches,
+    },
+    Check {
         name: "problems",
         subject: "Open problems",
         passed_text: "There are none",

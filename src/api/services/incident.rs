@@ -73,7 +73,11 @@ impl incident_server::Incident for IncidentService {
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let incident = find(&state, request.get_ref().id)?;
         let now = state.time().max(self.server.now());
+        let cluster =
+            if incident.is_about_cluster() { state.fleet().get(&incident.subject) } else { None };
         let response = DescribeIncidentResponse {
+            cluster: cluster
+                .map(|it| super::fleet::fleet_cluster(&state, &incident.subject, it, now)),
             incident: Some(incident_message(
                 &self.server.notifications.links(&state),
                 &state,

@@ -35,6 +35,10 @@ pub(super) async fn effects(
     let mut sum = EffectSum::default();
     let mut after_id = String::new();
     let mut has_more = clusters.peek().is_some() || !others.is_empty();
+    if !has_more {
+        return Ok(Effects { warnings: standing_warnings(server).await, ..Effects::default() });
+    }
+    let mut warnings: Option<Vec<String>> = None;
     while has_more {
         let mut part: Vec<_> = plan.preparation.iter().filter_map(step).collect();
         let mut bytes = 0;
@@ -53,6 +57,7 @@ pub(super) async fn effects(
             steps,
             after_id: std::mem::replace(&mut after_id, last_id.clone()),
             last_id,
+            all_warnings: true,
         };
 
         let response = match server.call(server.management().plan(request)).await {
@@ -71,9 +76,21 @@ pub(super) async fn effects(
             let Some(change) = change else { return Err(check_failure(server, &status)) };
             add_problem(server, document, change, status, problems)?;
         }
-        sum.add_all(response.effects.unwrap_or_default());
+        // The labels in one request can close a gap that the other requests still see.
+        let effects = response.effects.unwrap_or_default();
+        warnings
+            .get_or_insert_with(|| effects.warnings.clone())
+            .retain(|it| effects.warnings.contains(it));
+        sum.add_all(effects);
     }
-    Ok(sum.into_effects())
+    Ok(Effects { warnings: warnings.unwrap_or_default(), ..sum.into_effects() })
+}
+
+/// A plan without changes needs no dry run, so a caller who may not make one merely gets no warnings.
+async fn standing_warnings(server: &Server) -> Vec<String> {
+    let request = PlanRequest { all_warnings: true, ..PlanRequest::default() };
+    let response = server.call(server.management().plan(request)).await.unwrap_or_default();
+    response.effects.unwrap_or_default().warnings
 }
 
 /// Tries each distinct change of clusters alone.

@@ -94,6 +94,9 @@ impl Input {
     }
 
     fn print(&self, plan: &Plan) -> Result<(), Failure> {
+        for warning in &plan.effects.warnings {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
         self.remote.output.print(|| report::text(plan), || report::json(plan))
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn text(plan: &Plan) -> String {
         lines.push(format!("! {kind} {name} is skipped: {reason}"));
     }
 
-    let effect_lines = muster_views::effects::lines(&plan.effects);
+    let effect_lines = muster_views::effects::effect_lines(&plan.effects);
     lines.extend(effect_lines.iter().map(|line| format!("* {line}")));
     lines.push(summary_line(plan));
     output::lines(lines.iter().map(|line| escape_line(line)))

@@ -14,7 +14,8 @@ use super::problem::{EntryProblem, Problems, Source, SourceLocation};
 use super::yaml_tree::{Documents, Entry, Node};
 
 /// All other fields are texts, also if they look like numbers.
-const SWITCHES: [&str; 5] = ["muted", "take_over", "public", "device_flow", "client_credentials"];
+const SWITCHES: [&str; 6] =
+    ["muted", "maintenance", "take_over", "public", "device_flow", "client_credentials"];
 
 pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
     // Tabs are valid in JSON, but not in YAML.

@@ -4,14 +4,16 @@ use clap::Args;
 use muster_proto::v1::{
     DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
+use muster_views::condition::notification_text;
 use muster_views::fleet::{
-    NO_PROBES, csv_table, flags, interval_text, liveness_text, marked_labels, marked_region,
+    NO_PROBES, csv_table, further_flags, interval_text, marked_labels, marked_region,
     probe_outcome_name, state_name,
 };
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Code;
 
+use super::condition::{condition_lines, next_step_lines};
 use super::event::{self, event_json};
 use super::format::{FleetFormat, yaml};
 use super::json::{cluster_json, time_json};
@@ -82,8 +84,17 @@ impl Describe {
 
 fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> String {
     let now = response.time.as_ref();
-    let lines =
-        [health_lines(cluster, now), property_lines(cluster, now), management::lines(cluster, now)];
+    let mut summary = vec![("id", cluster.id.clone())];
+    summary.extend(condition_lines(cluster, response.time));
+    summary.extend(next_step_lines(cluster));
+    summary.push(("an outage is", notification_text(response)));
+    summary.retain(|(_, value)| !value.is_empty());
+    let lines = [
+        summary,
+        health_lines(cluster, now),
+        property_lines(cluster, now),
+        management::lines(cluster, now),
+    ];
     let mut text = properties(&lines.concat());
 
     text.extend(["\n", &probes_table(cluster)]);
@@ -125,16 +136,21 @@ fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'stati
         }
     };
 
+    // The state also counts heartbeats that arrive, and report a problem.
+    let state = state_name(cluster.state());
+    let (state, missed_label) = if cluster.component.is_empty() {
+        (format!("{state}: {}", cluster.reason), "missed heartbeats")
+    } else {
+        (format!("{state}, by the number of failed heartbeats"), "failed heartbeats")
+    };
     vec![
-        ("id", cluster.id.clone()),
-        ("state", format!("{}: {}", state_name(cluster.state()), cluster.reason)),
-        ("since", with_age(&cluster.state_since)),
-        ("liveness", or_dash(&liveness_text(cluster))),
-        ("missed heartbeats", cluster.missed.to_string()),
+        ("state", state),
+        ("state since", with_age(&cluster.state_since)),
+        (missed_label, cluster.missed.to_string()),
         ("next state", or_dash(&next_state_text(cluster, now))),
         ("last heartbeat", with_age(&cluster.last_heartbeat)),
         ("interval", or_dash(&interval_text(cluster))),
-        ("remarks", or_dash(&flags(cluster).collect::<Vec<_>>().join(", "))),
+        ("remarks", or_dash(&further_flags(cluster).collect::<Vec<_>>().join(", "))),
         ("maintenance", or_dash(&maintenance_text(cluster, now))),
         ("muted", muting_text(cluster, now)),
     ]
@@ -210,6 +226,8 @@ fn description_json(cluster: &FleetCluster, response: &DescribeResponse) -> Valu
         json!({ "name": probe.name, "result": result, "detail": probe.detail })
     });
     if let Some(fields) = value.as_object_mut() {
+        fields.insert("outage_severity".to_owned(), json!(response.outage_severity));
+        fields.insert("outage_receivers".to_owned(), json!(response.outage_receivers));
         fields.insert("probes".to_owned(), probes.collect());
         fields.insert("heartbeats".to_owned(), heartbeats.collect());
         fields.insert("events".to_owned(), response.events.iter().map(event_json).collect());
@@ -242,9 +260,9 @@ mod tests {
         };
         expect![[r#"
             id:                payroll
+            liveness:          , silenced for another 2h00m
             state:             LATE: 1 heartbeat is missing
-            since:             2021-05-21T19:34:00Z (6m00s ago)
-            liveness:          -
+            state since:       2021-05-21T19:34:00Z (6m00s ago)
             missed heartbeats: 1
             next state:        MISSING at 2021-05-21T20:34:00Z (in 54m00s) if no heartbeat arrives
             last heartbeat:    2021-05-21T18:19:00Z (1h21m ago)

@@ -5,14 +5,14 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use muster_proto::v1::{ClusterFilter, ClusterState, FleetCluster};
 use muster_text::go_duration;
-use muster_views::fleet::is_managed;
+use muster_views::fleet::{STATES, is_managed};
 
 // Not doc comments: clap would print them as descriptions of the commands.
 
 // Filters that `fleet set` has, too, where `--region` and `--tier` are new values.
 #[derive(Debug, Default, Args)]
 pub(crate) struct HealthFilter {
-    /// Only clusters in these states, such as `late,missing,lost`.
+    /// Only clusters in these states, such as `down,unknown`.
     #[arg(long, value_name = "STATE", value_delimiter = ',', ignore_case = true)]
     state: Vec<StateName>,
     /// Only clusters in any state but healthy.
@@ -52,7 +52,7 @@ pub(crate) struct Selection {
     /// Only clusters whose ID starts with this text.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Only clusters that never sent a heartbeat.
+    /// Only clusters that never sent a heartbeat. For all whose heartbeats are missing, use `--state unknown`.
     #[arg(long)]
     silent: bool,
     /// Only muted clusters; with `--muted=false`, only the others.
@@ -104,6 +104,12 @@ impl Selection {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum StateName {
+    /// Users cannot work.
+    Down,
+    /// No heartbeats arrive.
+    Unknown,
+    /// Heartbeats arrive, and report no problem.
+    Up,
     /// Three or more heartbeats are missing.
     Lost,
     /// Two heartbeats are missing.
@@ -121,6 +127,9 @@ enum StateName {
 impl StateName {
     fn to_message(self) -> ClusterState {
         match self {
+            StateName::Down => ClusterState::Down,
+            StateName::Unknown => ClusterState::Unknown,
+            StateName::Up => ClusterState::Up,
             StateName::Lost => ClusterState::Lost,
             StateName::Missing => ClusterState::Missing,
             StateName::Late => ClusterState::Late,
@@ -133,13 +142,12 @@ impl StateName {
 
 impl HealthFilter {
     pub(crate) fn to_message(&self) -> ClusterFilter {
-        let mut states = self.state.clone();
+        let mut states: Vec<_> = self.state.iter().map(|state| state.to_message()).collect();
         if self.unhealthy {
-            states
-                .extend(StateName::value_variants().iter().filter(|it| **it != StateName::Healthy));
+            states.extend(STATES.into_iter().filter(|it| *it != ClusterState::Healthy));
         }
         ClusterFilter {
-            states: states.iter().map(|state| state.to_message().into()).collect(),
+            states: states.into_iter().map(i32::from).collect(),
             selector: self.selector.clone(),
             version: self.cluster_version.clone(),
             text: self.text.clone(),

@@ -2,9 +2,10 @@
 
 use clap::ValueEnum;
 use muster_proto::v1::{FleetCluster, ListResponse, Liveness};
+use muster_views::condition;
 use muster_views::fleet::{csv_rows, csv_table};
 use muster_views::fleet::{
-    interval_text, is_managed, liveness_text, marked_labels, marked_region, remarks, state_name,
+    further_flags, interval_text, is_managed, marked_labels, marked_region, remarks, state_name,
 };
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -187,17 +188,19 @@ pub(super) fn row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 9
         or_dash(&cluster.region),
         or_dash(&cluster.version),
         or_dash(&cluster.tier),
-        or_dash(&reason(cluster)),
+        or_dash(&reason(cluster, now)),
     ]
 }
 
-/// The state only counts failed heartbeats, so the reason starts with what is down.
-fn reason(cluster: &FleetCluster) -> String {
-    if cluster.liveness() == Liveness::Down {
-        format!("{}; {}", liveness_text(cluster), remarks(cluster))
-    } else {
-        remarks(cluster)
+/// The state only counts failed heartbeats, so the reason starts with the cluster's condition.
+fn reason(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
+    if matches!(cluster.liveness(), Liveness::Up | Liveness::Unspecified) && !cluster.recovered {
+        return remarks(cluster);
     }
+    let condition = condition::describe(cluster, now.copied());
+    let flags = further_flags(cluster).collect::<Vec<_>>().join(", ");
+    let parts = [condition.line(), condition.cause, flags];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
 pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 15] {
@@ -325,6 +328,7 @@ mod tests {
                       "last_heartbeat": "2021-05-21T18:19:00Z",
                       "license_pending": false,
                       "liveness": "",
+                      "liveness_since": null,
                       "maintenance_name": "",
                       "maintenance_reason": "",
                       "maintenance_until": "2021-05-21T21:40:00Z",
@@ -383,6 +387,7 @@ mod tests {
                   last_heartbeat: "2021-05-21T18:19:00Z"
                   license_pending: false
                   liveness: ""
+                  liveness_since: null
                   maintenance_name: ""
                   maintenance_reason: ""
                   maintenance_until: "2021-05-21T21:40:00Z"

@@ -30,6 +30,7 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
         "last_heartbeat": time_json(cluster.last_heartbeat.as_ref()),
         "state": state(cluster.state()),
         "liveness": liveness_name(cluster.liveness()),
+        "liveness_since": time_json(cluster.liveness_since.as_ref()),
         "component": cluster.component,
         "state_since": time_json(cluster.state_since.as_ref()),
         "missed": cluster.missed,

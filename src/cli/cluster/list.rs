@@ -2,9 +2,10 @@
 
 use clap::{Args, ValueEnum};
 use muster_proto::v1::{
-    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
+    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse, Liveness,
 };
 use muster_views::fleet::STATES;
+use muster_views::urgency::{self, ListPart, OutagePhase};
 
 use super::filter::{Filter, Selection};
 use super::format::{FleetFormat, ListFormatter};
@@ -41,7 +42,7 @@ pub(crate) struct List {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Order {
-    /// Like `severity`, but critical problems are first, then all others, and muted clusters last.
+    /// Critical problems first, then other problems, recovered clusters, healthy ones, and muted ones.
     Urgency,
     /// The most severe state first, then by ID.
     Severity,
@@ -50,12 +51,26 @@ pub(super) enum Order {
 
 impl Order {
     /// Clusters with the same rank are ordered by ID.
-    pub(super) fn rank(self, cluster: &FleetCluster) -> (i32, Option<usize>) {
+    pub(super) fn rank(self, cluster: &FleetCluster) -> (ListPart, Option<usize>) {
         let severity = STATES.iter().position(|it| *it == cluster.state());
         match self {
-            Order::Urgency => (cluster.urgency, severity),
-            Order::Severity => (0, severity),
-            Order::Id => (0, None),
+            Order::Urgency => {
+                (urgency::of_cluster(cluster.urgency(), outage_phase(cluster)), severity)
+            }
+            Order::Severity => (ListPart::Other, severity),
+            Order::Id => (ListPart::Other, None),
+        }
+    }
+}
+
+fn outage_phase(cluster: &FleetCluster) -> OutagePhase {
+    match cluster.liveness() {
+        Liveness::Down | Liveness::Unknown if cluster.last_heartbeat.is_some() => {
+            OutagePhase::Ongoing
+        }
+        Liveness::Up if cluster.recovered => OutagePhase::Recovered,
+        Liveness::Down | Liveness::Unknown | Liveness::Up | Liveness::Unspecified => {
+            OutagePhase::None
         }
     }
 }

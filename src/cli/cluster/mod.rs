@@ -2,6 +2,7 @@
 
 pub(crate) mod ca;
 pub(crate) mod change;
+pub(crate) mod condition;
 pub(crate) mod delete;
 pub(crate) mod describe;
 pub(crate) mod effects;

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest};
 use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::shell::quote;
+pub(crate) use muster_views::similar::closest;
 
 use crate::client::connect::Server;
 use crate::output::{self, Failure};
-
-const EDITS_MAX: usize = 2;
 
 /// Such a selector is allowed, because its clusters may come later.
 pub(crate) async fn warn_of_selector(server: &Server, selector: &str) {
@@ -78,17 +77,6 @@ pub(crate) fn unknown_name<'a>(
         Some(closest) => failure.hint(format!("muster {noun} describe {}", quote(closest))),
         None => failure.hint(format!("muster {noun} list")),
     }
-}
-
-/// The most similar of the `known` names, if `name` looks like a typing error of it.
-pub(crate) fn closest<'a>(
-    name: &str,
-    known: impl Iterator<Item = &'a String>,
-) -> Option<&'a String> {
-    let name = name.to_lowercase();
-    let rated = known.map(|it| (strsim::damerau_levenshtein(&name, &it.to_lowercase()), it));
-    let (edits, closest) = rated.min()?;
-    (edits <= EDITS_MAX && edits < name.len() / 2).then_some(closest)
 }
 
 /// The label that most resembles the first term of the selector that no cluster has.

@@ -105,7 +105,7 @@ pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest
     };
     // The change itself reports an invalid filter or a missing permission.
     let Ok(page) = fetch_page(server, list).await else { return };
-    for old in page.clusters {
+    for old in page.clusters.into_iter().map(with_only_own_mute) {
         let lines = changes(
             &settings(&old, request, zone),
             &settings(&changed(&old, request), request, zone),
@@ -114,6 +114,18 @@ pub(crate) async fn show_changes(server: &Server, request: &SetAttributesRequest
             output::write_stderr_line(&format!("{}: {line}", old.id));
         }
     }
+}
+
+/// A silence with a name can mute the cluster too, but an update of the cluster does not change that one.
+pub(crate) fn with_only_own_mute(cluster: FleetCluster) -> FleetCluster {
+    let mutings = || cluster.silences.iter().filter(|it| it.maintenance == Some(false));
+    if mutings().next().is_none() {
+        return cluster;
+    }
+    let own = mutings().find(|it| it.name.is_empty()).cloned();
+    let muted = own.is_some();
+    let own = own.unwrap_or_default();
+    FleetCluster { muted, muted_until: own.end, mute_reason: own.reason, ..cluster }
 }
 
 fn changed(cluster: &FleetCluster, request: &SetAttributesRequest) -> FleetCluster {

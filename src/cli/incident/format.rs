@@ -1,15 +1,17 @@
 //! Texts and JSON about incidents.
 
 use muster_proto::v1::{
-    DescribeIncidentResponse, FleetIncident, IncidentDelivery, IncidentTimelineEntry,
+    DescribeIncidentResponse, FleetCluster, FleetIncident, IncidentDelivery, IncidentTimelineEntry,
     ListIncidentsResponse,
 };
 use muster_text::format_duration;
 use muster_text::shorten;
+use muster_views::condition::{incident_step, is_outage_alert};
 use muster_views::fleet::{is_about_cluster, marked_labels, marked_region_of_incident};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
+use crate::cluster::condition::condition_lines;
 use crate::cluster::event::event_json;
 use crate::format::go_format;
 use crate::format::relative_time::{ago, milliseconds_between, whole_seconds};
@@ -88,7 +90,7 @@ pub(super) fn format_description(response: &DescribeIncidentResponse) -> String 
         table(["RECEIVER", "DELIVERED", "WAITING", "ERROR"], &deliveries)
     };
     [
-        properties(&property_lines(&incident, response.time.as_ref())),
+        properties(&property_lines(&incident, response.cluster.as_ref(), response.time.as_ref())),
         table(["TIME", "CHANGE", "SEVERITY", "EVENT"], &timeline),
         deliveries,
     ]
@@ -98,6 +100,7 @@ pub(super) fn format_description(response: &DescribeIncidentResponse) -> String 
 /// Omits the properties that do not apply to the incident.
 fn property_lines(
     incident: &FleetIncident,
+    cluster: Option<&FleetCluster>,
     now: Option<&Timestamp>,
 ) -> Vec<(&'static str, String)> {
     let with_age = |time: Option<&Timestamp>| match time {
@@ -106,7 +109,6 @@ fn property_lines(
     };
     let acknowledgement = incident.acknowledgement.clone().unwrap_or_default();
     let by = if acknowledgement.principal.is_empty() { "" } else { " by " };
-    let next_step = if incident.resolved_at.is_none() { incident.next_step.as_str() } else { "" };
     let merged = (incident.merged > 0).then(|| format!("{} earlier incidents", incident.merged));
 
     let mut lines = vec![
@@ -114,10 +116,22 @@ fn property_lines(
         ("state", state_name(incident).to_owned()),
         ("severity", incident.severity.clone()),
         ("title", if is_about_cluster(incident) { String::new() } else { incident.title.clone() }),
-        ("problem", incident.message.clone()),
+    ];
+    if let Some(cluster) = cluster {
+        lines.push(("cluster", cluster.id.clone()));
+        lines.extend(condition_lines(cluster, now.copied()));
+    }
+    // The condition is more recent than what the incident has stored about the outage.
+    if cluster.is_none() || !is_outage_alert(&incident.alert) {
+        lines.push(("problem", incident.message.clone()));
+        lines.push((
+            "last worked",
+            with_age(incident.last_seen.as_ref().filter(|_| !incident.works_again)),
+        ));
+    }
+    lines.extend([
         ("alert", incident.alert.clone()),
-        ("since", with_age(incident.opened_at.as_ref())),
-        ("last seen", with_age(incident.last_seen.as_ref().filter(|_| !incident.works_again))),
+        ("opened", with_age(incident.opened_at.as_ref())),
         (
             "acknowledged",
             format!("{}{by}{}", with_age(acknowledgement.time.as_ref()), acknowledgement.principal),
@@ -129,12 +143,26 @@ fn property_lines(
         ("tier", incident.tier.clone()),
         ("labels", marked_labels(&incident.labels, &incident.reported_labels)),
         ("address", incident.address.clone()),
-        ("next step", next_step.to_owned()),
-        ("runbook", runbook_reference(incident)),
-        ("see also", incident.command.clone()),
-    ];
+    ]);
+    lines.extend(advice_lines(incident, cluster));
+    lines.push(("see also", incident.command.clone()));
     lines.retain(|(_, value)| !value.is_empty());
     lines
+}
+
+fn advice_lines(
+    incident: &FleetIncident,
+    cluster: Option<&FleetCluster>,
+) -> Vec<(&'static str, String)> {
+    let Some(step) = incident_step(incident, cluster) else {
+        return vec![("runbook", runbook_reference(incident))];
+    };
+    let runbook = if step.runbook == incident.runbook {
+        runbook_reference(incident)
+    } else {
+        format!("muster help runbook {}", muster_text::heading_anchor(step.runbook))
+    };
+    vec![("next step", step.advice.to_owned()), ("runbook", runbook)]
 }
 
 /// The link, or without one the command that prints the runbook. Older servers name no runbook.

@@ -17,8 +17,8 @@ use crate::format::go_format;
 use crate::format::relative_time::{ago, in_future};
 use crate::format::table::{or_dash, table};
 
-const HEADER: [&str; 8] =
-    ["NAME", "KIND", "SEVERITY", "REGIONS", "QUEUE", "FAILED", "LAST RESULT", "URL"];
+const HEADER: [&str; 9] =
+    ["NAME", "KIND", "SEVERITY", "REGIONS", "QUEUE", "FAILED", "LAST RESULT", "URL", "CLUSTERS"];
 
 /// One row for each receiver, with its first URL.
 pub(super) fn receiver_rows(response: &ListReceiversResponse) -> String {
@@ -67,6 +67,9 @@ pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
     }
 
     let mut text = table(HEADER, &rows);
+    for warning in response.receivers.iter().flat_map(|it| &it.warnings) {
+        text.extend(["warning: ", &muster_text::escape::escape_line(warning), "\n"]);
+    }
     let settings: Vec<_> = response.receivers.iter().filter_map(settings_row).collect();
     if !settings.is_empty() {
         text.push_str("\nFurther settings:\n");
@@ -85,7 +88,7 @@ fn url_rows(
     receiver: &NotificationReceiver,
     status: &ReceiverStatus,
     now: Option<&Timestamp>,
-) -> Vec<[String; 8]> {
+) -> Vec<[String; 9]> {
     let mut rows = Vec::new();
     for (number, url) in receiver.urls.iter().enumerate() {
         let first = |text: String| if number == 0 { text } else { String::new() };
@@ -98,6 +101,7 @@ fn url_rows(
             first(status.failed.len().to_string()),
             last_result(status, url, now),
             url.clone(),
+            first(status.clusters.map_or_else(|| "-".to_owned(), |it| it.to_string())),
         ]);
     }
     rows
@@ -184,6 +188,8 @@ pub(super) fn receivers_json(response: &ListReceiversResponse) -> Value {
             "email_to": receiver.email_to,
             "credentials": status.credentials,
             "next_attempt": time_json(status.next_attempt.as_ref()),
+            "matched_clusters": status.clusters,
+            "warnings": status.warnings,
             "disabled": status.disabled,
             "queue": status.queue,
             "failed": status.failed.iter().map(failed_json).collect::<Vec<_>>(),
@@ -292,10 +298,10 @@ mod tests {
             time: time(100),
         };
         expect![[r#"
-            NAME    KIND          SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT           URL
-            alerts  alertmanager  info      -        0      0       -                     http://a:9093
+            NAME    KIND          SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT           URL            CLUSTERS
+            alerts  alertmanager  info      -        0      0       -                     http://a:9093  -
                                                                     timed out, 1m00s ago  http://b:9093
-            ops     webhook       info      -        2      1       ok, 5s ago            https://c/d
+            ops     webhook       info      -        2      1       ok, 5s ago            https://c/d    -
 
             Failed deliveries:
             NAME  EVENT                       ATTEMPTS  NEXT    ERROR            MESSAGE
@@ -327,8 +333,8 @@ mod tests {
         };
         let response = ListReceiversResponse { receivers: vec![status], time: time(100) };
         expect![[r#"
-            NAME  KIND   SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT                             URL
-            mail  email  info      -        0      0       timed out, 5s ago, next attempt in 25s  smtp://mail:587
+            NAME  KIND   SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT                             URL              CLUSTERS
+            mail  email  info      -        0      0       timed out, 5s ago, next attempt in 25s  smtp://mail:587  -
 
             Further settings:
             NAME  SELECTOR   REPEAT  CREDENTIALS  E-MAIL

@@ -93,7 +93,7 @@ impl Settings {
         server: &Server,
         invocation: &Invocation,
     ) -> Result<(), Failure> {
-        self.times.use_zones(&invocation.environment, "");
+        self.times.use_zones(&invocation.environment, None);
         let name = self.name().map_or_else(generated_name, str::to_owned);
         let name_as_id = ClusterFilter { ids: vec![name.clone()], ..ClusterFilter::default() };
         let (named_cluster, now) = matching(server, name_as_id).await?;
@@ -133,6 +133,11 @@ impl Settings {
                 .exit(Exit::Usage));
         }
 
+        if self.maintenance == Some(true) && ids.iter().any(|id| id == "false") {
+            return Err(Failure::new("the value of --maintenance needs an equals sign")
+                .hint("--maintenance=false")
+                .exit(Exit::Usage));
+        }
         // The first cluster would be left out without a message.
         if is_name_a_cluster && self.name_flag.is_none() && !ids.iter().any(|id| id == name) {
             let problem =

@@ -135,7 +135,18 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
     };
     let failure = fleet_failure(server, "cannot end a silence at", &status);
     if status.code() == Code::NotFound && request.clusters.is_empty() {
-        Err(unknown_silence(server, &request.name).await)
+        // The name may be that of a cluster, which a selector or a schedule covers.
+        let by_id = EndSilenceRequest {
+            clusters: vec![request.name.clone()],
+            dry_run: true,
+            ..<_>::default()
+        };
+        let remaining = plan_of(&Box::pin(compat::end(server, &by_id)).await.unwrap_or_default())
+            .effects
+            .warnings;
+        Err(remaining
+            .into_iter()
+            .fold(unknown_silence(server, &request.name).await, Failure::cause))
     } else if status.code() == Code::InvalidArgument {
         Err(failure.hint("add --delete to delete its schedule"))
     } else {

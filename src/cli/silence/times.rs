@@ -50,6 +50,8 @@ pub(super) struct Times {
     time_zone: Option<Zone>,
     #[arg(skip)]
     machine_zone: Option<Zone>,
+    #[arg(skip)]
+    stored_zone: Option<Zone>,
 }
 
 fn parse_length(text: &str) -> Result<Length, String> {
@@ -78,12 +80,15 @@ fn parse_zone(name: &str) -> Result<Zone, &'static str> {
 }
 
 impl Times {
-    /// `stored` is the zone of the silence that is changed; it may be empty.
-    pub(super) fn use_zones(&mut self, environment: &Environment, stored: &str) {
+    /// `stored` is the silence that is changed.
+    pub(super) fn use_zones(
+        &mut self,
+        environment: &Environment,
+        stored: Option<&MaintenanceWindow>,
+    ) {
         self.machine_zone = environment.time_zone();
-        if self.time_zone.is_none() && !stored.is_empty() {
-            self.time_zone = stored.parse().ok();
-        }
+        let with_zone = stored.filter(|it| !it.time_zone.is_empty() || !it.schedule.is_empty());
+        self.stored_zone = with_zone.and_then(|it| it.time_zone.parse().ok());
     }
 
     /// The zone in which all times of the command are read and shown.
@@ -92,7 +97,7 @@ impl Times {
         let of_schedule = self.schedule.as_ref().map(|_| Zone::default());
         let implied =
             || self.at.into_iter().chain(self.until).find_map(|it| it.implied_zone(machine));
-        self.time_zone.or(of_schedule).or_else(implied).unwrap_or(machine)
+        self.time_zone.or(self.stored_zone).or(of_schedule).or_else(implied).unwrap_or(machine)
     }
 
     /// The zone that the user has chosen, by its name or by a time on this machine's clock.

@@ -36,14 +36,15 @@ impl Update {
         let named: Vec<_> =
             listed.silences.iter().map(from_message).filter(|it| it.shown_name() == name).collect();
         let given = self.request(None, now);
-        let Some(stored) =
-            changed_entries(&given, &named).first().map(|it| to_message(it, log_time(now)))
+        let Some(stored) = changed_entries(&given, &named, &listed.caller)
+            .first()
+            .map(|it| to_message(it, log_time(now)))
         else {
             compat::check_creation_by_update(&server, &given, &self.settings.options).await?;
             return self.settings.create(&server, invocation).await;
         };
 
-        self.settings.times.use_zones(&invocation.environment, &stored.time_zone);
+        self.settings.times.use_zones(&invocation.environment, Some(&stored));
         let request = self.request(Some(&stored), now);
         if let Some(selector) = &request.selector {
             no_match::warn_of_selector(&server, selector).await;

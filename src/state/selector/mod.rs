@@ -151,6 +151,13 @@ pub fn only_key(text: &str, key: &str) -> String {
     keep_terms(text, |term| is_about(term, key))
 }
 
+/// The terms of the `old` selector about keys on which the `new` one has no condition.
+pub fn dropped_terms(old: &str, new: &str) -> String {
+    keep_terms(old, |term| {
+        Requirement::parse(term).is_some_and(|it| only_key(new, &it.key).is_empty())
+    })
+}
+
 fn is_about(term: &str, key: &str) -> bool {
     Requirement::parse(term).is_some_and(|it| it.key == key)
 }

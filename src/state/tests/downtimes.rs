@@ -85,3 +85,28 @@ fn each_maintenance_has_one_start_and_one_end_in_the_events() {
     let early = events("2 attributes a maintenance=12600\n9 attributes a maintenance=0");
     assert_eq!(early, [(MaintenanceStarted, 2), (MaintenanceEnded, 9)]);
 }
+
+#[test]
+fn an_outage_of_the_public_address_counts_if_the_clusters_confirm_it() {
+    let own_downtimes = |label: &str, heartbeat: Option<&str>| {
+        let mut lines = Vec::new();
+        for minute in 2..20 {
+            let report = if (5..15).contains(&minute) { heartbeat } else { Some("") };
+            // Without a report of the leader, the pause in the script would look like an outage.
+            lines.push(format!("{minute} evaluate term=1 as=internal"));
+            lines.extend(report.map(|report| format!("{minute} heartbeat a/s every=60 {report}")));
+            if minute == 8 {
+                lines.push(format!("8 problems lasting=address label={label} as=internal"));
+            }
+        }
+        let replica = run(&lines.join("\n"), 19);
+        let periods = &replica.state.fleet().monitoring().own_timeline().unwrap().periods;
+        periods.iter().map(|it| (it.start_us / MINUTE, it.end_us / MINUTE)).collect::<Vec<_>>()
+    };
+
+    assert_eq!(own_downtimes("public_address_failing", None), [(5, 15)]);
+    assert_eq!(own_downtimes("public_address_failing", Some("down=issuer")), [(5, 15)]);
+    assert_eq!(own_downtimes("public_address_failing", Some("")), []);
+    assert_eq!(own_downtimes("public_address_failing", Some("down=database")), []);
+    assert_eq!(own_downtimes("disk_low", None), []);
+}

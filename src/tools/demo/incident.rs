@@ -10,8 +10,8 @@ use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::incident_client::IncidentClient;
 use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::{
-    AcknowledgeIncidentsRequest, ClusterFilter, DescribeIncidentRequest, EventsRequest, FleetEvent,
-    ListIncidentsRequest, SetAttributesRequest,
+    AcknowledgeIncidentsRequest, ClusterFilter, DescribeIncidentRequest, DescribeRequest,
+    EventsRequest, FleetEvent, ListIncidentsRequest, SetAttributesRequest,
 };
 use tokio::time::{Instant, sleep};
 
@@ -117,6 +117,7 @@ impl IncidentDemo<'_> {
         self.set_attributes(&cluster).await?;
         let lost = format!("{cluster} to become LOST");
         wait_for(&lost, self.stop_until_lost(fleet, &cluster)).await?;
+        self.show_condition(&cluster).await?;
         let apis = &self.clients.incidents;
         let request = ListIncidentsRequest { cluster: cluster.clone(), ..Default::default() };
         let open = retry_on_replicas("list the incidents", None, apis.clone(), async |mut api| {
@@ -141,6 +142,24 @@ impl IncidentDemo<'_> {
         fleet.resume_first();
         self.show_notification(id, "[resolved]").await?;
         self.is_open = false;
+        Ok(())
+    }
+
+    async fn show_condition(&mut self, id: &str) -> Result<(), Failure> {
+        let described = retry_on_replicas(
+            "describe the cluster",
+            None,
+            self.clients.fleets.clone(),
+            async |mut api| {
+                Ok(api.describe(DescribeRequest { id: id.to_owned() }).await?.into_inner())
+            },
+        )
+        .await?;
+        let condition = muster_views::condition::describe(
+            &described.cluster.unwrap_or_default(),
+            described.time,
+        );
+        self.chapter.step(&format!("{id} is {}", condition.line()));
         Ok(())
     }
 

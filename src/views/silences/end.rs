@@ -3,11 +3,11 @@
 use muster_log::{Silence, SilenceChange};
 use muster_monitoring::recurrence::Zone;
 use muster_proto::v1::EndSilenceRequest;
-use muster_state::monitoring::silences::immediate::{may_be_by, silence_to_end};
+use muster_state::monitoring::silences::immediate::silence_to_end;
 use tonic::Status;
 
 use super::message::sorted;
-use super::{Sender, SilencePlan, entries_with_version, refusal, unknown};
+use super::{Sender, SilencePlan, entries_with_version, meant_by, refusal, unknown};
 use crate::shell::quote;
 
 /// `named` are the stored entries that go by the request's name. `of_cluster` returns the running
@@ -27,7 +27,7 @@ pub fn plan_end(
         for id in sorted(&request.clusters) {
             // The maintenance of a deployment script may have run out before the script ends it.
             let mut silences = of_cluster(&id);
-            silences.retain(|it| it.is_maintenance() || may_be_by(it, sender.name));
+            silences.retain(|it| it.is_maintenance() || it.author == sender.name);
             if let Some(ended) = silence_to_end(silences.iter(), sender.name) {
                 plan.remove(ended.for_clusters(vec![id]));
             }
@@ -36,7 +36,7 @@ pub fn plan_end(
     }
 
     let entries = if request.if_version.is_empty() {
-        named.iter().filter(|it| it.name == request.name).collect()
+        meant_by(sender.name, named).into_iter().filter(|it| it.name == request.name).collect()
     } else {
         entries_with_version(&request.if_version, named)?
     };

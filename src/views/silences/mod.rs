@@ -13,6 +13,7 @@ use muster_log::{RejectionKind, Silence, SilenceChange};
 use muster_proto::v1::{MaintenanceWindow, SilenceResult};
 use muster_replica::CallError;
 use muster_state::monitoring::attributes::invalid;
+use muster_state::monitoring::silences::immediate::may_be_by;
 use muster_state::{LogTime, rejection, versions};
 use tonic::Status;
 
@@ -110,6 +111,13 @@ fn entries_like<'a>(entry: &Silence, named: &'a [Silence]) -> Vec<&'a Silence> {
         .collect()
 }
 
+/// Several silences can go by the ID of one cluster. A caller who has created one of them means that one.
+fn meant_by<'a>(caller: &str, named: &'a [Silence]) -> Vec<&'a Silence> {
+    let kind = |it: &Silence| (it.name.is_empty(), it.is_mute(), it.is_immediate);
+    let own: BTreeSet<_> = named.iter().filter(|it| may_be_by(it, caller)).map(kind).collect();
+    named.iter().filter(|it| own.is_empty() || own.contains(&kind(it))).collect()
+}
+
 fn entries_with_version<'a>(
     version: &str,
     named: &'a [Silence],
@@ -117,7 +125,7 @@ fn entries_with_version<'a>(
     let conflict =
         || CallError::Rejected(rejection::with_subject(RejectionKind::VersionDiffers, "silence"));
     let entry = named.iter().find(|it| versions::of(*it) == version).ok_or_else(conflict)?;
-    Ok(entries_like(entry, named))
+    Ok(entries_like(entry, named).into_iter().filter(|it| it.author == entry.author).collect())
 }
 
 fn unknown(name: &str) -> Status {

@@ -7,6 +7,7 @@ use muster_proto::v1::SetSilenceRequest;
 use muster_proto::v1::set_silence_request::Length;
 use muster_replica::status::required;
 use muster_state::LogTime;
+use muster_state::monitoring::silences::immediate::may_be_by;
 use tonic::Status;
 
 use super::message::{plain_schedule, sorted, zone_name};
@@ -29,7 +30,7 @@ pub fn plan_set(
     }
 
     let entries = if request.if_version.is_empty() {
-        changed_entries(request, named)
+        changed_entries(request, named, sender.name)
     } else {
         entries_with_version(&request.if_version, named)?
     };
@@ -50,14 +51,24 @@ pub fn plan_set(
     Ok(plan)
 }
 
-/// The entries that an update means. A planned silence can have the name of one that was started at
-/// once: a new start then applies to the former, and a new end to the one that is running.
-pub fn changed_entries<'a>(request: &SetSilenceRequest, named: &'a [Silence]) -> Vec<&'a Silence> {
+/// The entries that an update means: the caller's own, if several silences go by one name. If a
+/// planned and a running one remain, a new start applies to the former, and a new end to the latter.
+pub fn changed_entries<'a>(
+    request: &SetSilenceRequest,
+    named: &'a [Silence],
+    caller: &str,
+) -> Vec<&'a Silence> {
     let needs_name = needs_window(request) || edits_list(request);
     let prefers_planned = needs_window(request) || request.schedule.is_some();
     let candidates = named.iter().filter(|it| !(needs_name && it.name.is_empty()));
-    let first = candidates
-        .min_by_key(|it| (it.name.is_empty(), it.is_waiting && !prefers_planned, it.is_immediate));
+    let first = candidates.min_by_key(|it| {
+        (
+            !may_be_by(it, caller),
+            it.name.is_empty(),
+            it.is_waiting && !prefers_planned,
+            it.is_immediate,
+        )
+    });
     first.map(|first| entries_like(first, named)).unwrap_or_default()
 }
 

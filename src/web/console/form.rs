@@ -130,6 +130,14 @@ impl<'a> Form<'a> {
         Form { button, ..self }.run_boxed(next, Box::pin(action)).await
     }
 
+    /// Whether the fields are filled in, so that the button belongs directly below the preview.
+    fn awaits_confirmation(&self) -> bool {
+        self.frame.context.is_post()
+            && !self.plan.lines.is_empty()
+            && self.name.is_none()
+            && !self.fields.is_empty()
+    }
+
     /// Makes the plan. A change without effects needs no confirmation.
     async fn is_confirmed(&mut self) -> Result<bool, Status> {
         if let Some(step) = self.step.take() {

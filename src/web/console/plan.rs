@@ -25,14 +25,9 @@ pub(super) struct Plan {
 /// What to say if a change that selects clusters affects none.
 fn warning_without_effects(step: &Step) -> Option<&'static str> {
     // An edit often leaves the clusters as they are.
-    if let Step::SetSilence(request) = step {
-        let is_new = !request.update && request.selector.is_some();
-        return is_new.then_some("The silence covers no further cluster: check the selector");
-    }
-    let Step::SetReceiver(request) = step else { return None };
-    let has_selector = !request.receiver.as_ref()?.selector.is_empty();
-    (has_selector && !request.replace)
-        .then_some("The receiver gets the incidents of no cluster: check the selector")
+    let Step::SetSilence(request) = step else { return None };
+    let is_new = !request.update && request.selector.is_some();
+    is_new.then_some("The silence covers no further cluster: check the selector")
 }
 
 impl Plan {

@@ -102,3 +102,9 @@ pub(super) fn outdated_form(context: &RequestContext) -> HttpResponse {
 pub(super) fn bare(message: &Message<'_>) -> HttpResponse {
     crate::page::render(HttpResponse::build(message.status).insert_header(form_policy()), message)
 }
+
+/// For a form whose object has no version, and which finds that somebody else has changed it.
+pub(super) fn simultaneous_change() -> Status {
+    let conflict = muster_state::rejection::with_subject(RejectionKind::VersionDiffers, "object");
+    muster_replica::CallError::Rejected(conflict).into()
+}

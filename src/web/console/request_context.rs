@@ -113,6 +113,10 @@ impl RequestContext {
         self.parameters.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
+    pub(super) fn was_sent(&self, name: &str) -> bool {
+        self.parameters.iter().any(|(key, _)| key == name)
+    }
+
     /// All values of a parameter that are not empty.
     pub(super) fn all(&self, name: &str) -> Vec<String> {
         let pairs = self.parameters.iter().filter(|(key, value)| key == name && !value.is_empty());

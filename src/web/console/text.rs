@@ -3,7 +3,7 @@
 use std::fmt;
 
 use askama::filters::HtmlSafe;
-use muster_proto::v1::{ClusterState, FleetCluster};
+use muster_proto::v1::{FleetCluster, Liveness};
 use muster_state::auth::user_name::UserName;
 use muster_text::format_duration;
 use muster_types::component::Component;
@@ -164,23 +164,21 @@ impl Badge {
         Badge { tone, text }
     }
 
-    /// The component that is down says more than the state, which only tells for how long.
     pub(super) fn of_cluster(cluster: &FleetCluster) -> Badge {
+        let badge = Badge::of_liveness(cluster.liveness());
         match Component::named(&cluster.component) {
-            Some(component) => Badge::new(Tone::Bad, component.heading()),
-            None => Badge::of_state(cluster.state()),
+            Some(component) => Badge { text: component.heading(), ..badge },
+            None if cluster.recovered => Badge::new(Tone::Info, "Up again"),
+            None if cluster.last_heartbeat.is_none() => Badge { tone: Tone::Idle, ..badge },
+            None => badge,
         }
     }
 
-    pub(super) fn of_state(state: ClusterState) -> Badge {
-        match state {
-            ClusterState::Lost => Badge::new(Tone::Bad, "Lost"),
-            ClusterState::Missing => Badge::new(Tone::Warn, "Missing"),
-            ClusterState::Late => Badge::new(Tone::Late, "Late"),
-            ClusterState::Recovering => Badge::new(Tone::Info, "Recovering"),
-            ClusterState::Pending => Badge::new(Tone::Idle, "Pending"),
-            ClusterState::Healthy => Badge::new(Tone::Good, "Healthy"),
-            ClusterState::Unspecified => Badge::new(Tone::Idle, "Unknown"),
+    pub(super) fn of_liveness(liveness: Liveness) -> Badge {
+        match liveness {
+            Liveness::Down => Badge::new(Tone::Bad, "Down"),
+            Liveness::Unknown | Liveness::Unspecified => Badge::new(Tone::Warn, "Unknown"),
+            Liveness::Up => Badge::new(Tone::Good, "Up"),
         }
     }
 

@@ -6,18 +6,18 @@ use super::json_client::{Response, Server};
 use crate::support::auth::{ROOT_TOKEN, activate_auth, create_robot_token, set_roles};
 use crate::support::webhook_server::WebhookServer;
 
-struct Visitor<'a> {
+pub(super) struct Visitor<'a> {
     server: &'a Server,
     cookie: String,
     form_token: String,
 }
 
-fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
+pub(super) fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
     text.split_once(start).unwrap().1.split_once(end).unwrap().0
 }
 
 impl<'a> Visitor<'a> {
-    fn sign_in(server: &'a Server, token: &str) -> Visitor<'a> {
+    pub(super) fn sign_in(server: &'a Server, token: &str) -> Visitor<'a> {
         let mut visitor = Visitor { server, cookie: String::new(), form_token: String::new() };
         let mut page = server.send("GET /console/sign-in", &[], "");
         visitor.remember(&page.head.clone(), &page.text(200));
@@ -33,11 +33,11 @@ impl<'a> Visitor<'a> {
         between(page, r#"name="form-token" value=""#, '"').clone_into(&mut self.form_token);
     }
 
-    fn get(&self, path: &str) -> Response {
+    pub(super) fn get(&self, path: &str) -> Response {
         self.server.send(&format!("GET /console{path}"), &[&format!("cookie: {}", self.cookie)], "")
     }
 
-    fn post(&self, path: &str, form: &str) -> Response {
+    pub(super) fn post(&self, path: &str, form: &str) -> Response {
         let (start, cookie) = (format!("POST /console{path}"), format!("cookie: {}", self.cookie));
         self.server.send(&start, &[&cookie], &format!("form-token={}&{form}", self.form_token))
     }

@@ -16,3 +16,4 @@ mod runbooks;
 mod shared_port;
 mod streams;
 mod tls;
+mod views;

@@ -103,7 +103,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
         assert!(description.contains(text), "{text}:\n{description}");
     }
     let status = cli.ok(&["status"]);
-    assert!(status.contains("1 cluster is LOST: pach-1"), "{status}");
+    assert!(status.contains("pach-1 is unknown: no heartbeat for"), "{status}");
 
     let start = ["fleet", "maintenance", "start", "upgrade", "--for", "2h"];
     let in_region = [&start[..], &["--region", "eu", "--reason", "new release"]].concat();
@@ -204,7 +204,7 @@ async fn several_clusters_are_changed_after_a_confirmation() {
 async fn invalid_arguments_of_fleet_commands_are_explained() {
     let (_replicas, cli, _client, _secret) = start().await;
     for (line, code, text) in [
-        ("list --state sleepy", 2, "[possible values: lost, missing"),
+        ("list --state sleepy", 2, "[possible values: down, unknown, up, lost, missing"),
         ("list -l team=a=b", 2, "invalid selector"),
         ("list --silent-for 2fortnights", 2, "unknown unit"),
         ("describe pach", 1, "try:   muster cluster describe pach-1"),
@@ -256,7 +256,7 @@ async fn the_status_is_shown_with_unreachable_replicas() {
     assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
     replicas.kill(1);
     // With the fleet of an older state.
-    wait_status(8, &["DOWN, 1 of 3 voters respond", "clusters: 1: 1 pending"]);
+    wait_status(8, &["DOWN, 1 of 3 voters respond", "clusters: 1: 1 unknown"]);
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ async fn an_incident_is_described_acknowledged_and_resolved() {
     assert_eq!(acknowledged, format!("acknowledged incident {id}\n"));
     let description = cli.ok(&describe);
     for text in [
-        "is LOST: no heartbeat for",
+        "unknown: no heartbeat for",
         "Kim restarts it",
         "team=data",
         "grpc://payroll:30650",
@@ -102,7 +102,7 @@ async fn an_incident_is_described_acknowledged_and_resolved() {
 }
 
 #[tokio::test]
-async fn status_names_critical_incidents_first_and_no_muted_cluster() {
+async fn status_names_critical_incidents_first_and_a_muted_cluster_last() {
     let (_replicas, client, cli, _key) = start().await;
     add_stopped(&client, &cli, "attic", &["--mute"]).await;
     add_stopped(&client, &cli, "bench", &[]).await;
@@ -112,9 +112,9 @@ async fn status_names_critical_incidents_first_and_no_muted_cluster() {
 
     let status = cli.ok(&["status"]);
     let at = |text: &str| status.find(text).unwrap_or_else(|| panic!("{text}:\n{status}"));
-    assert!(at("critical: 1 cluster is LOST: payroll") < at("warning: 1 cluster is LOST: bench"));
-    at(&format!("try: muster incident describe {id}\n"));
-    assert!(!status.contains("attic"), "{status}");
+    assert!(at("critical: payroll is unknown") < at(&format!("(incident {id})")));
+    assert!(at(&format!("(incident {id})")) < at("warning: bench is unknown"));
+    assert!(at("warning: bench is unknown") < at("\nattic is unknown"));
     assert_eq!(json(&cli, &["status"])["open_incidents"]["incidents"][0]["subject"], "payroll");
     let critical = cli.ok(&["incident", "list", "--severity", "critical"]);
     assert!(critical.contains("payroll") && !critical.contains("bench"), "{critical}");
@@ -126,7 +126,7 @@ async fn status_names_a_disabled_receiver_and_a_cluster_that_was_never_heard() {
     WebhookServer::start(|_| Some(410)).add_to(&client, "pager", "").await;
     client.add("payroll", "grpc://payroll:30650").await.unwrap();
     cli.ok(&["fleet", "set", "payroll", "--interval", "1s"]);
-    for text in ["1 cluster was NEVER HEARD (state PENDING): payroll", "receiver pager"] {
+    for text in ["payroll is unknown: no heartbeat since the registration", "receiver pager"] {
         wait::until(text, || cli.ok(&["status"]).contains(text).then_some(()));
     }
 }

@@ -261,3 +261,17 @@ async fn a_terminal_asks_only_if_silenced_time_is_removed() {
     unattended(&second.cli, "silence create reboot a --for 30m");
     unattended(&second.cli, "silence update a --for +1h");
 }
+
+#[tokio::test]
+async fn of_two_silences_that_go_by_one_id_the_own_one_is_meant() {
+    let (replicas, [first, second]) = start().await;
+    first.run("silence create a --at 2099-01-31T22:00 --for 4h --maintenance=false");
+    let planned = first.silences();
+    second.run("cluster update a --mute --for 2h");
+    second.run("silence update a --for +1h");
+    second.run("silence end a");
+    assert_eq!(first.silences(), planned);
+
+    let root = root_cli(&replicas, 0);
+    assert!(root.ok_with(&["apply", "-f", "-"], &root.ok(&["export"])).contains("No changes"));
+}

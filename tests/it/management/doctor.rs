@@ -111,7 +111,7 @@ async fn the_commands_lead_from_a_bare_server_to_access_and_alerts() {
     admin.apply_remedy("losses", &[("NAME", "all"), ("URL", &receiver.url)], "");
     admin.wait_json("doctor --ignore tls,voters,backups,watchdog", "/ready", true);
     assert!(admin.ok("doctor --ignore tls,voters,backups,of-a-later-release").contains("ADVICE"));
-    admin.fails("doctor --ignore tls,voters,backups --strict", 7, "findings in 1 of");
+    admin.fails("doctor --ignore tls,voters,backups,matches --strict", 7, "findings in 1 of");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -158,9 +158,24 @@ pub(crate) fn rehearse(
     let change = Change { command, ids };
     change.rehearse(run)?;
     if request.muted == Some(false) {
+        check_unmuted(run, &change.ids)?;
         warn_of_remaining(run, change.ids.iter().map(String::as_str));
     }
     Ok(change)
+}
+
+/// Fails if the request changes nothing, because only silences with a name mute its clusters.
+fn check_unmuted(run: &DryRun<'_>, ids: &[String]) -> Result<(), Status> {
+    let stays_muted = |id: &String| {
+        let clusters = run.before.fleet().get(id).zip(run.after.fleet().get(id));
+        clusters.is_some_and(|(old, new)| new.is_muted() && old.attributes == new.attributes)
+    };
+    if !ids.is_empty() && ids.iter().all(stays_muted) {
+        return Err(Status::invalid_argument(
+            "the silence must be ended by its name, which muster silence list shows; nothing was changed",
+        ));
+    }
+    Ok(())
 }
 
 impl Change {

@@ -1,30 +1,35 @@
 //! Converts clusters to messages.
 
+use muster_log::IncidentKind;
 use muster_proto::v1::{
-    self, ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord,
-    HeartbeatResult, IntervalSource, ProbeOutcome, ProbeResult,
+    ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult,
+    IntervalSource, OutageIncident, ProbeOutcome, ProbeResult,
 };
 use muster_state::fleet::Cluster;
-use muster_state::monitoring::availability::timeline::Liveness;
-use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::cluster_health::evaluation::{PRODUCTION, loss_severity};
 use muster_state::monitoring::cluster_health::record;
 use muster_state::monitoring::cluster_health::status::Status as Health;
+use muster_state::monitoring::events::severity_name;
 use muster_state::monitoring::evidence::recent_heartbeats;
 use muster_state::monitoring::sentences;
 use muster_state::{LogTime, State};
 use muster_views::silences::message::to_message;
+use muster_views::urgency::OutagePhase;
 use tonic::Status;
 
 use super::availability::component_name;
 use super::events::event_message;
+use super::liveness::{liveness_message, liveness_since, outage_phase};
 use super::silences::stored::covering_messages;
+use crate::coverage;
 use crate::search::Search;
 use crate::services::management::management_message;
 
 /// Events in a description.
 const EVENTS_MAX: usize = 10;
 
-pub(super) fn fleet_cluster(
+pub(crate) fn fleet_cluster(
     state: &State,
     id: &str,
     cluster: &Cluster,
@@ -51,6 +56,11 @@ pub(super) fn fleet_cluster(
     let liveness = monitoring.liveness(cluster, now);
     FleetCluster {
         liveness: liveness_message(cluster, liveness).into(),
+        liveness_since: liveness_since(state, cluster, liveness).and_then(LogTime::to_proto),
+        recovered: outage_phase(cluster, liveness_message(cluster, liveness))
+            == OutagePhase::Recovered,
+        has_agent: cluster.has_agent(),
+        incident: outage_incident(state, id),
         component: component_name(liveness).to_owned(),
         id: id.to_owned(),
         address: cluster.address().to_owned(),
@@ -95,12 +105,13 @@ pub(super) fn fleet_cluster(
     }
 }
 
-fn liveness_message(cluster: &Cluster, liveness: Liveness) -> v1::Liveness {
-    match liveness {
-        Liveness::Down(_) => v1::Liveness::Down,
-        Liveness::Up if cluster.last_heartbeat != LogTime::NEVER => v1::Liveness::Up,
-        Liveness::Up | Liveness::Absent | Liveness::Excused => v1::Liveness::Unknown,
-    }
+fn outage_incident(state: &State, id: &str) -> Option<OutageIncident> {
+    let incident = state.incidents().find_open(IncidentKind::ClusterUnheard, id)?;
+    Some(OutageIncident {
+        id: incident.id,
+        severity: severity_name(incident.severity()).to_owned(),
+        acknowledged: incident.acknowledgement().is_some(),
+    })
 }
 
 fn probes(state: &State, cluster: &Cluster, now: LogTime) -> Vec<ProbeResult> {
@@ -173,6 +184,8 @@ pub(super) fn describe(
     Ok(DescribeResponse {
         maintenance: running.map(|parsed| to_message(&parsed.window, now)).collect(),
         cluster: Some(fleet_cluster(state, id, cluster, now)),
+        outage_severity: severity_name(loss_severity(cluster.tier())).to_owned(),
+        outage_receivers: coverage::receivers_of(state, id, cluster),
         heartbeats: heartbeats.collect(),
         events: events.take(EVENTS_MAX).map(|event| event_message(event)).collect(),
         time: now.to_proto(),

@@ -4,6 +4,7 @@ pub(super) mod attributes;
 mod availability;
 mod cluster;
 mod events;
+mod liveness;
 mod query;
 mod report;
 pub(crate) mod silences;
@@ -27,6 +28,7 @@ use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::cluster::fleet_cluster;
 use self::events::EventFilter;
 pub(crate) use self::events::event_message;
 pub(crate) use self::query::Query;
@@ -155,7 +157,12 @@ impl fleet_server::Fleet for FleetService {
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let now = time(&state, self.server.now());
         let name = request.into_inner().name;
-        let list = move |search: &_| silences::stored::list(search, &state, &name, now);
+        let caller =
+            state.caller_name(&call.caller, muster_state::rpcs::FLEET_READ).unwrap_or_default();
+        let list = move |search: &_| ListSilencesResponse {
+            caller,
+            ..silences::stored::list(search, &state, &name, now)
+        };
         Ok(response_with_age(self.admission.search(&call, list).await?, age))
     }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use muster_base::license::SELF_ID;
 use muster_log::IncidentKind;
 use muster_proto::v1::{
-    ClusterCount, ClusterFilter, ClusterUrgency, Disruption, FleetCluster, ListOrder, ListRequest,
-    ListResponse, Outage, SummaryResponse,
+    ClusterCount, ClusterFilter, Disruption, FleetCluster, ListOrder, ListRequest, ListResponse,
+    Liveness, Outage, SummaryResponse,
 };
 use muster_replica::CallError;
 use muster_state::fleet::Cluster;
@@ -16,12 +16,15 @@ use muster_state::notifications::Route;
 use muster_state::selector::Selector;
 use muster_state::time::DurationExt as _;
 use muster_state::{LogTime, State};
+use muster_views::condition::LIVENESSES;
 use muster_views::silences::message::to_message;
+use muster_views::urgency::ListPart;
 use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::milliseconds;
-use super::cluster::{fleet_cluster, state_message, urgency};
+use super::cluster::{fleet_cluster, state_message};
+use super::liveness::{self, evaluated_liveness, list_part};
 use super::silences::compat::single_cluster_messages;
 use crate::search::Search;
 
@@ -37,8 +40,9 @@ const SUMMARY_MAX: usize = 10;
 pub(crate) struct Query {
     id_prefix: String,
     ids: BTreeSet<String>,
-    /// Empty = all.
+    /// A cluster must have one of these states or one of the `livenesses`, unless both are empty.
     states: BTreeSet<Health>,
+    livenesses: BTreeSet<Liveness>,
     regions: BTreeSet<String>,
     tiers: BTreeSet<String>,
     selector: Selector,
@@ -53,17 +57,26 @@ impl Query {
         let Some(filter) = filter else {
             return Ok(Query { id_prefix: id_prefix.to_owned(), ..Query::default() });
         };
-        let states = filter.states.iter().map(|state| {
-            let found = Health::ALL.into_iter().find(|it| i32::from(state_message(*it)) == *state);
-            found.ok_or_else(|| {
-                Status::invalid_argument("the filter contains an unknown cluster state")
-            })
-        });
+        let mut states = BTreeSet::new();
+        let mut livenesses = BTreeSet::new();
+        for &wanted in &filter.states {
+            let state = Health::ALL.into_iter().find(|it| i32::from(state_message(*it)) == wanted);
+            let liveness = LIVENESSES.into_iter().find(|(_, it)| i32::from(*it) == wanted);
+            if state.is_none() && liveness.is_none() {
+                return Err(Status::invalid_argument(
+                    "the filter contains an unknown cluster state",
+                ));
+            }
+            states.extend(state);
+            livenesses.extend(liveness.map(|(liveness, _)| liveness));
+        }
+
         let silent_for = filter.silent_for.as_ref();
         Ok(Query {
             id_prefix: id_prefix.to_owned(),
             ids: filter.ids.iter().cloned().collect(),
-            states: states.collect::<Result<_, _>>()?,
+            states,
+            livenesses,
             regions: filter.regions.iter().cloned().collect(),
             tiers: filter.tiers.iter().cloned().collect(),
             selector: Selector::parse(&filter.selector).map_err(CallError::Rejected)?,
@@ -81,6 +94,7 @@ impl Query {
         let texts = [&self.id_prefix, &self.version, &self.text];
         self.ids.is_empty()
             && self.states.is_empty()
+            && self.livenesses.is_empty()
             && lists.iter().all(|list| list.is_empty())
             && texts.iter().all(|text| text.is_empty())
             && self.selector.is_empty()
@@ -101,7 +115,7 @@ impl Query {
         let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
         (self.id_prefix.is_empty() || id.starts_with(&self.id_prefix))
             && is_in(&self.ids, id)
-            && (self.states.is_empty() || self.states.contains(&cluster.health.status))
+            && self.matches_state(cluster)
             && is_in(&self.regions, cluster.region())
             && is_in(&self.tiers, cluster.tier())
             && cluster.matches(id, &self.selector)
@@ -114,6 +128,12 @@ impl Query {
     pub(super) fn selects_for_change(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
         self.matches(id, cluster, now)
             && (!cluster.is_own_registration(id) || self.ids.contains(id))
+    }
+
+    fn matches_state(&self, cluster: &Cluster) -> bool {
+        (self.states.is_empty() && self.livenesses.is_empty())
+            || self.states.contains(&cluster.health.status)
+            || self.livenesses.contains(&evaluated_liveness(cluster))
     }
 
     fn matches_version(&self, version: &str) -> bool {
@@ -200,15 +220,17 @@ fn page_by_id(
 }
 
 /// The parts of a list with the critical clusters first.
-const PARTS: [&str; 4] = ["critical", "warning", "other", "muted"];
+const PARTS: [&str; 6] = ["critical", "warning", "failing", "recovered", "other", "muted"];
 
 fn part_of(state: &State, cluster: &Cluster, now: LogTime) -> &'static str {
-    let [critical, warning, other, muted] = PARTS;
-    match urgency(state, cluster, now) {
-        ClusterUrgency::Critical => critical,
-        ClusterUrgency::Warning => warning,
-        ClusterUrgency::Normal | ClusterUrgency::Unspecified => other,
-        ClusterUrgency::Muted => muted,
+    let [critical, warning, failing, recovered, other, muted] = PARTS;
+    match list_part(state, cluster, now) {
+        ListPart::Critical => critical,
+        ListPart::Warning => warning,
+        ListPart::Failing => failing,
+        ListPart::Recovered => recovered,
+        ListPart::Other => other,
+        ListPart::Muted => muted,
     }
 }
 
@@ -294,7 +316,9 @@ fn by_severity<'a>(
     // Only unhealthy clusters have an index, so pending and healthy ones take a scan of the fleet.
     let all_of = |status: Health| {
         let exists = fleet.counts().groups().any(|(.., group)| group.of(status) > 0);
-        let is_wanted = query.states.is_empty() || query.states.contains(&status);
+        let is_wanted = query.states.is_empty()
+            || query.states.contains(&status)
+            || !query.livenesses.is_empty();
         let after = if exists && is_wanted { after(status) } else { None };
         let clusters = after.into_iter().flat_map(move |id| fleet.iter_after(id, &query.id_prefix));
         search.scan(clusters).filter(move |(_, cluster)| cluster.health.status == status)
@@ -381,7 +405,10 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
     let disruptions = search.scan(state.open_incidents()).filter(|it| kinds.contains(&it.kind()));
 
+    let (liveness_counts, troubled) = liveness::summarize(search, state, now);
     SummaryResponse {
+        liveness_counts,
+        troubled,
         total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
         counts: counts(state),
         problems: problems

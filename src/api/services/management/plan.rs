@@ -14,6 +14,7 @@ use muster_state::State;
 use tonic::{Code, Status};
 
 use super::{ManagementService, policies};
+use crate::coverage::all_gaps;
 use crate::dry_run::DryRun;
 use crate::services::fleet::{attributes, silences};
 use crate::services::notification;
@@ -24,7 +25,7 @@ pub(super) async fn plan(
     state: State,
     request: PlanRequest,
 ) -> Result<PlanResponse, Status> {
-    let PlanRequest { steps, after_id, last_id } = request;
+    let PlanRequest { steps, after_id, last_id, all_warnings } = request;
     let key = service.server.data_key();
     let planned_call = call.clone();
     let plan = move |run: &mut DryRun<'_>| {
@@ -41,6 +42,9 @@ pub(super) async fn plan(
             });
         }
 
+        if all_warnings {
+            run.warnings.extend(run.search.scan(all_gaps(&run.after)));
+        }
         let ids = run.before.fleet().iter_after(&after_id, "").map(|(id, _)| id);
         let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
         Ok(PlanResponse { effects: Some(run.effects_on(ids)), failures })

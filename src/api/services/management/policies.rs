@@ -22,6 +22,7 @@ use tonic::Status;
 
 use super::{ManagementService, View};
 use crate::conditions;
+use crate::coverage::policy_gaps;
 use crate::dry_run::DryRun;
 
 pub(super) async fn set(
@@ -231,6 +232,11 @@ pub(super) fn list(
         version: versions::of(&policy.definition),
         updated_by: policy.updated_by.clone(),
         updated_at: LogTime::from_micros(policy.updated_us).to_proto(),
+        warnings: if request.definitions_only {
+            Vec::new()
+        } else {
+            policy_gaps(view.state, policy)
+        },
         clusters: sample(),
         pending: sample(),
         drifted: sample(),

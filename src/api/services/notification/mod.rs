@@ -28,6 +28,7 @@ use tonic::{Request, Response, Status};
 use self::settings::StoredCredentials;
 use super::fleet::{event_message, require_monitoring};
 use crate::conditions;
+use crate::coverage;
 use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
 
@@ -248,6 +249,8 @@ fn status_message(
     Some(ReceiverStatus {
         receiver: Some(settings::to_message(settings, urls.clone())),
         version: versions::of(settings),
+        clusters: coverage::count_clusters(state, receiver),
+        warnings: coverage::receiver_gaps(state, receiver),
         disabled: receiver.disabled,
         queue: queue_len(receiver, state),
         failed: failed.collect(),

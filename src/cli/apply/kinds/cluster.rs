@@ -16,6 +16,7 @@ use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::{EntryProblem, Problems, SourceLocation};
 use crate::apply::request::Request;
 use crate::client::connect::Server;
+use crate::cluster::update::with_only_own_mute;
 
 /// Attributes of a registered cluster. Those that are absent stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -90,18 +91,14 @@ impl Kind for Cluster {
         target: Target<'_, FleetCluster>,
     ) -> Result<Outcome, EntryProblem> {
         let unknown = || EntryProblem::new("", "the cluster is not registered: enroll it first");
-        let stored = target.stored.ok_or_else(unknown)?;
+        let stored = &with_only_own_mute(target.stored.ok_or_else(unknown)?.clone());
         let has_mute_reason = self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty());
         if has_mute_reason && self.muted != Some(true) {
             return Err(EntryProblem::new("mute_reason", "it needs muted: true"));
         }
 
         let mut old = Cluster::exported(stored);
-        // A silence with a name can mute the cluster too, but this section does not change that one.
-        let has_mute =
-            stored.silences.is_empty() || stored.silences.iter().any(|it| it.name.is_empty());
         if stored.muted
-            && has_mute
             && let Some(until) = stored.muted_until
         {
             old.muted = Some(true);

@@ -140,7 +140,7 @@ async fn stored(server: &Server, ids: &[String]) -> Result<ListSilencesResponse,
 
     let mut silences = summary.maintenance;
     silences.extend(immediate.into_iter().map(|it| MaintenanceWindow { immediate: true, ..it }));
-    Ok(ListSilencesResponse { silences, incomplete: false, time: summary.time })
+    Ok(ListSilencesResponse { silences, time: summary.time, ..ListSilencesResponse::default() })
 }
 
 async fn clusters(server: &Server, filter: ClusterFilter) -> Result<Vec<FleetCluster>, Status> {

@@ -115,6 +115,18 @@ impl Timeline {
         self.periods.last().filter(|period| period.end().is_none())
     }
 
+    /// When the current outage began, even if its component has changed or a maintenance has started.
+    pub fn down_since(&self) -> Option<LogTime> {
+        let mut since = None;
+        for period in self.periods.iter().rev() {
+            if period.end() != since || !matches!(Liveness::of(period), Liveness::Down(_)) {
+                break;
+            }
+            since = Some(period.start());
+        }
+        since
+    }
+
     pub fn liveness(&self) -> Liveness {
         self.current().map_or(Liveness::Up, Liveness::of)
     }

@@ -54,7 +54,7 @@ impl Monitoring {
 
 impl Cluster {
     /// A report without an interval is left over from an agent that stopped while pachd continued.
-    pub(crate) fn has_agent(&self) -> bool {
+    pub fn has_agent(&self) -> bool {
         self.report.as_ref().is_some_and(|report| report.interval_ms != 0)
     }
 

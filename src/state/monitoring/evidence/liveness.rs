@@ -25,7 +25,7 @@ const ISSUER_WAS_DOWN: &str = "it ran during an outage of Muster";
 
 impl Monitoring {
     /// The last heartbeat that says whether the cluster works.
-    pub(crate) fn last_report(&self, cluster: &Cluster) -> LogTime {
+    pub fn last_report(&self, cluster: &Cluster) -> LogTime {
         if self.is_pachd_ignored(cluster) {
             return cluster.health.agent_seen();
         }

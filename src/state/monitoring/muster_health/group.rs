@@ -114,6 +114,7 @@ impl State {
         }
         if self.has(Feature::ElapsedDowntime) {
             self.fleet.update_disruptions();
+            self.fleet.record_address_outage();
         } else {
             self.fleet.update_disruptions_at_level_8(None);
         }

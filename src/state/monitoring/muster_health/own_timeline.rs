@@ -2,16 +2,28 @@
 //! heartbeat, so reports need a timeline, as for a cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use muster_log as log;
-use muster_log::{Downtime, DowntimeCause};
+use muster_log::{Downtime, DowntimeCause, IncidentKind};
+use muster_types::component::Component;
 
+use crate::fleet::Fleet;
+use crate::incidents::IncidentExt as _;
 use crate::monitoring::Monitoring;
-use crate::monitoring::availability::timeline::Timeline;
+use crate::monitoring::availability::timeline::{Liveness, Timeline};
 use crate::monitoring::muster_health::own_outages::{GAP_MAX, Outage};
 use crate::time::LogTime;
 
 const PROBLEM: &str = "Muster was stopped or had no quorum";
+const ADDRESS_PROBLEM: &str = "Muster did not work at its public address";
+
+/// The labels of the replicas' problems that keep clients from using the public address.
+const ADDRESS_PROBLEMS: [&str; 2] = ["public_address_failing", "public_certificate_invalid"];
+/// A cluster whose trouble began longer before the incident says nothing about the address.
+const WITNESS_LEAD_MAX: Duration = Duration::from_mins(15);
+/// The clusters that are examined, which limits the time for one entry.
+const WITNESSES_MAX: usize = 1000;
 
 impl Monitoring {
     /// `None` until a leader has reported that the group is available, and before feature level 8.
@@ -35,13 +47,67 @@ impl Monitoring {
         }
 
         let Some(timeline) = self.own_timeline.as_mut().map(Arc::make_mut) else { return };
-        timeline.begin(Downtime {
-            start_us: outage.start.as_micros(),
-            cause: DowntimeCause::Problem.into(),
-            problem: PROBLEM.to_owned(),
-            ..Downtime::default()
-        });
+        timeline.begin(own_downtime(outage.start, PROBLEM));
         timeline.end(outage.end);
+    }
+}
+
+impl Fleet {
+    /// Counts Muster as down while its public address fails, and the clusters confirm that.
+    pub(crate) fn record_address_outage(&mut self) {
+        let start = self.address_outage_start();
+        let now = self.monitoring.now();
+        let Some(timeline) = &mut self.monitoring.own_timeline else { return };
+        match (start, timeline.current()) {
+            (Some(start), None) => {
+                Arc::make_mut(timeline).begin(own_downtime(start, ADDRESS_PROBLEM))
+            }
+            (None, Some(_)) => Arc::make_mut(timeline).end(now),
+            (Some(_), Some(_)) | (None, None) => (),
+        }
+    }
+
+    /// The replicas may only be unable to reach their own address. So a cluster must blame its issuer,
+    /// or most of those whose heartbeats are due must be silent.
+    fn address_outage_start(&self) -> Option<LogTime> {
+        let problems = self.monitoring.incidents.open_of(IncidentKind::ReplicaProblem);
+        let about_address =
+            problems.filter(|it| ADDRESS_PROBLEMS.contains(&it.problem().current.as_str()));
+        let opened = about_address.map(|it| it.opened()).min()?;
+
+        let mut blaming = Vec::new();
+        let mut silent = Vec::new();
+        let mut working = 0;
+        for (_, cluster) in
+            self.iter().filter(|(id, it)| !it.is_own_registration(id)).take(WITNESSES_MAX)
+        {
+            let Some(period) = cluster.health.timeline().current() else {
+                working += usize::from(cluster.has_agent() || cluster.last_heartbeat > opened);
+                continue;
+            };
+            match Liveness::of(period) {
+                _ if period.is_planned || period.start() < opened - WITNESS_LEAD_MAX => (),
+                Liveness::Down(component) if component.may_be(Component::Issuer) => {
+                    blaming.push(period.start())
+                }
+                Liveness::Absent => silent.push(period.start()),
+                Liveness::Up | Liveness::Down(_) | Liveness::Excused => (),
+            }
+        }
+
+        if silent.len() <= working {
+            silent.clear();
+        }
+        blaming.into_iter().chain(silent).min()
+    }
+}
+
+fn own_downtime(start: LogTime, problem: &str) -> Downtime {
+    Downtime {
+        start_us: start.as_micros(),
+        cause: DowntimeCause::Problem.into(),
+        problem: problem.to_owned(),
+        ..Downtime::default()
     }
 }
 

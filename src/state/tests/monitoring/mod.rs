@@ -103,7 +103,7 @@ impl ScriptLine<'_> {
                 lasting: Vec::from_iter(text("lasting").map(|subject| LastingProblem {
                     subject,
                     replica: self.text("replica"),
-                    label: "label".to_owned(),
+                    label: text("label").unwrap_or_else(|| "label".to_owned()),
                     text: "repair it".to_owned(),
                     severity: self.number("severity").unwrap_or(2).try_into().unwrap(),
                     connector: self.text("connector"),

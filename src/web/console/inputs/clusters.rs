@@ -85,7 +85,7 @@ impl KnownClusters {
         let offered = terms.iter().take(CHECKBOXES_MAX).map(|term| (term.clone(), term.clone()));
         ChoiceFields {
             ids: Field::new("clusters", "Clusters", &choice.ids.join(", "))
-                .hint("Their IDs, separated by commas. Or choose clusters below.")
+                .hint("Their IDs, separated by commas. Leave this empty to choose by labels: labels never add clusters to these IDs.")
                 .suggest(self.ids.clone()),
             labels: Field::new("label", "Tier, region and labels", "")
                 .hint("For each key that you check, a cluster must have one of the checked values.")

@@ -141,7 +141,11 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
     let wanted = if context.is_post() { roles.join(",") } else { checked.clone() };
     let wanted = if wanted.is_empty() { "none" } else { &wanted };
     let command = muster("auth set enterprise").argument(wanted).argument(subject);
-    let check = if context.is_post() {
+    let is_outdated = context.get("shown-principal") == principal
+        && context.get("shown-roles") != current.join(",");
+    let check = if is_outdated {
+        Err(crate::console::problem::simultaneous_change())
+    } else if context.is_post() {
         check_roles(context, principal, &roles).await
     } else {
         Ok(Plan::default())
@@ -171,6 +175,7 @@ pub(in crate::console) async fn set_roles(context: &RequestContext) -> Outcome {
         .effect("This replaces all roles that the user, group or robot has at Muster. Roles in clusters come from policies.")
         .field(Field::new("principal", "User, group or robot", principal).hint(PRINCIPAL_HINT).suggest(known_principals(context).await).required())
         .field(Field::new("roles", "Roles", &checked).checkboxes(&options))
+        .fields([Field::hidden("shown-principal", principal), Field::hidden("shown-roles", &current.join(","))])
         .with_plan(plan)
         .run("Set the roles", save)
         .await

@@ -2,14 +2,15 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    Availability, ClusterDowntime, ClusterState, DescribeRequest, DescribeResponse, FleetCluster,
-    FleetIncident, HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow,
-    ProbeOutcome, ProbeResult, ReportRequest,
+    Availability, ClusterDowntime, DescribeRequest, DescribeResponse, FleetCluster,
+    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ProbeOutcome,
+    ProbeResult, ReportRequest,
 };
 use muster_types::component::Component;
 use muster_views::availability::confirmed_downtime;
+use muster_views::condition::notification_text;
 use muster_views::fleet::{
-    NO_PROBES, assigned_labels, flags, interval_text, marked_region, probe_outcome_name,
+    NO_PROBES, assigned_labels, further_flags, interval_text, marked_region, probe_outcome_name,
     reported_labels,
 };
 use muster_views::silences::{is_maintenance, shown_name};
@@ -18,15 +19,15 @@ use tonic::Status;
 use super::availability_bar::{
     AvailabilityBar, LEGEND, Legend, cause_text, duration_text, percent_text,
 };
+use super::cluster_condition::{next_card, state_card};
 use super::events::EventList;
-use super::incidents::{IncidentList, next_step};
+use super::incidents::IncidentList;
 use super::management::cluster::{ManagementCard, drift};
 use super::own_registration::is_own;
 use super::section::{Cell, Row, Section, column};
 use super::status_card::{StatusCard, worst_open};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
-use crate::console::manual::runbook_url;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Time, Tone, count, count_of, or_dash, sentence, span};
@@ -45,6 +46,9 @@ struct Cluster<'a> {
     is_silenced: bool,
     is_own: bool,
     status_cards: Vec<StatusCard>,
+    /// Who is told if the cluster fails.
+    notification: String,
+    is_unheard: bool,
     remarks: Vec<String>,
     /// Oldest first, each with its time.
     heartbeats: Vec<(Badge, String)>,
@@ -85,6 +89,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
     );
     let described = described?;
     let incidents = incidents?.into_inner().incidents;
+    let notification = notification_text(&described);
+    let is_unheard = described.outage_receivers.is_empty();
     let cluster = present(described.cluster)?;
     let report = report.map(tonic::Response::into_inner).unwrap_or_default();
     let history = report.clusters.iter().find(|it| it.id == id).cloned().unwrap_or_default();
@@ -104,10 +110,12 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         is_silenced: !cluster.silences.is_empty(),
         is_own: is_own(&cluster),
         status_cards: vec![
-            state(context, &cluster, worst),
-            next(context, &cluster, worst),
+            state_card(context, &cluster, worst),
+            next_card(&cluster, worst),
             availability,
         ],
+        notification,
+        is_unheard,
         remarks: remarks(context, &cluster),
         heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
         legend: results.into_iter().filter(|(_, heartbeats)| *heartbeats > 0).collect(),
@@ -194,82 +202,6 @@ fn heartbeat(record: &HeartbeatRecord) -> Option<(Badge, String)> {
     Some((badge, Time::exact(record.time).text().to_owned()))
 }
 
-fn state(
-    context: &RequestContext,
-    cluster: &FleetCluster,
-    worst: Option<&FleetIncident>,
-) -> StatusCard {
-    let Badge { tone, text } = Badge::of_cluster(cluster);
-    if let Some(incident) = worst
-        && Badge::of_severity(&incident.severity).tone > tone
-    {
-        return StatusCard {
-            subject: "State",
-            url: String::new(),
-            tone: Badge::of_severity(&incident.severity).tone,
-            headline: sentence(&incident.problem).trim_end_matches('.').to_owned(),
-            detail: wording::message(&incident.message, &incident.subject),
-        };
-    }
-
-    let since = cluster.state_since.map_or(0, |time| context.seconds_until(time).unsigned_abs());
-    // The state of a cluster that is down has changed later than its component has failed.
-    let is_down = !cluster.component.is_empty();
-    let headline = if is_down { text.to_owned() } else { format!("{text} for {}", span(since)) };
-    StatusCard {
-        subject: "State",
-        url: String::new(),
-        tone,
-        headline,
-        detail: wording::message(&cluster.reason, ""),
-    }
-}
-
-fn next(
-    context: &RequestContext,
-    cluster: &FleetCluster,
-    incident: Option<&FleetIncident>,
-) -> StatusCard {
-    let subject = "Next deadline";
-    let url = String::new();
-    if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
-        let step = incident.and_then(next_step);
-        let (tone, headline, detail) = match step.as_deref() {
-            Some(step) => (Tone::Info, "Follow the runbook", step),
-            None => {
-                (Tone::Idle, "Wait for a heartbeat", "The state changes when a heartbeat arrives.")
-            }
-        };
-        return StatusCard {
-            subject: "What to do",
-            url: incident.map_or(url, |incident| runbook_url(&incident.runbook)),
-            tone,
-            headline: headline.to_owned(),
-            detail: detail.to_owned(),
-        };
-    }
-    let state = Badge::of_state(cluster.next_state()).text;
-    let when = context.relative(cluster.next_state_at);
-    let exact = Time::exact(cluster.next_state_at);
-    if cluster.state() == ClusterState::Healthy && cluster.agent_problem.is_empty() {
-        return StatusCard {
-            subject: "Heartbeats",
-            url,
-            tone: Tone::Good,
-            headline: "On time".to_owned(),
-            detail: format!("The next heartbeat is expected before {}.", exact.text()),
-        };
-    }
-
-    let headline = format!("{state} {}", when.text());
-    let detail = if cluster.agent_problem.is_empty() {
-        format!("If no heartbeat arrives by {}.", exact.text())
-    } else {
-        format!("If the problem persists until {}.", exact.text())
-    };
-    StatusCard { subject, url, tone: Tone::Idle, headline, detail }
-}
-
 fn available(availability: Option<&Availability>) -> StatusCard {
     let subject = "Availability in 30 days";
     let url = String::new();
@@ -311,7 +243,9 @@ fn remarks(context: &RequestContext, cluster: &FleetCluster) -> Vec<String> {
         _ => false,
     };
     let silences = cluster.silences.iter().map(|silence| silence_remark(context, silence));
-    silences.chain(flags(cluster).filter(|flag| !is_shown_elsewhere(flag)).map(sentence)).collect()
+    silences
+        .chain(further_flags(cluster).filter(|flag| !is_shown_elsewhere(flag)).map(sentence))
+        .collect()
 }
 
 fn silence_remark(context: &RequestContext, silence: &MaintenanceWindow) -> String {

@@ -21,7 +21,7 @@ use crate::console::command::muster;
 use crate::console::field::Field;
 use crate::console::form::Form;
 use crate::console::inputs::clusters::KnownClusters;
-use crate::console::problem::present;
+use crate::console::problem::{present, simultaneous_change};
 use crate::console::request_context::RequestContext;
 use crate::console::text::cluster_url;
 
@@ -44,7 +44,7 @@ pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     let cluster = present(describe(context).await?.cluster)?;
     let form = edit_form(context, &cluster, &KnownClusters::fetch(context).await);
 
-    let request = edited(context);
+    let request = edited(context, &cluster);
     if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
         return form.run("Save", async { Ok("Nothing was changed.".to_owned()) }).await;
     }
@@ -91,8 +91,12 @@ fn edit_form<'a>(
     form
 }
 
-/// What the user has not changed stays as it is now: another user may have set it.
-fn edited(context: &RequestContext) -> Result<SetAttributesRequest, Status> {
+/// What the user has not changed stays as it is now: another user may have set it. Fails if both have
+/// changed the same attribute.
+fn edited(
+    context: &RequestContext,
+    cluster: &FleetCluster,
+) -> Result<SetAttributesRequest, Status> {
     let changed = |name: &str| {
         let shown = context.get(&format!("shown-{name}"));
         let entered = context.get(name).trim();
@@ -101,8 +105,25 @@ fn edited(context: &RequestContext) -> Result<SetAttributesRequest, Status> {
     let shown = parse_labels(context.get("shown-labels"))?;
     let mut labels = parse_labels(context.get("labels"))?;
     labels.extend(parse_labels(context.get("label"))?);
-    let remove_labels = shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
+    let remove_labels: Vec<String> =
+        shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
     labels.retain(|key, value| shown.get(key) != Some(&*value));
+
+    let stored = parse_labels(&assigned_labels(cluster).join(","))?;
+    let region = if cluster.region_reported { "" } else { &cluster.region };
+    let is_contested = |(name, value): (&str, &str)| {
+        changed(name).is_some()
+            && context.was_sent(&format!("shown-{name}"))
+            && context.get(&format!("shown-{name}")) != value
+    };
+    let has_contested_label = context.was_sent("shown-labels")
+        && labels.keys().chain(&remove_labels).any(|key| shown.get(key) != stored.get(key));
+    if has_contested_label
+        || [("region", region), ("tier", &cluster.tier)].into_iter().any(is_contested)
+    {
+        return Err(simultaneous_change());
+    }
+
     Ok(SetAttributesRequest {
         region: changed("region"),
         tier: changed("tier"),

@@ -5,14 +5,18 @@ use std::collections::BTreeMap;
 use askama::Template;
 use futures::{StreamExt as _, stream};
 use muster_proto::v1::{
-    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse, ReportRequest,
+    ClusterFilter, FleetCluster, ListOrder, ListRequest, ListResponse, Liveness, LivenessCount,
+    ReportRequest, SummaryRequest,
 };
+use muster_views::condition::{LIVENESSES, count_where};
 use muster_views::fleet::{
-    STATES, csv_header, csv_rows, flags, state_name, subtract_own_registration,
+    STATES, csv_header, csv_rows, further_flags, liveness_name, state_name,
+    subtract_own_registration,
 };
 use tonic::{Code, Status};
 
 use super::availability_bar::{AvailabilityBar, LEGEND, Legend};
+use super::cluster_condition::{condition, heading};
 use super::first_steps::FirstSteps;
 use super::own_registration::is_own;
 use super::{Choice, PAGE_SIZE, Tab, choices};
@@ -82,7 +86,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         Row::new(context, cluster, bars.remove(&cluster.id).unwrap_or_default())
     };
 
-    let tabs = tabs(context, &filter, &list);
+    let summary = context.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let tabs = tabs(context, &filter, &summary.liveness_counts);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
     let shown = count_of(&list.clusters, "cluster");
     let page_url = |token: &str| context.url_with(PATH, &[("after", token)]);
@@ -162,7 +167,8 @@ fn request(filter: ClusterFilter) -> ListRequest {
 
 pub(super) fn filter(context: &RequestContext) -> Result<ClusterFilter, Status> {
     let states = context.get("state").split(',').filter(|name| !name.is_empty()).map(|name| {
-        let state = STATES.into_iter().find(|state| state_name(*state).eq_ignore_ascii_case(name));
+        let mut known = STATES.into_iter().chain(LIVENESSES.map(|(_, state)| state));
+        let state = known.find(|state| state_name(*state).eq_ignore_ascii_case(name));
         state
             .map(i32::from)
             .ok_or_else(|| Status::invalid_argument("the URL specifies an unknown cluster state"))
@@ -188,45 +194,39 @@ pub(super) fn with_filter(command: Command, context: &RequestContext) -> Command
         .flag("--text", context.get("text").trim())
 }
 
-/// The server counts clusters only by state, region and tier.
-fn tabs(context: &RequestContext, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> {
+/// The server counts clusters only by liveness, region and tier.
+fn tabs(context: &RequestContext, filter: &ClusterFilter, counts: &[LivenessCount]) -> Vec<Tab> {
     let is_counted =
         [&filter.selector, &filter.version, &filter.text].iter().all(|text| text.is_empty());
     let is_in = |wanted: &[String], value: &String| wanted.is_empty() || wanted.contains(value);
-    let tab = |state: Option<ClusterState>| {
-        let counts = list.counts.iter().filter(|part| {
-            state.is_none_or(|state| state == part.state())
+    let tab = |state: Option<Liveness>| {
+        let clusters = count_where(counts, |part| {
+            state.is_none_or(|state| state == part.liveness())
                 && is_in(&filter.regions, &part.region)
                 && is_in(&filter.tiers, &part.tier)
         });
-        let value = state.map(state_name).unwrap_or_default().to_lowercase();
+        let value = state.map(liveness_name).unwrap_or_default().to_lowercase();
         Tab {
-            name: state.map_or("All", |state| Badge::of_state(state).text),
+            name: state.map_or("All", |state| Badge::of_liveness(state).text),
             url: context.url_with(PATH, &[("state", &value), ("after", "")]),
-            count: if is_counted {
-                number(counts.map(|part| part.clusters).sum())
-            } else {
-                String::new()
-            },
+            count: if is_counted { number(clusters) } else { String::new() },
             is_current: context.get("state").eq_ignore_ascii_case(&value),
         }
     };
-    [None].into_iter().chain(STATES.map(Some)).map(tab).collect()
+    [None].into_iter().chain(LIVENESSES.map(|(liveness, _)| Some(liveness))).map(tab).collect()
 }
 
 impl Row {
     fn new(context: &RequestContext, cluster: &FleetCluster, availability: AvailabilityBar) -> Row {
-        let has_problem =
-            cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
+        let condition = condition(context, cluster);
+        let has_problem = cluster.liveness() != Liveness::Up || cluster.recovered;
+        let reason = format!("{}. {}", heading(&condition.line()), sentence(&condition.cause));
         Row {
             id: cluster.id.clone(),
             url: cluster_url(&cluster.id),
             state: Badge::of_cluster(cluster),
-            reason: if has_problem { cluster.reason.clone() } else { String::new() },
-            flags: flags(cluster)
-                .filter(|flag| !["no incident", "managed"].contains(flag))
-                .map(str::to_owned)
-                .collect(),
+            reason: if has_problem { reason } else { String::new() },
+            flags: further_flags(cluster).map(str::to_owned).collect(),
             region: or_dash(&cluster.region),
             tier: or_dash(&cluster.tier),
             labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use muster_proto::v1::{ClusterCount, ClusterState, ClusterUrgency, FleetCluster};
+use muster_proto::v1::{ClusterUrgency, FleetCluster, Liveness, LivenessCount};
 use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
-use muster_views::fleet::STATES;
+use muster_views::condition::LIVENESSES;
 
+use super::cluster_condition::{condition, heading};
 use crate::console::request_context::{RequestContext, url};
 use crate::console::text::{Badge, Tone, cluster_url, count, number};
 
@@ -63,7 +64,7 @@ impl FleetMap {
     /// `clusters` is the whole fleet, the most severe first. It is empty if the fleet is too large.
     pub(super) fn new(
         context: &RequestContext,
-        counts: &[ClusterCount],
+        counts: &[LivenessCount],
         clusters: &[FleetCluster],
     ) -> FleetMap {
         let total: u64 = counts.iter().map(|part| part.clusters).sum();
@@ -91,27 +92,27 @@ impl FleetMap {
     }
 }
 
-/// Each region with its number of clusters in each of [`STATES`], the most severe problems first.
-fn counts_by_region(counts: &[ClusterCount]) -> Vec<(&str, [u64; STATES.len()])> {
-    let mut by_region: BTreeMap<&str, [u64; STATES.len()]> = BTreeMap::new();
+/// Each region with its number of clusters in each of [`LIVENESSES`], the most severe problems first.
+fn counts_by_region(counts: &[LivenessCount]) -> Vec<(&str, [u64; LIVENESSES.len()])> {
+    let mut by_region: BTreeMap<&str, [u64; LIVENESSES.len()]> = BTreeMap::new();
     for part in counts {
         let sums = by_region.entry(&part.region).or_default();
-        for (sum, state) in sums.iter_mut().zip(STATES) {
-            if state == part.state() {
+        for (sum, (liveness, _)) in sums.iter_mut().zip(LIVENESSES) {
+            if liveness == part.liveness() {
                 *sum += part.clusters;
             }
         }
     }
 
     let critical = counts.iter().filter(|part| {
-        part.tier == PRODUCTION && part.state() == ClusterState::Lost && part.clusters > 0
+        part.tier == PRODUCTION && part.liveness() != Liveness::Up && !part.silenced && !part.is_new
     });
     let critical: Vec<&str> = critical.map(|part| part.region.as_str()).collect();
 
     // Only the kinds of problems decide the order, so that regions do not jump with each change.
     let mut regions: Vec<_> = by_region.into_iter().collect();
-    regions.sort_by_key(|(name, [lost, missing, ..])| {
-        (!critical.contains(name), *lost == 0, *missing == 0, name.is_empty())
+    regions.sort_by_key(|(name, [down, unknown, _])| {
+        (!critical.contains(name), *down == 0, *unknown == 0, name.is_empty())
     });
     regions
 }
@@ -122,10 +123,10 @@ impl Region {
         let filter = if name.is_empty() { ("selector", "!region") } else { ("region", name) };
         let mut parts = Vec::new();
         let mut bar_start = 0;
-        for (state, clusters) in
-            STATES.into_iter().zip(counts).filter(|(_, clusters)| **clusters > 0)
+        for ((liveness, _), clusters) in
+            LIVENESSES.into_iter().zip(counts).filter(|(_, clusters)| **clusters > 0)
         {
-            let Badge { tone, text } = Badge::of_state(state);
+            let Badge { tone, text } = Badge::of_liveness(liveness);
             let word = text.to_lowercase();
             parts.push(Part {
                 tone,
@@ -149,24 +150,21 @@ impl Region {
 impl Tile {
     fn new(context: &RequestContext, cluster: &FleetCluster, display: Display) -> Tile {
         let state = badge_with_incidents(cluster);
-        let heard = || context.relative(cluster.last_heartbeat);
-        let detail = match cluster.state() {
-            _ if display != Display::Tiles => String::new(),
-            _ if cluster.maintenance_until.is_some() => format!("{} · maintenance", state.text),
-            _ if cluster.muted => format!("{} · silenced", state.text),
-            _ if cluster.unobserved => format!("Unobserved · {}", heard().text()),
-            ClusterState::Pending | ClusterState::Unspecified => state.text.to_owned(),
-            ClusterState::Healthy
-            | ClusterState::Recovering
-            | ClusterState::Late
-            | ClusterState::Missing
-            | ClusterState::Lost => format!("{} · {}", state.text, heard().text()),
-        };
+        let mut parts = Vec::new();
+        if display == Display::Tiles {
+            let condition = condition(context, cluster);
+            parts.push(heading(&condition.summary));
+            if state.text != Badge::of_cluster(cluster).text {
+                parts.push(state.text.to_lowercase());
+            }
+            parts.extend(condition.silence.map(|_| "silenced".to_owned()));
+        }
+        let detail = parts.join(" · ");
         Tile { id: cluster.id.clone(), url: cluster_url(&cluster.id), state, detail }
     }
 }
 
-/// The state of the heartbeats, unless the cluster has a worse incident.
+/// The liveness, unless the cluster has a worse incident.
 fn badge_with_incidents(cluster: &FleetCluster) -> Badge {
     let state = Badge::of_cluster(cluster);
     let tone = match cluster.urgency() {
@@ -176,8 +174,11 @@ fn badge_with_incidents(cluster: &FleetCluster) -> Badge {
             return state;
         }
     };
-    if tone <= state.tone {
+    if tone <= state.tone || cluster.recovered {
         return state;
+    }
+    if cluster.liveness() != Liveness::Up {
+        return Badge { tone, ..state };
     }
 
     let is_unprotected =

@@ -6,9 +6,11 @@ use muster_proto::v1::{
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
 use muster_state::rpcs;
+use muster_views::condition::{incident_step, is_outage_alert};
 use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
 use tonic::Status;
 
+use super::cluster_condition::{condition, heading, start_text};
 use super::section::page_size;
 use super::{Link, PAGE_SIZE, Tab};
 use crate::console::command::muster;
@@ -19,7 +21,7 @@ use crate::console::manual::runbook_url;
 use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, own_page, url};
-use crate::console::text::{Badge, Time, Tone, count_of, number, or_dash};
+use crate::console::text::{Badge, Time, Tone, count_of, number, sentence};
 use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/incidents";
@@ -186,8 +188,13 @@ fn tabs(context: &RequestContext) -> Vec<Tab> {
 struct Incident<'a> {
     frame: Frame<'a>,
     row: Row,
-    next_step: Option<String>,
-    runbook_url: String,
+    headline: String,
+    /// What the timeline does not say already.
+    details: Vec<String>,
+    /// The advice, and the URL of its runbook.
+    next_step: Option<(String, String)>,
+    /// A silence has ended the incident, whose problem may persist.
+    is_silenced: bool,
     /// The page of the thing that the incident is about.
     subject: Link,
     silence_url: Option<String>,
@@ -207,32 +214,58 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         && incident.resolved_at.is_none()
         && context.may(rpcs::FLEET_SET_SILENCE);
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
-    let time = |time| or_dash(Time::exact(time).text());
+    let timeline: Vec<_> = events
+        .map(|event| {
+            (wording::message(&event.message, &event.subject), context.relative(event.time))
+        })
+        .collect();
+
+    let row = Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE));
+    let cluster = response.cluster.as_ref();
+    let mut headline = "Current state".to_owned();
+    let mut details = Vec::new();
+    if let Some(condition) = cluster.map(|it| condition(context, it)) {
+        headline = heading(&condition.line());
+        details.extend([condition.cause.clone(), start_text(&condition)]);
+    }
+    if cluster.is_none() || !is_outage_alert(&incident.alert) {
+        details.push(row.message.clone());
+    }
+    details.retain(|detail| !timeline.iter().any(|(text, _)| text.contains(detail)));
+
     Ok(context.show(&Incident {
         frame: context.frame(&incident.title, muster("incident describe").argument(id)),
-        row: Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE)),
-        next_step: next_step(&incident),
-        runbook_url: runbook_url(&incident.runbook),
+        row,
+        headline,
+        details: details.iter().map(|it| sentence(it.trim_end_matches('.'))).collect(),
+        next_step: incident_step(&incident, cluster)
+            .map(|it| (it.advice.to_owned(), runbook_url(it.runbook))),
+        is_silenced: cluster.is_some_and(|it| !it.silences.is_empty())
+            && !is_outage_alert(&incident.alert),
         silence_url: can_silence
             .then(|| url("/console/cluster/mute", &[("id", &incident.subject)])),
         subject: Link { text, url: incident.page.clone() },
-        facts: vec![
-            ("Incident", incident.id.to_string()),
-            ("Severity", incident.severity.clone()),
-            ("Opened", time(incident.opened_at)),
-            ("Resolved", time(incident.resolved_at)),
-            ("Last seen", time(incident.last_seen)),
-            ("Region", or_dash(&marked_region_of_incident(&incident))),
-            ("Tier", or_dash(&incident.tier)),
-            ("Address", or_dash(&incident.address)),
-        ],
-        timeline: events
-            .map(|event| {
-                (wording::message(&event.message, &event.subject), context.relative(event.time))
-            })
-            .collect(),
+        facts: facts(&incident),
+        timeline,
         deliveries: response.deliveries,
     }))
+}
+
+fn facts(incident: &FleetIncident) -> Vec<(&'static str, String)> {
+    let time = |time| Time::exact(time).text().to_owned();
+    // The badge of an open incident has its severity.
+    let severity = incident.resolved_at.map(|_| incident.severity.clone());
+    let mut facts = vec![
+        ("Incident", incident.id.to_string()),
+        ("Severity", severity.unwrap_or_default()),
+        ("Opened", time(incident.opened_at)),
+        ("Resolved", time(incident.resolved_at)),
+        ("Region", marked_region_of_incident(incident)),
+        ("Tier", incident.tier.clone()),
+        ("Address", incident.address.clone()),
+    ];
+    facts.retain(|(_, value)| !value.is_empty());
+    facts
 }
 
 async fn find(context: &RequestContext, id: &str) -> Result<DescribeIncidentResponse, Status> {

@@ -8,6 +8,7 @@ pub(super) mod backups;
 pub(super) mod checklist;
 pub(super) mod cluster;
 pub(super) mod cluster_actions;
+mod cluster_condition;
 pub(super) mod clusters;
 pub(super) mod events;
 mod first_steps;

@@ -36,6 +36,8 @@ struct Row {
     kind: &'static str,
     state: Badge,
     error: String,
+    warnings: Vec<String>,
+    clusters: String,
     scope: String,
     waiting: String,
     last_attempt: Time,
@@ -84,6 +86,8 @@ impl Row {
             kind: kind_name(receiver.kind()),
             state,
             error: sentence(error),
+            warnings: status.warnings.iter().map(|it| sentence(it)).collect(),
+            clusters: status.clusters.map(|it| count(it, "cluster")).unwrap_or_default(),
             scope: scope(&receiver),
             waiting: number(
                 status.queue.saturating_add(u64::try_from(status.failed.len()).unwrap_or_default()),
@@ -109,6 +113,7 @@ fn state_and_error(status: &ReceiverStatus) -> (Badge, &str) {
     let mut errors = attempt_errors.chain(status.failed.iter().map(|failed| &failed.error));
     match errors.find(|error| !error.is_empty()) {
         Some(error) => (Badge::new(Tone::Bad, "Failing"), error.as_str()),
+        None if !status.warnings.is_empty() => (Badge::new(Tone::Warn, "Check its clusters"), ""),
         None if status.attempts.is_empty() => (Badge::new(Tone::Idle, "Nothing sent"), ""),
         None => (Badge::new(Tone::Good, "Working"), ""),
     }

@@ -102,7 +102,8 @@ pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
         status_cards: status_cards.into_iter().chain(license).map(with_incidents).collect(),
         open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),
         incidents: IncidentList::new(context, &incidents.incidents),
-        map: (summary.total > 0).then(|| FleetMap::new(context, &summary.counts, &clusters)),
+        map: (summary.total > 0)
+            .then(|| FleetMap::new(context, &summary.liveness_counts, &clusters)),
         first_steps: FirstSteps::of(context),
         events: EventList::new(context, &events?),
         in_maintenance: count(summary.in_maintenance, "cluster"),

@@ -3,12 +3,12 @@
 use askama::Template;
 use muster_base::calendar::DAY_SECONDS;
 use muster_proto::v1::{
-    ClusterCount, ClusterState, FleetIncident, GroupHealth, HealthLevel, LicenseUse,
-    SummaryResponse,
+    FleetIncident, GroupHealth, HealthLevel, LicenseUse, Liveness, LivenessCount, SummaryResponse,
 };
 use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
 use muster_state::rpcs;
-use muster_views::fleet::STATES;
+use muster_views::condition::{LIVENESSES, count_where};
+use muster_views::fleet::liveness_name;
 use muster_views::group_health::findings::{
     including_outside_failures, is_cut_off, is_single_point_of_failure, quorum_text,
 };
@@ -79,38 +79,40 @@ impl StatusCard {
         }
     }
 
-    /// The headline is the worst state. Late, missing and lost clusters do not count while they are
-    /// muted or in maintenance.
+    /// The headline is the worst liveness. Silenced and new clusters are counted separately.
     pub(super) fn of_fleet(summary: &SummaryResponse) -> StatusCard {
-        let watched = |state, tier: Option<&str>| count_watched(summary, state, tier);
-        let text = |state| {
-            format!(
-                "{} {}",
-                number(watched(state, None)),
-                Badge::of_state(state).text.to_lowercase()
-            )
+        let counts = &summary.liveness_counts;
+        let is_watched = |part: &LivenessCount, liveness| {
+            part.liveness() == liveness && !part.silenced && !part.is_new
         };
+        let watched = LIVENESSES
+            .map(|(liveness, _)| (count_where(counts, |it| is_watched(it, liveness)), liveness));
+        let mut watched = watched.into_iter().filter(|(clusters, _)| *clusters > 0);
 
-        let mut states = STATES.into_iter().filter(|state| watched(*state, None) > 0);
-        let (tone, headline) = match states.next() {
+        let (tone, headline) = match watched.next() {
             None if summary.total == 0 => (Tone::Idle, "No clusters yet".to_owned()),
             None => (Tone::Idle, "No cluster is watched".to_owned()),
-            Some(state @ ClusterState::Healthy) => {
-                (Tone::Good, format!("{} healthy", count(watched(state, None), "cluster")))
+            Some((clusters, Liveness::Up)) => {
+                (Tone::Good, format!("{} up", count(clusters, "cluster")))
             }
-            Some(state) => match watched(state, Some(PRODUCTION)) {
-                0 => (Badge::of_state(state).tone, text(state)),
-                critical => (
-                    Badge::of_state(state).tone,
-                    format!("{}, {} in production", text(state), number(critical)),
-                ),
-            },
+            Some((clusters, liveness)) => {
+                let text = format!("{} {}", number(clusters), liveness_name(liveness));
+                match count_where(counts, |it| is_watched(it, liveness) && it.tier == PRODUCTION) {
+                    0 => (Badge::of_liveness(liveness).tone, text),
+                    critical => (Tone::Bad, format!("{text}, {} in production", number(critical))),
+                }
+            }
         };
 
-        let silenced: u64 = summary.silenced.iter().map(|part| part.clusters).sum();
-        let silenced =
-            (silenced > 0).then(|| format!("{} silenced with a problem", number(silenced)));
-        let detail = match states.map(text).chain(silenced).collect::<Vec<_>>().as_slice() {
+        let others =
+            watched.map(|(clusters, liveness)| (clusters, liveness_name(liveness))).chain([
+                (count_where(counts, |it| it.silenced && !it.is_new), "silenced with a problem"),
+                (count_where(counts, |it| it.is_new), "without a first heartbeat"),
+            ]);
+        let others = others.filter(|(clusters, _)| *clusters > 0);
+        let others: Vec<_> =
+            others.map(|(clusters, text)| format!("{} {text}", number(clusters))).collect();
+        let detail = match others.as_slice() {
             [] if tone == Tone::Good => "No heartbeat is missing.".to_owned(),
             [] => format!("{} in all.", count(summary.total, "cluster")),
             others => sentence(&others.join(", ")),
@@ -164,20 +166,9 @@ fn group_detail(health: &GroupHealth) -> String {
     format!("{}. {problem}", quorum_text(health, "replica"))
 }
 
-/// Counts the clusters in a state without the silenced ones. Without a `tier`, all tiers count.
-fn count_watched(summary: &SummaryResponse, state: ClusterState, tier: Option<&str>) -> u64 {
-    let sum = |counts: &[ClusterCount]| -> u64 {
-        let matching = counts
-            .iter()
-            .filter(|part| part.state() == state && tier.is_none_or(|tier| part.tier == tier));
-        matching.map(|part| part.clusters).sum()
-    };
-    sum(&summary.counts).saturating_sub(sum(&summary.silenced))
-}
-
 pub(super) fn worst_open<'a>(
     incidents: impl Iterator<Item = &'a FleetIncident>,
 ) -> Option<&'a FleetIncident> {
-    let open = incidents.filter(|incident| incident.resolved_at.is_none());
+    let open = incidents.filter(|incident| incident.resolved_at.is_none() && !incident.works_again);
     open.min_by_key(|incident| std::cmp::Reverse(Badge::of_severity(&incident.severity).tone))
 }

@@ -13,6 +13,7 @@ use muster_replica::status::{id_without_spaces, partly_done};
 use muster_replica::{Call, CallError};
 use muster_state::level::Feature;
 use muster_state::selector::Selector;
+use muster_state::selector::named_clusters::ClusterChoice;
 use muster_views::silences::compat::requests_to_end;
 use muster_views::silences::{Sender, SilencePlan, plan_end, plan_set, remaining_warning};
 use prost::Message as _;
@@ -20,6 +21,7 @@ use tonic::Status;
 
 use self::compat::OlderCommand;
 use super::FleetService;
+use crate::coverage::{dropped_choices, no_longer_limited};
 use crate::dry_run::DryRun;
 use crate::times::check_time;
 
@@ -95,10 +97,10 @@ pub(crate) fn set(
 
     let starts_beside = plan.changes.iter().flat_map(|it| &it.new).any(|it| it.is_immediate);
     if starts_beside && named.iter().any(|it| !it.is_immediate) {
-        let text =
-            "another silence has the same name, and stays unchanged. Ending that name ends both";
+        let text = "another silence has the same name, and stays unchanged";
         run.warnings.push(text.to_owned());
     }
+    run.warnings.extend(dropped_restrictions(&plan));
     warn_of_remaining(run, request.remove_clusters.iter().map(String::as_str));
     let mut response = plan.result(&concerned_ids(run, &plan)?, run.now);
     response.effects = request.dry_run.then(|| run.effects());
@@ -132,6 +134,16 @@ pub(crate) fn end(
     warn_of_remaining(run, ids.into_iter());
     response.effects = request.dry_run.then(|| run.effects());
     Ok(Rehearsed { writes, response })
+}
+
+fn dropped_restrictions(plan: &SilencePlan) -> Option<String> {
+    let old = plan.previous.first()?;
+    let old_choice = ClusterChoice { ids: old.clusters.clone(), labels: old.selector.clone() };
+    let new_choice = ClusterChoice { ids: Vec::new(), labels: plan.selector()?.to_owned() };
+    no_longer_limited(
+        &format!("the silence {}", old.name),
+        &dropped_choices(&old_choice, &new_choice),
+    )
 }
 
 fn named(run: &DryRun<'_>, name: &str) -> Vec<Silence> {

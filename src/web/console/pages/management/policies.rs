@@ -17,7 +17,7 @@ use crate::console::inputs::clusters::clusters_text;
 use crate::console::pages::section::{Cell, Filter, Section, column, optional};
 use crate::console::problem::present;
 use crate::console::request_context::{RequestContext, url};
-use crate::console::text::{Badge, Time, Tone, count};
+use crate::console::text::{Badge, Time, Tone, count, sentence};
 use crate::console::{Outcome, visitor_zone};
 
 pub(super) const PATH: &str = "/console/policies";
@@ -112,6 +112,9 @@ fn state(status: &PolicyStatus) -> Cell {
         status.clusters.as_ref().map_or((0, 0), |sample| (sample.total, sample.unmanaged));
     let among = |badge, some| Cell::State(badge, format!("in {}", count(some, "cluster")));
     match (total(status.drifted.as_ref()), total(status.pending.as_ref())) {
+        (0, _) if !status.warnings.is_empty() => {
+            Cell::State(Badge::new(Tone::Warn, "Check its clusters"), status.warnings.join("; "))
+        }
         (0, 0) if all == unmanaged => {
             Cell::State(Badge::new(Tone::Idle, "No effect"), sample_text(status.clusters.as_ref()))
         }
@@ -154,6 +157,9 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         "Edit",
         &url(EDIT_PATH, &[("policy", name)]),
     );
+    for warning in &status.warnings {
+        page.banner(Tone::Warn, sentence(warning));
+    }
     let remove = url("/console/policies/remove", &[("name", name)]);
     page.offer(rpcs::MANAGEMENT_REMOVE_POLICY, Style::Danger, "Remove", &remove);
     page.facts = facts(policy_facts(&policy).into_iter().chain([

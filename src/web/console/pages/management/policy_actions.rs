@@ -32,13 +32,14 @@ use crate::console::text::{Tone, count, or_dash};
 /// which sends the fields again with `confirmed`.
 pub(in crate::console) async fn edit(context: &RequestContext) -> Outcome {
     if !context.is_post() {
-        return form(context, &shown(context).await?)
+        let (policy, version) = shown(context).await?;
+        return form(context, &policy, &version)
             .await
             .run("Show the plan", async { Ok(String::new()) })
             .await;
     }
 
-    let form = form(context, &entered(context)).await;
+    let form = form(context, &entered(context), context.get("version")).await;
     let plan = match rehearse(context).await {
         Ok(plan) => plan,
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,
@@ -59,9 +60,6 @@ async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     if let Some(end) = policy.end {
         let end = shown_zone(context).describe(end.seconds);
         page.banner(Tone::Info, format!("The roles are removed on {end}."));
-    }
-    if plan.previous.is_none() && total(plan.added.as_ref()) == 0 {
-        page.banner(Tone::Warn, "No cluster matches, so the policy has no effect yet.".to_owned());
     }
 
     let known = known_principals(context).await;
@@ -90,13 +88,14 @@ async fn show_plan(context: &RequestContext, plan: &PolicyPlan) -> Outcome {
     Ok(context.show(&page))
 }
 
-/// The stored policy, unless the address has the fields.
-async fn shown(context: &RequestContext) -> Result<AccessPolicy, Status> {
+/// The stored policy with its version, unless the address has the fields.
+async fn shown(context: &RequestContext) -> Result<(AccessPolicy, String), Status> {
     let name = context.get("policy");
     if name.is_empty() || !context.get("name").is_empty() {
-        return Ok(entered(context));
+        return Ok((entered(context), context.get("version").to_owned()));
     }
-    present(find(context, name).await?.policy)
+    let stored = find(context, name).await?;
+    Ok((present(stored.policy)?, stored.version))
 }
 
 /// The entered policy, with a default name if it has none.

@@ -56,7 +56,11 @@ const EXISTING_ROLES: [(&str, &str); 2] = [
 ];
 
 /// Asks who gets which role, where and for how long. Everything else is folded away.
-pub(super) async fn form<'a>(context: &'a RequestContext, policy: &AccessPolicy) -> Form<'a> {
+pub(super) async fn form<'a>(
+    context: &'a RequestContext,
+    policy: &AccessPolicy,
+    version: &str,
+) -> Form<'a> {
     let (title, name) = match context.get("policy") {
         "" => {
             let name = Field::new("name", "Name of the policy", &policy.name)
@@ -76,7 +80,7 @@ pub(super) async fn form<'a>(context: &'a RequestContext, policy: &AccessPolicy)
     further.extend(rare_fields(context, policy));
     Form::new(context, &title, command(policy), &back(context))
         .effect("The next page shows the affected clusters before anything changes.")
-        .fields([principal, usual_roles])
+        .fields([Field::hidden("version", version), principal, usual_roles])
         .fields([clusters.ids.label("Where"), clusters.labels, all_clusters_field(is_for_all)])
         .field(Field::new("duration", "For how long", context.get("duration")).options(&DURATIONS))
         .further_fields(further, uses_further_fields(context, policy, &choice))
@@ -202,7 +206,7 @@ pub(super) fn entered_fields(context: &RequestContext) -> Vec<(&'static str, Str
         ("principal", String::new()),
         ("roles", policy.roles.join(",")),
     ];
-    let plain = ["name", "project", "by_hand", "duration", "end", "zone", "description"];
+    let plain = ["name", "version", "project", "by_hand", "duration", "end", "zone", "description"];
     fields.extend(plain.map(|name| (name, context.get(name).to_owned())));
     fields
 }
@@ -218,7 +222,11 @@ pub(super) fn entered_request(context: &RequestContext) -> Result<SetPolicyReque
         return Err(Status::invalid_argument("add a user or a group"));
     }
     check_scope(context)?;
-    Ok(SetPolicyRequest { policy: Some(policy), ..SetPolicyRequest::default() })
+    Ok(SetPolicyRequest {
+        policy: Some(policy),
+        if_version: context.get("version").to_owned(),
+        ..SetPolicyRequest::default()
+    })
 }
 
 pub(super) fn back(context: &RequestContext) -> String {

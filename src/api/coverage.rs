@@ -1,0 +1,189 @@
+//! Who is told if a cluster fails, and the gaps that leave a cluster without its pages or its policies.
+
+use muster_log::{ReceiverRecord, Severity};
+use muster_proto::v1::{Effect, EffectKind};
+use muster_state::State;
+use muster_state::fleet::Cluster;
+use muster_state::management::policies::Policy;
+use muster_state::notifications::{Route, name_of};
+use muster_state::selector::dropped_terms;
+use muster_state::selector::named_clusters::ClusterChoice;
+use muster_views::effects::clusters_text;
+use muster_views::similar::closest;
+
+/// The clusters among which a similar ID is searched, and the longest ID for which that is done.
+const SIMILAR_CANDIDATES_MAX: usize = 1000;
+const SIMILAR_ID_BYTES_MAX: usize = 64;
+/// Unknown IDs that are named for one receiver or policy.
+const UNKNOWN_IDS_MAX: usize = 5;
+
+fn clusters(state: &State) -> impl Iterator<Item = (&str, &Cluster)> {
+    state.fleet().iter().filter(|(id, cluster)| !cluster.is_own_registration(id))
+}
+
+/// The names of the receivers that get an outage of this cluster.
+pub(crate) fn receivers_of(state: &State, id: &str, cluster: &Cluster) -> Vec<String> {
+    let enabled = state.receivers().iter().filter(|it| !it.disabled);
+    let told =
+        enabled.filter(|it| Route::of(it).is_some_and(|route| route.gets_loss_of(id, cluster)));
+    told.map(|it| name_of(it).to_owned()).collect()
+}
+
+/// The number of clusters whose outage the receiver gets; `None` for a watchdog.
+pub(crate) fn count_clusters(state: &State, receiver: &ReceiverRecord) -> Option<u64> {
+    let route = Route::of(receiver)?;
+    Some(clusters(state).map(|(id, cluster)| u64::from(route.gets_loss_of(id, cluster))).sum())
+}
+
+pub(crate) fn receiver_gaps(state: &State, receiver: &ReceiverRecord) -> Vec<String> {
+    let (Some(route), Some(settings)) = (Route::of(receiver), &receiver.settings) else {
+        return Vec::new();
+    };
+    let subject = format!("the receiver {}", settings.name);
+    let mut gaps = unknown_ids(state, &subject, &settings.selector);
+    if clusters(state).any(|(id, cluster)| route.gets_loss_of(id, cluster)) {
+        return gaps;
+    }
+
+    if clusters(state).any(|(id, cluster)| route.selects(id, cluster, Severity::Critical)) {
+        gaps.push(format!(
+            "{subject} matches no cluster: it gets only critical incidents, and none of its clusters has the tier production"
+        ));
+    } else if !settings.selector.is_empty() || !settings.regions.is_empty() {
+        gaps.push(no_match(&subject, &settings.selector));
+    }
+    gaps
+}
+
+pub(crate) fn policy_gaps(state: &State, policy: &Policy) -> Vec<String> {
+    let subject = format!("the policy {}", policy.definition.name);
+    let selector = &policy.definition.selector;
+    let mut gaps = unknown_ids(state, &subject, selector);
+    if !selector.is_empty() && !clusters(state).any(|(id, cluster)| policy.selects(id, cluster)) {
+        gaps.push(no_match(&subject, selector));
+    }
+    gaps
+}
+
+fn no_match(subject: &str, selector: &str) -> String {
+    let ClusterChoice { ids, labels } = ClusterChoice::of(selector);
+    if ids.is_empty() || labels.is_empty() {
+        return format!("{subject} matches no cluster");
+    }
+    format!(
+        "{subject} matches no cluster: a cluster must have one of its IDs and also match {labels}"
+    )
+}
+
+fn unknown_ids(state: &State, subject: &str, selector: &str) -> Vec<String> {
+    let unknown =
+        ClusterChoice::of(selector).ids.into_iter().filter(|id| state.fleet().get(id).is_none());
+    let sentence = |id: String| {
+        let known = clusters(state).map(|(id, _)| id).take(SIMILAR_CANDIDATES_MAX);
+        let similar = closest(&id, known.filter(|it| it.len() <= SIMILAR_ID_BYTES_MAX));
+        let similar = similar.map(|it| format!("; the closest ID is {it:?}")).unwrap_or_default();
+        format!("{subject} names the cluster {id:?}, which is not registered{similar}")
+    };
+    unknown.take(UNKNOWN_IDS_MAX).map(sentence).collect()
+}
+
+/// Names those of the wanted clusters that have no tier.
+pub(crate) fn tier_gap(
+    state: &State,
+    is_wanted: impl Fn(&str, &Cluster) -> bool,
+) -> Option<String> {
+    let found =
+        clusters(state).filter(|(id, cluster)| cluster.tier().is_empty() && is_wanted(id, cluster));
+    let ids: Vec<String> = found.map(|(id, _)| id.to_owned()).collect();
+    tier_warning(&ids)
+}
+
+pub(crate) fn tier_warning(ids: &[String]) -> Option<String> {
+    if ids.is_empty() {
+        return None;
+    }
+    let clusters = clusters_text(u64::try_from(ids.len()).unwrap_or(u64::MAX), ids, 0);
+    Some(format!("without a tier, an outage is never critical and so never pages, for {clusters}"))
+}
+
+pub(crate) fn all_gaps(state: &State) -> impl Iterator<Item = String> {
+    let of_receivers = state.receivers().iter().flat_map(|it| receiver_gaps(state, it));
+    let of_policies = state.management().policies().iter().flat_map(|it| policy_gaps(state, it));
+    of_receivers.chain(tier_gap(state, |_, _| true)).chain(of_policies)
+}
+
+/// The gaps of everything that a change with these `effects` touches, and the restrictions that it drops.
+pub(crate) fn warnings_of_change(before: &State, after: &State, effects: &[Effect]) -> Vec<String> {
+    let loses_clusters = |kinds: &[EffectKind], name: &str| {
+        effects.iter().any(|it| it.name == name && kinds.contains(&it.kind()))
+    };
+    let mut warnings = Vec::new();
+
+    let mut changed_routes = Vec::new();
+    for new in after.receivers().iter() {
+        let old = before.receivers().get(name_of(new));
+        if old.is_none_or(|old| old.settings != new.settings) {
+            changed_routes.extend(Route::of(new));
+            warnings.extend(old.and_then(|old| dropped_by_receiver(old, new)));
+        } else if !loses_clusters(&[EffectKind::RoutingEnds], name_of(new)) {
+            continue;
+        }
+        warnings.extend(receiver_gaps(after, new));
+    }
+
+    for new in after.management().policies().iter() {
+        let name = &new.definition.name;
+        let old = before.management().policies().get(name);
+        let ends = [EffectKind::RolesEnd, EffectKind::RolesMayEnd, EffectKind::RolesStay];
+        if old.is_none_or(|old| old.definition != new.definition) || loses_clusters(&ends, name) {
+            warnings.extend(old.and_then(|old| dropped_by_policy(old, new)));
+            warnings.extend(policy_gaps(after, new));
+        }
+    }
+
+    if !changed_routes.is_empty() {
+        let is_left_out = |id: &str, cluster: &Cluster| {
+            changed_routes.iter().any(|it| {
+                it.selects(id, cluster, Severity::Critical) && !it.gets_loss_of(id, cluster)
+            })
+        };
+        warnings.extend(tier_gap(after, is_left_out));
+    }
+    warnings
+}
+
+fn dropped_by_receiver(old: &ReceiverRecord, new: &ReceiverRecord) -> Option<String> {
+    let old = old.settings.as_ref()?;
+    let new = new.settings.as_ref()?;
+    let mut dropped =
+        dropped_choices(&ClusterChoice::of(&old.selector), &ClusterChoice::of(&new.selector));
+    if !old.regions.is_empty() && new.regions.is_empty() {
+        dropped.push(format!("the regions {}", old.regions.join(", ")));
+    }
+    no_longer_limited(&format!("the receiver {}", new.name), &dropped)
+}
+
+fn dropped_by_policy(old: &Policy, new: &Policy) -> Option<String> {
+    let old = &old.definition;
+    let new = &new.definition;
+    let mut dropped =
+        dropped_choices(&ClusterChoice::of(&old.selector), &ClusterChoice::of(&new.selector));
+    if !old.project.is_empty() && new.project.is_empty() {
+        dropped.push(format!("the project {}", old.project));
+    }
+    no_longer_limited(&format!("the policy {}", new.name), &dropped)
+}
+
+pub(crate) fn dropped_choices(old: &ClusterChoice, new: &ClusterChoice) -> Vec<String> {
+    let mut dropped = vec![dropped_terms(&old.labels, &new.labels)];
+    if !old.ids.is_empty() && new.ids.is_empty() {
+        dropped.push(clusters_text(u64::try_from(old.ids.len()).unwrap_or(u64::MAX), &old.ids, 0));
+    }
+    dropped.retain(|it| !it.is_empty());
+    dropped
+}
+
+pub(crate) fn no_longer_limited(subject: &str, dropped: &[String]) -> Option<String> {
+    (!dropped.is_empty())
+        .then(|| format!("{subject} is no longer limited to {}", dropped.join(", nor to ")))
+}

@@ -1,0 +1,177 @@
+//! How a cluster is doing, in the words that every view uses.
+
+use muster_log::FleetEventKind;
+use muster_notifications::problem::ProblemDescription;
+use muster_proto::v1::{
+    ClusterState, DescribeResponse, FleetCluster, FleetIncident, Liveness, LivenessCount,
+};
+use muster_text::format_duration;
+use muster_types::component::Component;
+use prost_types::Timestamp;
+
+use crate::fleet::liveness_name;
+use crate::silences::message::log_time;
+
+/// The most urgent first, each with the state that selects it in a filter.
+pub const LIVENESSES: [(Liveness, ClusterState); 3] = [
+    (Liveness::Down, ClusterState::Down),
+    (Liveness::Unknown, ClusterState::Unknown),
+    (Liveness::Up, ClusterState::Up),
+];
+
+#[derive(Clone, Debug)]
+pub struct Condition {
+    /// Such as `down: object store for 4m10s`. It is empty if the server's release has no liveness.
+    pub summary: String,
+    /// The time from which the age in the summary counts, with a label such as `down since`.
+    pub start: Option<(&'static str, Timestamp)>,
+    /// What is known about the cause; empty for a cluster that is up.
+    pub cause: String,
+    /// Such as `silenced for another 2h00m`.
+    pub silence: Option<String>,
+    /// The advice and its runbook; `None` for a cluster that is up.
+    pub next_step: Option<ProblemDescription>,
+}
+
+/// The result depends on the cluster's liveness, and not on whether an incident is open.
+pub fn describe(cluster: &FleetCluster, now: Option<Timestamp>) -> Condition {
+    let since = cluster.liveness_since;
+    let age = time_between(since, now).map(|age| format!(" for {age}")).unwrap_or_default();
+    let silence = silence_text(cluster, now);
+    let up = Condition {
+        summary: String::new(),
+        start: None,
+        cause: String::new(),
+        silence,
+        next_step: None,
+    };
+
+    match cluster.liveness() {
+        Liveness::Down => Condition {
+            summary: format!("down: {}{age}", cluster.component),
+            start: since.map(|time| ("down since", time)),
+            cause: cluster.reason.clone(),
+            next_step: Some(ProblemDescription::of_component(
+                Component::named(&cluster.component).unwrap_or(Component::Pachd),
+            )),
+            ..up
+        },
+        Liveness::Unknown if cluster.last_heartbeat.is_none() => Condition {
+            summary: "unknown: no heartbeat since the registration".to_owned(),
+            next_step: Some(ProblemDescription::of(FleetEventKind::ClusterSilent)),
+            ..up
+        },
+        Liveness::Unknown => Condition {
+            summary: format!("unknown: no heartbeat{age}"),
+            start: since.map(|time| ("silent since", time)),
+            cause: absence_cause(cluster),
+            next_step: Some(if cluster.unobserved {
+                ProblemDescription::of(FleetEventKind::ClusterUnobserved)
+            } else {
+                ProblemDescription::of_absence(cluster.has_agent)
+            }),
+            ..up
+        },
+        Liveness::Up if cluster.recovered => Condition {
+            summary: format!("up again{age}"),
+            start: since.map(|time| ("up since", time)),
+            ..up
+        },
+        liveness @ (Liveness::Up | Liveness::Unspecified) => {
+            Condition { summary: liveness_name(liveness).to_owned(), ..up }
+        }
+    }
+}
+
+impl Condition {
+    /// The summary and the silence.
+    pub fn line(&self) -> String {
+        match &self.silence {
+            Some(silence) => format!("{}, {silence}", self.summary),
+            None => self.summary.clone(),
+        }
+    }
+}
+
+fn absence_cause(cluster: &FleetCluster) -> String {
+    if cluster.unobserved {
+        return "its heartbeats may not have reached Muster".to_owned();
+    }
+    match (cluster.has_agent, cluster.agent_problem.as_str()) {
+        (false, _) => String::new(),
+        (true, "") => "the agent is silent".to_owned(),
+        (true, problem) => format!("the agent is silent, and last reported: {problem}"),
+    }
+}
+
+fn silence_text(cluster: &FleetCluster, now: Option<Timestamp>) -> Option<String> {
+    if cluster.muted && cluster.muted_until.is_none() {
+        return Some("silenced without an end".to_owned());
+    }
+    let end = cluster
+        .maintenance_until
+        .into_iter()
+        .chain(cluster.muted_until)
+        .max_by_key(|it| it.seconds);
+    Some(format!("silenced for another {}", time_between(now, end)?))
+}
+
+fn time_between(start: Option<Timestamp>, end: Option<Timestamp>) -> Option<String> {
+    let seconds = (log_time(end?) - log_time(start?)).as_secs();
+    Some(format_duration(seconds.saturating_mul(1000)))
+}
+
+/// Whether the alert is about the liveness of a cluster, so that [`describe`] says all about it.
+pub fn is_outage_alert(alert: &str) -> bool {
+    use FleetEventKind::{
+        ClusterDown, ClusterLost, ClusterMissing, ClusterSilent, ClusterUnobserved,
+    };
+    let kinds = [ClusterDown, ClusterMissing, ClusterLost, ClusterSilent, ClusterUnobserved];
+    kinds.into_iter().any(|kind| ProblemDescription::of(kind).alert == alert)
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct NextStep<'a> {
+    pub advice: &'a str,
+    /// The heading of the runbook.
+    pub runbook: &'a str,
+}
+
+/// What the reader of an incident should do. A silence ends an incident, but not the outage of its `cluster`.
+pub fn incident_step<'a>(
+    incident: &'a FleetIncident,
+    cluster: Option<&FleetCluster>,
+) -> Option<NextStep<'a>> {
+    let is_open = incident.resolved_at.is_none();
+    match cluster {
+        Some(cluster) if !is_open || is_outage_alert(&incident.alert) => {
+            let step = describe(cluster, None).next_step?;
+            Some(NextStep { advice: step.advice, runbook: step.runbook.title() })
+        }
+        Some(_) | None => {
+            is_open.then_some(NextStep { advice: &incident.next_step, runbook: &incident.runbook })
+        }
+    }
+}
+
+/// Who is told if the cluster fails, such as `a critical incident, sent to chat, pager`. It is empty if
+/// the server's release does not say that.
+pub fn notification_text(described: &DescribeResponse) -> String {
+    let cluster = described.cluster.clone().unwrap_or_default();
+    let incident = match described.outage_severity.as_str() {
+        "" => return String::new(),
+        "critical" => "a critical incident",
+        _ if cluster.tier.is_empty() => "only a warning, because the cluster has no tier",
+        _ => "a warning",
+    };
+    let receivers = match described.outage_receivers.as_slice() {
+        [] => "nobody".to_owned(),
+        names => names.join(", "),
+    };
+    let delay = if cluster.silences.is_empty() { "" } else { ", once its silences have ended" };
+    format!("{incident}, sent to {receivers}{delay}")
+}
+
+pub fn count_where(counts: &[LivenessCount], is_wanted: impl Fn(&LivenessCount) -> bool) -> u64 {
+    counts.iter().filter(|it| is_wanted(it)).map(|it| it.clusters).sum()
+}
