@@ -1,15 +1,16 @@
 //! The management actor owns enrollments, access policies, rotations and the reports of agents.
 //!
-//! Messages: the `SyncRecord` of an agent, and the commands that enroll a cluster, change enrollment
+//! Messages: the `SyncRecord` or the [`Renewal`] of an agent, and the commands that enroll a cluster, change enrollment
 //! tokens and policies, request and submit new secrets, announce a CA, request and submit reports on
 //! access, and record a rollback.
-//! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents; on the
-//! leader, the end of policies.
+//! Timers: on all replicas, a check for changes, which wakes the waiting calls of agents, and the
+//! writing of renewals; on the leader, the end of policies.
 //!
 //! A *report* is a `SyncRecord`. After a user is locked, all agents report at once. So reports are
-//! written in batches: while one log entry is being committed, the next one fills.
+//! written in batches: while one log entry is being committed, the next one fills. Nobody waits for
+//! the renewal of an unchanged report, so the renewals of a whole second join one batch.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
@@ -24,22 +25,38 @@ use super::own_call;
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 
+/// How long a [`Renewal`] waits for others.
+pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 const POLICY_END_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
 /// for them. Longer than an election usually takes.
 const TIME_WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(5);
 
+/// The call of an agent that waits until its report is stored.
+type Waiter = oneshot::Sender<Result<(), CallError>>;
+
 pub struct ManagementActor {
     server: &'static ServerContext,
     /// The reports for the next entries. The mailbox limits their number.
-    waiting: VecDeque<(SyncRecord, oneshot::Sender<Result<(), CallError>>)>,
+    waiting: VecDeque<(SyncRecord, Option<Waiter>)>,
+    /// The renewals of the current interval, by the ID of their cluster.
+    renewals: BTreeMap<String, SyncRecord>,
     is_writing: bool,
 }
 
 accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken,
     SetAccessPolicy, RemoveAccessPolicy, ConfirmPolicies, RequestRotation, SubmitSecrets,
     RecordRollback, AnnounceCa, SubmitAccess, RefreshAccess);
+
+/// Renews an unchanged report without a reply. If it is lost, the agent's next call repeats it.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Renewal(pub SyncRecord);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct WriteRenewals;
 
 /// Publishes the current revision of the management, which wakes the waiting calls of agents.
 #[derive(Clone, Copy, Message)]
@@ -52,7 +69,12 @@ struct RemoveEnded;
 
 impl ManagementActor {
     pub fn new(server: &'static ServerContext) -> ManagementActor {
-        ManagementActor { server, waiting: VecDeque::new(), is_writing: false }
+        ManagementActor {
+            server,
+            waiting: VecDeque::new(),
+            renewals: BTreeMap::new(),
+            is_writing: false,
+        }
     }
 
     /// Proposes the waiting reports until there are none.
@@ -70,7 +92,7 @@ impl ManagementActor {
         {
             bytes += record.encoded_len();
             records.push(record);
-            senders.push(sender);
+            senders.extend(sender);
         }
 
         let call = own_call(Internal::LicenseServer);
@@ -102,6 +124,13 @@ impl ReplicaActor for ManagementActor {
             context,
         );
         self.server.management.every(
+            RENEWAL_INTERVAL,
+            On::AllReplicas,
+            WriteRenewals,
+            self.server,
+            context,
+        );
+        self.server.management.every(
             POLICY_END_INTERVAL,
             On::Leader,
             RemoveEnded,
@@ -116,9 +145,27 @@ impl Handler<Request<SyncRecord>> for ManagementActor {
 
     fn handle(&mut self, request: Request<SyncRecord>, context: &mut Self::Context) -> Reply {
         let (sender, receiver) = oneshot::channel();
-        self.waiting.push_back((request.message, sender));
+        self.waiting.push_back((request.message, Some(sender)));
         self.write(context);
         Box::pin(async { receiver.await.unwrap_or(Err(CallError::MayBeDone)) })
+    }
+}
+
+impl Handler<Renewal> for ManagementActor {
+    type Result = ();
+
+    fn handle(&mut self, Renewal(record): Renewal, _: &mut Self::Context) {
+        self.renewals.insert(record.id.clone(), record);
+    }
+}
+
+impl Handler<WriteRenewals> for ManagementActor {
+    type Result = ();
+
+    fn handle(&mut self, _: WriteRenewals, context: &mut Self::Context) {
+        let renewals = std::mem::take(&mut self.renewals);
+        self.waiting.extend(renewals.into_values().map(|record| (record, None)));
+        self.write(context);
     }
 }
 

@@ -113,6 +113,20 @@ impl Reader {
         Ok(published.view)
     }
 
+    /// Waits until the local state has every write that was acknowledged before `since`. Any read that
+    /// began after that moment has shown this, so a call that has waited needs no round of its own.
+    /// Only the order of two local events matters, not the speed of a clock.
+    ///
+    /// # Errors
+    /// As [`Reader::read_linearizable`].
+    pub async fn confirm_since(&self, since: Instant, deadline: Instant) -> Result<(), CallError> {
+        let is_confirmed = self.confirmed.lock().is_some_and(|read| read.monotonic > since);
+        if !is_confirmed {
+            self.confirm_and_read(deadline).await?;
+        }
+        Ok(())
+    }
+
     async fn confirm_and_read(
         &self,
         deadline: Instant,

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Measures what each of three replicas needs for a managed fleet: memory, the share of a processor, and disk writes,
-# which it extrapolates to a day. The agents are simulated, and all connections use TLS.
+# Measures what each of three replicas needs for a managed fleet: memory, the share of a processor, log entries,
+# traffic between the replicas, and disk writes, which it extrapolates to a day. The agents are simulated, and all connections use TLS.
 # Nothing else should write to the disk of target/ (or of BENCH_DIR=path).
 #
 # Usage: tests/bench/fleet.sh [CLUSTERS [SECONDS]]
@@ -23,6 +23,13 @@ written_bytes() {
   awk '{printf "%.0f\n", $7 * 512}' "/sys/dev/block/$(findmnt -rno MAJ:MIN -T "$work")/stat"
 }
 
+# What all replicas have sent to each other.
+sent_bytes() {
+  for n in 0 1 2; do
+    curl -sf "http://127.0.0.1:$((port + 10 + n))/metrics"
+  done | awk '/^muster_peer_sent_bytes_total/ {sum += $NF} END {printf "%.0f\n", sum}'
+}
+
 use_tls
 # shellcheck disable=SC2119 # Without flags.
 start_with_auth
@@ -38,6 +45,8 @@ wait_for load grep -qs '^enrolled' "$work/load.log"
 sleep "$warm_up"
 for n in 0 1 2; do before[n]=$(cpu_ticks "$n"); done
 written_before=$(written_bytes)
+sent_before=$(sent_bytes)
+entries_before=$(metric 0 muster_raft_applied_index)
 sleep "$seconds"
 
 printf '%-7s %12s %8s %14s\n' replica 'resident MiB' 'peak MiB' '% of processor'
@@ -46,6 +55,8 @@ for n in 0 1 2; do
     awk -v ticks="$((seconds * $(getconf CLK_TCK)))" '{printf "%-7s %12d %8d %14.1f\n", $1, $2 / 1024, $3 / 1024, 100 * $4 / ticks}'
 done
 echo "each replica writes $((($(written_bytes) - written_before) * 86400 / seconds / 3 / 1000000)) MB a day"
+echo "the replicas send each other $((($(sent_bytes) - sent_before) / seconds)) bytes a second"
+echo "the log grows by $((($(metric 0 muster_raft_applied_index) - entries_before) * 60 / seconds)) entries a minute"
 
 wait "${pids[load]}"
 unset 'pids[load]'

@@ -1,5 +1,7 @@
 //! The services `Management` and `Agent`, and their guards.
 
+use std::time::Duration;
+
 use muster_proto::v1::agent_client::AgentClient;
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::management_client::ManagementClient;
@@ -222,4 +224,41 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
     let code = sign_in(&replicas, &query).await.query_parameter("code");
     let tokens = redeem_code(&replicas, 0, "app", &code).await.json();
     assert_eq!(userinfo(&replicas, 0, &tokens["access_token"]).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_renewals_of_an_idle_fleet_share_their_log_entries() {
+    const AGENTS: u64 = 100;
+    let (replicas, channel, mut management) = start().await;
+    let mut agents = Vec::new();
+    for number in 0..AGENTS {
+        let id = format!("c{number}");
+        management.enroll(root(enrollment(&id, "test"))).await.unwrap();
+        agents.push((format!("secret of {id}"), id, None));
+    }
+    // The second call reports what the first one has received.
+    for _ in 0..2 {
+        for (secret, id, received) in &mut agents {
+            *received = sync(&channel, (id, secret), *received, 0).await.unwrap().revisions;
+        }
+    }
+
+    // A renewal is due after half of the minute for which a report is valid.
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    let before = replicas.wait_same_index().await;
+    for (secret, id, received) in &agents {
+        sync(&channel, (id, secret), *received, 0).await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let entries = replicas.wait_same_index().await - before;
+    assert!((1..AGENTS / 4).contains(&entries), "{entries} entries");
+
+    // Without their renewals, the reports would have expired, and each call would write at once.
+    tokio::time::sleep(Duration::from_secs(28)).await;
+    let before = replicas.wait_same_index().await;
+    for (secret, id, received) in &agents {
+        sync(&channel, (id, secret), *received, 0).await.unwrap();
+    }
+    let entries = replicas.wait_same_index().await - before;
+    assert!(entries < AGENTS / 4, "{entries} entries");
 }

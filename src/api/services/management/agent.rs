@@ -1,11 +1,16 @@
 //! `muster.v1.Agent`. A waiting call costs nothing until the management of the fleet changes.
+//!
+//! A call is *idle* if it brings nothing new and has nothing to fetch. It starts with the local state,
+//! and shares the reads that the replica makes while it waits. No response leaves without such a read.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use muster_actors::context::ServerContext;
+use muster_actors::management::{RENEWAL_INTERVAL, Renewal};
 use muster_base::net::rate_limits::AttemptOutcome;
-use muster_log::{AccessPart, Internal, SubmitAccess, SubmitSecrets};
+use muster_log::{AccessPart, Internal, SubmitAccess, SubmitSecrets, SyncRecord};
 use muster_proto::v1::{
     SubmitAccessRequest, SubmitAccessResponse, SubmitSecretsRequest, SubmitSecretsResponse,
     SyncRequest, SyncResponse, agent_server,
@@ -46,56 +51,50 @@ pub(crate) struct AgentService {
     access_parts: Arc<Semaphore>,
 }
 
+/// All that an idle call has to do.
+struct IdleCall {
+    renewal: Option<Renewal>,
+}
+
 impl agent_server::Agent for AgentService {
     async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncResponse>, Status> {
         // The subscription starts before the read, so that no change is missed.
         let mut changes = self.server.management_revision.subscribe();
         let (_permit, call) = self.admission.admit(&request)?;
+        let arrival = Instant::now();
+        let deadline = call.deadline;
+
+        let has_quorum = changes.borrow().is_some() && self.server.reader.has_caught_up();
+        let idle = if has_quorum { self.as_idle_call(request.get_ref()) } else { None };
         let SyncRequest { id, secret, .. } = request.get_ref();
-        let mut state = self.authenticate(&request, &call, id, secret).await?;
+        let current_state = if idle.is_some() {
+            let attempt = self.server.limits.check_heartbeat(client_address(&request), id)?;
+            attempt.finish(AttemptOutcome::Accepted);
+            None
+        } else {
+            Some(self.authenticate(&request, &call, id, secret).await?)
+        };
         let request = request.into_inner();
         let _share = self.clusters.acquire(request.id.clone())?;
 
-        // This must come first, or the response would take back what the agent has.
-        if self.is_of_this_group(&request)
-            && let Some(rollback) = state.rollback_seen_by_agent(&request)
-        {
-            tracing::warn!(
-                cluster = request.id,
-                "an agent has seen a newer state than the group's log: the volumes may have been \
-                 restored from an older snapshot"
-            );
-            let own_call = Call::internal(Internal::LicenseServer, call.deadline);
-            self.server.management.send(own_call, rollback).await?;
-            state = self.server.reader.local();
-        }
-
         let wait = Duration::try_from(request.wait.unwrap_or_default())
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
-        let wait = wait.min(WAIT_MAX).min(state.sync_wait(&request.id));
-        let end = call.deadline.min(Instant::now() + wait);
+        let allowed_wait = self.server.reader.with_local(|state| state.sync_wait(&request.id));
+        let end = deadline.min(Instant::now() + wait.min(WAIT_MAX).min(allowed_wait));
 
-        let client_secret = client_secrets::check_reported(self.server, &state, &request);
-        let record = state.sync_record(&request, client_secret, self.server.now());
-        // The state would keep old versions of everything that changes during the wait.
-        drop(state);
-        if let Some(record) = record {
-            let turn = timeout_at(call.deadline, self.reports.acquire()).await;
-            let _turn = turn.map_err(|_| CallError::from(NotDone::Overloaded))?;
-            self.server.management.send(call, record).await?;
+        if let Some(state) = current_state {
+            self.store_report(call, state, &request).await?;
+        } else if let Some(renewal) = idle.and_then(|call| call.renewal) {
+            self.server.management.notify(renewal);
         }
 
-        let received = request.received.unwrap_or_default();
         loop {
-            let response = self.response(&request)?;
-            let is_other_group = !request.group.is_empty() && request.group != response.group;
-            let wants_access = (request.access_request.zip(response.access))
-                .is_some_and(|(known, wanted)| known != wanted.revision);
-            let has_news = response.revisions != Some(received) || is_other_group || wants_access;
-            if has_news || Instant::now() >= end {
-                return Ok(Response::new(response));
+            if Instant::now() >= end || self.has_news(&request)? {
+                // The deadline of the call may have ended the wait.
+                let read_deadline = Instant::now() + self.server.config.request_timeout;
+                self.server.reader.confirm_since(arrival, read_deadline).await?;
+                return self.response(&request).map(Response::new);
             }
-            drop(response);
 
             let stop = tokio::select! {
                 () = sleep_until(end) => None,
@@ -184,8 +183,7 @@ impl AgentService {
         id: &str,
         secret: &str,
     ) -> Result<State, Status> {
-        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
-        let attempt = self.server.limits.check_heartbeat(client, id)?;
+        let attempt = self.server.limits.check_heartbeat(client_address(request), id)?;
 
         let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
         let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);
@@ -206,6 +204,73 @@ impl AgentService {
         attempt.finish(if is_valid { AttemptOutcome::Accepted } else { AttemptOutcome::Failed });
         checked.map_err(CallError::Rejected)?;
         Ok(state)
+    }
+
+    /// `None` unless the secret is valid and the call is idle, as far as the local state knows.
+    fn as_idle_call(&self, request: &SyncRequest) -> Option<IdleCall> {
+        let state = self.server.reader.local();
+        if self.has_news(request).ok()? || state.rollback_seen_by_agent(request).is_some() {
+            return None;
+        }
+
+        let record = self.record_of(&state, request);
+        if record.as_ref().is_some_and(|record| !self.can_wait(&state, record)) {
+            return None;
+        }
+        Some(IdleCall { renewal: record.map(Renewal) })
+    }
+
+    /// Whether the record only renews a report that is still valid at the agent's next call, which would
+    /// repeat a lost renewal.
+    fn can_wait(&self, state: &State, record: &SyncRecord) -> bool {
+        let stored = state.fleet().get(&record.id).and_then(|cluster| cluster.health.protection());
+        let Some(stored) = stored else { return false };
+        let age_at_next_call = self.server.now() - stored.renewed() + WAIT_MAX + RENEWAL_INTERVAL;
+        record.report.is_none() && !stored.is_superseded && age_at_next_call < stored.period()
+    }
+
+    fn record_of(&self, state: &State, request: &SyncRequest) -> Option<SyncRecord> {
+        let client_secret = client_secrets::check_reported(self.server, state, request);
+        state.sync_record(request, client_secret, self.server.now())
+    }
+
+    /// Writes what the agent reports, if that is new or due, and waits until it is stored.
+    async fn store_report(
+        &self,
+        call: Call,
+        mut state: State,
+        request: &SyncRequest,
+    ) -> Result<(), CallError> {
+        // This must come first, or the response would take back what the agent has.
+        if self.is_of_this_group(request)
+            && let Some(rollback) = state.rollback_seen_by_agent(request)
+        {
+            tracing::warn!(
+                cluster = request.id,
+                "an agent has seen a newer state than the group's log: the volumes may have been \
+                 restored from an older snapshot"
+            );
+            let own_call = Call::internal(Internal::LicenseServer, call.deadline);
+            self.server.management.send(own_call, rollback).await?;
+            state = self.server.reader.local();
+        }
+
+        let Some(record) = self.record_of(&state, request) else { return Ok(()) };
+        // The state would keep old versions of everything that changes during the wait.
+        drop(state);
+        let turn = timeout_at(call.deadline, self.reports.acquire()).await;
+        let _turn = turn.map_err(|_| NotDone::Overloaded)?;
+        self.server.management.send(call, record).await
+    }
+
+    /// Whether the local state has something that the agent has not received. Fails for a wrong secret.
+    fn has_news(&self, request: &SyncRequest) -> Result<bool, Status> {
+        let response = self.response(request)?;
+        let received = request.received.unwrap_or_default();
+        let is_other_group = !request.group.is_empty() && request.group != response.group;
+        let wants_access = (request.access_request.zip(response.access))
+            .is_some_and(|(known, wanted)| known != wanted.revision);
+        Ok(response.revisions != Some(received) || is_other_group || wants_access)
     }
 
     /// Whether the agent's times come from this group. Agents before 0.6.0 do not say.
@@ -243,4 +308,8 @@ impl AgentService {
         }
         Ok(response)
     }
+}
+
+fn client_address<T>(request: &Request<T>) -> Option<IpAddr> {
+    request.extensions().get::<ClientAddress>().and_then(|origin| origin.0)
 }
