@@ -50,7 +50,7 @@ pub(crate) fn receiver_gaps(state: &State, receiver: &ReceiverRecord) -> Vec<Str
             "{subject} matches no cluster: it gets only critical incidents, and none of its clusters has the tier production"
         ));
     } else if !settings.selector.is_empty() || !settings.regions.is_empty() {
-        gaps.push(no_match(&subject, &settings.selector));
+        gaps.push(no_match(&subject, &settings.selector, &settings.regions));
     }
     gaps
 }
@@ -60,19 +60,24 @@ pub(crate) fn policy_gaps(state: &State, policy: &Policy) -> Vec<String> {
     let selector = &policy.definition.selector;
     let mut gaps = unknown_ids(state, &subject, selector);
     if !selector.is_empty() && !clusters(state).any(|(id, cluster)| policy.selects(id, cluster)) {
-        gaps.push(no_match(&subject, selector));
+        gaps.push(no_match(&subject, selector, &[]));
     }
     gaps
 }
 
-fn no_match(subject: &str, selector: &str) -> String {
+fn no_match(subject: &str, selector: &str, regions: &[String]) -> String {
     let ClusterChoice { ids, labels } = ClusterChoice::of(selector);
-    if ids.is_empty() || labels.is_empty() {
-        return format!("{subject} matches no cluster");
+    let mut conditions = Vec::new();
+    if !ids.is_empty() {
+        conditions.push("have one of its IDs".to_owned());
     }
-    format!(
-        "{subject} matches no cluster: a cluster must have one of its IDs and also match {labels}"
-    )
+    if !labels.is_empty() {
+        conditions.push(format!("match {labels}"));
+    }
+    if !regions.is_empty() {
+        conditions.push(format!("be in the region {}", regions.join(" or ")));
+    }
+    format!("{subject} matches no cluster: a cluster must {}", conditions.join(" and also "))
 }
 
 fn unknown_ids(state: &State, subject: &str, selector: &str) -> Vec<String> {

@@ -302,7 +302,7 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
     let text = format!("{}: {}", fleet.total, parts.join(", "));
     match fleet.in_maintenance.min(fleet.total) {
         0 => text,
-        clusters => format!("{text}; {clusters} of them in maintenance"),
+        clusters => format!("{text}; {clusters} of the {} in maintenance", fleet.total),
     }
 }
 
@@ -499,7 +499,7 @@ mod tests {
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
             survives: no further failure of a voter
             license:  ACTIVE, expires in 212d
-            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of them in maintenance
+            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 in maintenance
 
             c does not respond: no connection
               try: muster replica describe
@@ -549,7 +549,7 @@ mod tests {
             group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
             survives: no failure of a voter
             license:  NONE
-            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of them in maintenance
+            clusters: 10000: 4 lost, 1 late, 9995 healthy; 40 of the 10000 in maintenance
 
             critical: 1 cluster is LOST: payroll (2h49m)
               try: muster incident describe 7

@@ -130,6 +130,21 @@ pub fn is_outage_alert(alert: &str) -> bool {
     kinds.into_iter().any(|kind| ProblemDescription::of(kind).alert == alert)
 }
 
+/// The title of an incident, with the liveness if it is an open outage. Released titles name the state.
+pub fn incident_title(incident: &FleetIncident) -> String {
+    if incident.resolved_at.is_some() || !is_outage_alert(&incident.alert) {
+        return incident.title.clone();
+    }
+    let liveness = if incident.works_again {
+        "up again"
+    } else if incident.problem.starts_with(liveness_name(Liveness::Down)) {
+        &incident.problem
+    } else {
+        "unknown: no heartbeat"
+    };
+    format!("{} is {liveness}", incident.subject)
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct NextStep<'a> {
     pub advice: &'a str,
@@ -168,7 +183,16 @@ pub fn notification_text(described: &DescribeResponse) -> String {
         [] => "nobody".to_owned(),
         names => names.join(", "),
     };
-    let delay = if cluster.silences.is_empty() { "" } else { ", once its silences have ended" };
+    let current_severity = cluster.incident.as_ref().map(|incident| &incident.severity);
+    let delay = if !cluster.silences.is_empty() {
+        ", once its silences have ended"
+    } else if cluster.liveness() != Liveness::Up
+        && current_severity != Some(&described.outage_severity)
+    {
+        "; this outage has not lasted long enough for that"
+    } else {
+        ""
+    };
     format!("{incident}, sent to {receivers}{delay}")
 }
 

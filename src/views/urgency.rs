@@ -29,10 +29,12 @@ impl Urgency {
 /// The parts of a list of clusters, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListPart {
+    CriticalDown,
     Critical,
+    Down,
     Warning,
-    /// The outage is not confirmed yet, or is a maintenance.
-    Failing,
+    /// The absence is not confirmed yet, or is a maintenance.
+    Unknown,
     Recovered,
     Other,
     Muted,
@@ -42,7 +44,8 @@ pub enum ListPart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutagePhase {
     None,
-    Ongoing,
+    Down,
+    Unknown,
     Recovered,
 }
 
@@ -50,9 +53,11 @@ pub fn of_cluster(urgency: ClusterUrgency, outage: OutagePhase) -> ListPart {
     match (urgency, outage) {
         (ClusterUrgency::Muted, _) => ListPart::Muted,
         (_, OutagePhase::Recovered) => ListPart::Recovered,
+        (ClusterUrgency::Critical, OutagePhase::Down) => ListPart::CriticalDown,
         (ClusterUrgency::Critical, _) => ListPart::Critical,
+        (_, OutagePhase::Down) => ListPart::Down,
         (ClusterUrgency::Warning, _) => ListPart::Warning,
-        (_, OutagePhase::Ongoing) => ListPart::Failing,
+        (_, OutagePhase::Unknown) => ListPart::Unknown,
         (_, OutagePhase::None) => ListPart::Other,
     }
 }

@@ -83,16 +83,18 @@ pub(super) fn missing_tiers(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
 }
 
 pub(super) fn matches(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
-    let finding =
-        |gap, command| advice(&sentence(gap), "Correct its clusters, or delete it.", command);
-    let of_receivers = state.receivers().iter().flat_map(|it| coverage::receiver_gaps(state, it));
+    let finding = |gaps: Vec<String>, command: &str| {
+        let text: Vec<String> = gaps.into_iter().map(sentence).collect();
+        (!text.is_empty())
+            .then(|| advice(&text.join(" "), "Correct its clusters, or delete it.", command))
+    };
+    let receivers = state.receivers().iter();
+    let of_receivers = receivers
+        .filter_map(|it| finding(coverage::receiver_gaps(state, it), "muster receiver list"));
+    let policies = state.management().policies().iter();
     let of_policies =
-        state.management().policies().iter().flat_map(|it| coverage::policy_gaps(state, it));
-    let findings = of_receivers.map(|gap| finding(gap, "muster receiver list"));
-    findings
-        .chain(of_policies.map(|gap| finding(gap, "muster policy list")))
-        .take(FINDINGS_MAX)
-        .collect()
+        policies.filter_map(|it| finding(coverage::policy_gaps(state, it), "muster policy list"));
+    of_receivers.chain(of_policies).take(FINDINGS_MAX).collect()
 }
 
 fn sentence(mut text: String) -> String {

@@ -137,8 +137,9 @@ pub(super) fn min_severity(name: &str) -> Result<Severity, Status> {
 fn position(incident: &Incident) -> String {
     let end = incident.resolution().map_or(0, |end| u64::MAX - end.time_us);
     let mut position = format!(
-        "{}{}{end:016x}{}{}{:016x}{:016x}",
+        "{}{}{}{end:016x}{}{}{:016x}{:016x}",
         u8::from(!incident.is_open()),
+        u8::from(ProblemDescription::works_again(incident)),
         i32::from(Severity::Critical) - i32::from(incident.severity()),
         u8::from(incident.is_about_cluster()),
         u8::from(incident.acknowledgement().is_some()),

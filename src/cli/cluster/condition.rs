@@ -47,6 +47,10 @@ fn paragraph(fleet: &SummaryResponse, liveness: Liveness) -> Option<StatusProble
     if more > 0 {
         lines.push(format!("and {more} more"));
     }
+    let new = count_where(&fleet.liveness_counts, |it| it.liveness() == liveness && it.is_new);
+    if new > 0 {
+        lines.push(format!("and {new} whose first heartbeat is not due yet"));
+    }
     let command = match shown.as_slice() {
         [] => return None,
         _ if is_up => String::new(),

@@ -87,6 +87,9 @@ fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> St
     let mut summary = vec![("id", cluster.id.clone())];
     summary.extend(condition_lines(cluster, response.time));
     summary.extend(next_step_lines(cluster));
+    summary.extend(
+        cluster.incident.as_ref().map(|it| ("incident", format!("{} ({})", it.id, it.severity))),
+    );
     summary.push(("an outage is", notification_text(response)));
     summary.retain(|(_, value)| !value.is_empty());
     let lines = [

@@ -65,13 +65,11 @@ impl Order {
 
 fn outage_phase(cluster: &FleetCluster) -> OutagePhase {
     match cluster.liveness() {
-        Liveness::Down | Liveness::Unknown if cluster.last_heartbeat.is_some() => {
-            OutagePhase::Ongoing
-        }
+        _ if cluster.last_heartbeat.is_none() => OutagePhase::None,
+        Liveness::Down => OutagePhase::Down,
+        Liveness::Unknown => OutagePhase::Unknown,
         Liveness::Up if cluster.recovered => OutagePhase::Recovered,
-        Liveness::Down | Liveness::Unknown | Liveness::Up | Liveness::Unspecified => {
-            OutagePhase::None
-        }
+        Liveness::Up | Liveness::Unspecified => OutagePhase::None,
     }
 }
 

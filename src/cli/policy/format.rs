@@ -130,7 +130,10 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
 }
 
 pub(crate) fn confirmation_plan(response: &ListPoliciesResponse) -> String {
-    let text = policy_table(response);
+    let mut text = policy_table(response);
+    for warning in response.policies.iter().flat_map(|it| &it.warnings) {
+        text.extend(["warning: ", &muster_text::escape::escape_line(warning), "\n"]);
+    }
     let newer = response.newer_state.as_ref();
     if sample::total(newer) == 0 {
         return format!("{text}\nplan: no agent reports newer policies\n");
@@ -166,6 +169,7 @@ pub(crate) fn describe(status: &PolicyStatus, now: Option<&Timestamp>) -> String
         ("pending in", sample::text(status.pending.as_ref())),
         ("drift in", sample::text(status.drifted.as_ref())),
     ]);
+    lines.extend(status.warnings.iter().map(|warning| ("warning", warning.clone())));
     properties(&lines)
 }
 
@@ -204,6 +208,7 @@ pub(crate) fn status_json(status: &PolicyStatus) -> Value {
         "clusters": sample::json(status.clusters.as_ref()),
         "pending": sample::json(status.pending.as_ref()),
         "drifted": sample::json(status.drifted.as_ref()),
+        "warnings": status.warnings,
     })
 }
 

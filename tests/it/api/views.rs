@@ -109,6 +109,10 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
         .map(|it| status.find(it).unwrap());
     assert!(positions.is_sorted(), "{status}");
     assert!(ok(&cli, "cluster list --sort urgency -o name").ends_with("recovered\nlocalhost\n"));
+    let overview = page("");
+    for text in ["4 down, 4 in production", "confirmed is down", "silent is unknown"] {
+        assert!(overview.contains(text), "{text}: {overview}");
+    }
 
     for (id, liveness, summary, cause) in SITUATIONS {
         let cluster = json(&cli, &format!("cluster describe {id}"));
@@ -143,6 +147,27 @@ async fn all_views_agree_on_the_liveness_its_cause_and_its_start() {
             }
             assert_eq!(view.contains("silenced for"), id == "silenced", "{id}: {view}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_incident_of_a_recovered_cluster_comes_last() {
+    let (server, cli) = start(&["--heartbeat-grace", "3s"], &["back", "broken"]).await;
+    let (client, visitor) = (server.replicas.client(0), Visitor::sign_in(&server, ROOT_TOKEN));
+    ok(&cli, "cluster update back --tier production --yes");
+
+    for (problem, titles) in [
+        (STORAGE, [">back is down", ">broken is down"]),
+        ("", [">broken is down", ">back is up again"]),
+    ] {
+        wait::until_ok("the order of the incidents", || async {
+            report(&client, "back", problem, 1).await;
+            report(&client, "broken", STORAGE, 1).await;
+            let page = visitor.get("/incidents").text(200).to_lowercase();
+            let [first, second] = titles.map(|title| page.find(title));
+            if first.is_some() && first < second { Ok(()) } else { Err(page) }
+        })
+        .await;
     }
 }
 

@@ -50,8 +50,10 @@ pub(super) fn outage_phase(cluster: &Cluster, liveness: v1::Liveness) -> OutageP
     let health = &cluster.health;
     if health.status == Health::Pending {
         OutagePhase::None
+    } else if liveness == v1::Liveness::Down {
+        OutagePhase::Down
     } else if liveness != v1::Liveness::Up {
-        OutagePhase::Ongoing
+        OutagePhase::Unknown
     } else if health.status != Health::Healthy || health.has_confirmed_outage() {
         OutagePhase::Recovered
     } else {

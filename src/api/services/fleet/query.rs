@@ -220,14 +220,17 @@ fn page_by_id(
 }
 
 /// The parts of a list with the critical clusters first.
-const PARTS: [&str; 6] = ["critical", "warning", "failing", "recovered", "other", "muted"];
+const PARTS: [&str; 8] =
+    ["critical-down", "critical", "down", "warning", "unknown", "recovered", "other", "muted"];
 
 fn part_of(state: &State, cluster: &Cluster, now: LogTime) -> &'static str {
-    let [critical, warning, failing, recovered, other, muted] = PARTS;
+    let [critical_down, critical, down, warning, unknown, recovered, other, muted] = PARTS;
     match list_part(state, cluster, now) {
+        ListPart::CriticalDown => critical_down,
         ListPart::Critical => critical,
+        ListPart::Down => down,
         ListPart::Warning => warning,
-        ListPart::Failing => failing,
+        ListPart::Unknown => unknown,
         ListPart::Recovered => recovered,
         ListPart::Other => other,
         ListPart::Muted => muted,

@@ -6,7 +6,7 @@ use muster_proto::v1::{
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
 use muster_state::rpcs;
-use muster_views::condition::{incident_step, is_outage_alert};
+use muster_views::condition::{incident_step, incident_title, is_outage_alert};
 use muster_views::fleet::{is_about_cluster, marked_region_of_incident};
 use tonic::Status;
 
@@ -83,10 +83,11 @@ impl Row {
         Row {
             id: incident.id,
             badge: match incident.resolved_at {
+                None if incident.works_again => Badge::new(Tone::Idle, "Ending"),
                 None => Badge::of_severity(&incident.severity),
                 Some(_) => Badge::new(Tone::Idle, "Ended"),
             },
-            title: incident.title.clone(),
+            title: incident_title(incident),
             detail: detail(incident, &message),
             message,
             acknowledged: acknowledged.unwrap_or_default(),
@@ -105,8 +106,9 @@ fn acknowledgement(incident: &FleetIncident) -> Option<String> {
 }
 
 fn detail(incident: &FleetIncident, message: &str) -> String {
-    let repetition = format!("Cluster {} is {}: ", incident.subject, incident.problem);
-    let rest = message.strip_prefix(&repetition).unwrap_or(message).trim_end_matches('.');
+    let repetition = format!("Cluster {} is {}", incident.subject, incident.problem);
+    let rest = message.strip_prefix(&repetition).unwrap_or(message);
+    let rest = rest.trim_start_matches([':', ';', ' ']).trim_end_matches('.');
     let parts = [&incident.region, &incident.tier, rest].into_iter();
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ")
 }
@@ -214,11 +216,13 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
         && incident.resolved_at.is_none()
         && context.may(rpcs::FLEET_SET_SILENCE);
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
-    let timeline: Vec<_> = events
+    let mut timeline: Vec<_> = events
         .map(|event| {
             (wording::message(&event.message, &event.subject), context.relative(event.time))
         })
         .collect();
+    // A change of the state can repeat the sentence of the previous event.
+    timeline.dedup_by(|(later, _), (earlier, _)| later == earlier);
 
     let row = Row::new(context, &incident, context.may(rpcs::INCIDENT_ACKNOWLEDGE));
     let cluster = response.cluster.as_ref();
@@ -234,7 +238,7 @@ pub(in crate::console) async fn describe(context: &RequestContext) -> Outcome {
     details.retain(|detail| !timeline.iter().any(|(text, _)| text.contains(detail)));
 
     Ok(context.show(&Incident {
-        frame: context.frame(&incident.title, muster("incident describe").argument(id)),
+        frame: context.frame(&incident_title(&incident), muster("incident describe").argument(id)),
         row,
         headline,
         details: details.iter().map(|it| sentence(it.trim_end_matches('.'))).collect(),

@@ -7,7 +7,7 @@ use muster_proto::v1::{
 };
 use muster_state::monitoring::cluster_health::evaluation::PRODUCTION;
 use muster_state::rpcs;
-use muster_views::condition::{LIVENESSES, count_where};
+use muster_views::condition::{LIVENESSES, count_where, is_outage_alert};
 use muster_views::fleet::liveness_name;
 use muster_views::group_health::findings::{
     including_outside_failures, is_cut_off, is_single_point_of_failure, quorum_text,
@@ -44,6 +44,9 @@ impl StatusCard {
             self.headline.clone_from(&incident.title);
             self.url.clone_from(&incident.page);
             self.detail.clear();
+        } else if is_outage_alert(&incident.alert) {
+            // The headline counts clusters, and the advice for one of them may not fit the others.
+            return self;
         }
         self.detail = format!("{} {}", self.detail, next_step(incident).unwrap_or_default());
         self
@@ -79,44 +82,50 @@ impl StatusCard {
         }
     }
 
-    /// The headline is the worst liveness. Silenced and new clusters are counted separately.
+    /// The headline is the worst liveness that needs attention. Silenced and new clusters need none.
     pub(super) fn of_fleet(summary: &SummaryResponse) -> StatusCard {
         let counts = &summary.liveness_counts;
+        let all = |liveness| count_where(counts, |it| it.liveness() == liveness);
         let is_watched = |part: &LivenessCount, liveness| {
             part.liveness() == liveness && !part.silenced && !part.is_new
         };
-        let watched = LIVENESSES
-            .map(|(liveness, _)| (count_where(counts, |it| is_watched(it, liveness)), liveness));
-        let mut watched = watched.into_iter().filter(|(clusters, _)| *clusters > 0);
+        let livenesses = LIVENESSES.into_iter().map(|(liveness, _)| liveness);
+        let worst =
+            livenesses.clone().find(|liveness| counts.iter().any(|it| is_watched(it, *liveness)));
 
-        let (tone, headline) = match watched.next() {
+        let (tone, headline) = match worst {
             None if summary.total == 0 => (Tone::Idle, "No clusters yet".to_owned()),
             None => (Tone::Idle, "No cluster is watched".to_owned()),
-            Some((clusters, Liveness::Up)) => {
-                (Tone::Good, format!("{} up", count(clusters, "cluster")))
+            Some(Liveness::Up) => {
+                (Tone::Good, format!("{} up", count(all(Liveness::Up), "cluster")))
             }
-            Some((clusters, liveness)) => {
-                let text = format!("{} {}", number(clusters), liveness_name(liveness));
-                match count_where(counts, |it| is_watched(it, liveness) && it.tier == PRODUCTION) {
-                    0 => (Badge::of_liveness(liveness).tone, text),
-                    critical => (Tone::Bad, format!("{text}, {} in production", number(critical))),
+            Some(liveness) => {
+                let text = format!("{} {}", number(all(liveness)), liveness_name(liveness));
+                if counts.iter().any(|it| is_watched(it, liveness) && it.tier == PRODUCTION) {
+                    let critical = count_where(counts, |it| {
+                        it.liveness() == liveness && it.tier == PRODUCTION
+                    });
+                    (Tone::Bad, format!("{text}, {} in production", number(critical)))
+                } else {
+                    (Badge::of_liveness(liveness).tone, text)
                 }
             }
         };
 
-        let others =
-            watched.map(|(clusters, liveness)| (clusters, liveness_name(liveness))).chain([
-                (count_where(counts, |it| it.silenced && !it.is_new), "silenced with a problem"),
-                (count_where(counts, |it| it.is_new), "without a first heartbeat"),
-            ]);
+        let others = livenesses.filter(|liveness| Some(*liveness) != worst);
+        let others = others.map(|liveness| (all(liveness), liveness_name(liveness)));
         let others = others.filter(|(clusters, _)| *clusters > 0);
         let others: Vec<_> =
             others.map(|(clusters, text)| format!("{} {text}", number(clusters))).collect();
-        let detail = match others.as_slice() {
+        let mut detail = match others.as_slice() {
             [] if tone == Tone::Good => "No heartbeat is missing.".to_owned(),
             [] => format!("{} in all.", count(summary.total, "cluster")),
             others => sentence(&others.join(", ")),
         };
+        let silenced = count_where(counts, |it| it.silenced && !it.is_new);
+        if silenced > 0 {
+            detail = format!("{detail} Silences cover {}.", count(silenced, "outage"));
+        }
         StatusCard { subject: "Fleet", url: "/console/clusters".to_owned(), tone, headline, detail }
     }
 

@@ -36,7 +36,7 @@ pub(super) enum OlderCommand {
 }
 
 impl OlderCommand {
-    pub(super) async fn propose(
+    pub(super) async fn send_to_monitor(
         self,
         server: &'static ServerContext,
         call: Call,

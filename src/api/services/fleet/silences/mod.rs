@@ -57,22 +57,26 @@ impl FleetService {
 
         let mut writes = writes.into_iter();
         if let Some(first) = writes.next() {
-            Box::pin(self.propose(first, call.clone())).await?;
+            Box::pin(self.send_to_monitor(first, call.clone())).await?;
         }
         for write in writes {
-            Box::pin(self.propose(write, call.without_request_id())).await.map_err(|status| {
-                let text =
-                    format!("the silence was changed for only some clusters: {}", status.message());
-                partly_done(&status, text)
-            })?;
+            Box::pin(self.send_to_monitor(write, call.without_request_id())).await.map_err(
+                |status| {
+                    let text = format!(
+                        "the silence was changed for only some clusters: {}",
+                        status.message()
+                    );
+                    partly_done(&status, text)
+                },
+            )?;
         }
         Ok(response)
     }
 
-    async fn propose(&self, write: Write, call: Call) -> Result<(), Status> {
+    async fn send_to_monitor(&self, write: Write, call: Call) -> Result<(), Status> {
         match write {
             Write::Changes(command) => Ok(self.server.monitor.send(call, command).await?),
-            Write::Older(command) => command.propose(self.server, call).await,
+            Write::Older(command) => command.send_to_monitor(self.server, call).await,
         }
     }
 }
