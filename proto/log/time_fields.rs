@@ -192,6 +192,8 @@ time_fields! {
     }
     TokenIssued { expires_us => expires: LogTime }
     TokenRecord { expires_us => expires: LogTime }
+    TotpAttempt { password_checked_us => password_checked: LogTime }
+    TotpEnrollment { enrolled_us => enrolled: LogTime, blocked_until_us => blocked_until: LogTime }
     UnusedRootToken { until_us => until: LogTime }
     UserLock {
         locked_us => locked: LogTime,

@@ -17,4 +17,5 @@ pub mod subject;
 #[cfg(debug_assertions)]
 mod test_keys;
 pub mod token_exchange;
+pub mod totp;
 pub mod validation;

@@ -44,7 +44,7 @@ reply_types! {
     BootstrapIdentity, PublishSigningKey, TurnSigningKeys, IssueCode, EndGrant, ForgetGrants,
     AcceptAssertion, CountWrongPassword, UnlockPassword, StartDeviceLogin, DenyDeviceLogin,
     LeaseRefresh, RecordRefusal, RecordProblems, CompareStates, GrantRestartLease,
-    StartConsoleSession, EndConsoleSession,
+    StartConsoleSession, EndConsoleSession, EnrollTotp, RecordTotpAttempt, ReencryptTotp,
     RecordFindings, RemoveAccess, DecideRemovals, ChangeScimResource,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
     ChangeSilences, EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
@@ -59,7 +59,7 @@ reply_types! {
     IssueRobotToken, IssueUserToken => log::TokenIssued, only!(TokenIssued);
     RevokeToken, RevokeTokensOf, DeleteExpiredTokens, ForgetAccounts => log::TokensRemoved, only!(TokensRemoved);
     CreateClient => log::ClientCreated, only!(ClientCreated);
-    EndSessions => log::SessionsEnded, only!(SessionsEnded);
+    EndSessions, ResetTotp => log::SessionsEnded, only!(SessionsEnded);
     LockUser => log::LockApplied, only!(LockApplied);
     RedeemCode, RefreshGrant => Option<log::Granted>, granted;
 }

@@ -78,6 +78,7 @@ fn other_secrets(state: &State) -> impl Iterator<Item = &[u8]> {
         .iter()
         .flat_map(|it| [&*it.secret_sealed, &*it.previous_secret_sealed, &*it.credentials_sealed]);
     let all = license_server.into_iter().chain(login).chain(connectors).chain(clients).chain(keys);
-    let all = all.chain(receivers);
+    let totp_keys = identity.sign_ins().totp.iter().map(|it| it.secret_sealed.as_ref());
+    let all = all.chain(receivers).chain(totp_keys);
     all.filter(|envelope: &&[u8]| !envelope.is_empty())
 }

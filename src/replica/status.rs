@@ -370,6 +370,9 @@ fn rejection_status(rejection: &Rejection) -> Status {
         RejectionKind::GrantInvalid => {
             (Code::FailedPrecondition, "this login is unknown, already used or expired".to_owned())
         }
+        RejectionKind::TotpUsed => (Code::FailedPrecondition, "this code was already used".to_owned()),
+        RejectionKind::TotpBlocked => (Code::FailedPrecondition, "too many wrong codes were entered".to_owned()),
+        RejectionKind::TotpUnknown => (Code::NotFound, format!("{} has not enrolled for one-time codes", rejection.subject)),
         RejectionKind::SigningKeysChanged => {
             (Code::Aborted, "the signing keys were changed by another request".to_owned())
         }

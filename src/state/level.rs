@@ -139,6 +139,8 @@ pub enum Feature {
     AuditClasses,
     /// A cluster can have several immediate silences. Any silence has an author, and may be no maintenance.
     IndependentSilences,
+    /// A connector can require a one-time code after the password.
+    OneTimeCodes,
 }
 
 impl Feature {
@@ -196,7 +198,8 @@ impl Feature {
             Self::ElapsedDowntime
             | Self::RestartLease
             | Self::AuditClasses
-            | Self::IndependentSilences => 9,
+            | Self::IndependentSilences
+            | Self::OneTimeCodes => 9,
         }
     }
 }

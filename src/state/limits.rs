@@ -412,6 +412,8 @@ pub const LOCK_ACCOUNTS_MAX: usize = 16;
 pub const ACCOUNTS_MAX: usize = SESSIONS_MAX;
 /// Bytes of all accounts together, as one account can have a thousand groups.
 pub const ACCOUNTS_BYTES_MAX: usize = 64 << 20;
+/// Users who have enrolled an authenticator app, including those whose accounts are deleted.
+pub const TOTP_ENROLLMENTS_MAX: usize = 200_000;
 /// Login names and aliases of one account.
 pub const ACCOUNT_NAMES_MAX: usize = 8;
 /// Accounts whose access one log entry ends.

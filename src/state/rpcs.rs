@@ -11,10 +11,11 @@ use muster_log::{
     DeclareOutage, DeleteClient, DeleteCluster, DeleteConnector, DeleteExpiredTokens,
     DeleteIdentity, EndMaintenance, EndSessions, EnrollCluster, HeartbeatEnterprise,
     IssueRobotToken, LockUser, ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RefreshAccess,
-    RemoveAccessPolicy, RemoveLicenseAndClusters, RemoveReceiver, RequestRotation, RestoreToken,
-    RetryDeliveries, RevokeEnrollmentToken, RevokeToken, RevokeTokensOf, RotateRootToken,
-    SetAccessPolicy, SetClusterAttributes, SetGroups, SetReceiver, StartMaintenance, SubmitSecrets,
-    UnlockPassword, UnlockUser, UpdateClient, UpdateCluster, UpdateConnector,
+    RemoveAccessPolicy, RemoveLicenseAndClusters, RemoveReceiver, RequestRotation, ResetTotp,
+    RestoreToken, RetryDeliveries, RevokeEnrollmentToken, RevokeToken, RevokeTokensOf,
+    RotateRootToken, SetAccessPolicy, SetClusterAttributes, SetGroups, SetReceiver,
+    StartMaintenance, SubmitSecrets, UnlockPassword, UnlockUser, UpdateClient, UpdateCluster,
+    UpdateConnector,
 };
 use muster_pachyderm::auth_v2::Permission as P;
 
@@ -269,6 +270,7 @@ rpcs! {
     PROVIDER_GET_CLIENT_SETTINGS = rpc("/muster.v1.Provider/GetClientSettings", Permission(P::ClusterIdentityGetOidcClient), Denials, USUAL, General);
     PROVIDER_LIST_CONNECTOR_STATES = rpc("/muster.v1.Provider/ListConnectorStates", Permission(P::ClusterIdentityListIdps), Denials, USUAL, General);
     PROVIDER_LIST_SESSIONS = rpc("/muster.v1.Provider/ListSessions", EndSessions::ACCESS, Denials, USUAL, General);
+    PROVIDER_RESET_TOTP = rpc("/muster.v1.Provider/ResetTotp", ResetTotp::ACCESS, Always("reset", "the {}"), USUAL, General);
     PROVIDER_REVOKE_SESSIONS = rpc("/muster.v1.Provider/RevokeSessions", EndSessions::ACCESS, Always("end", "the {}"), USUAL, General);
     PROVIDER_ROTATE_CLIENT_SECRET = rpc("/muster.v1.Provider/RotateClientSecret", UpdateClient::ACCESS, Always("replace", "the secret of the OIDC client {}"), USUAL, General);
     PROVIDER_ROTATE_SIGNING_KEY = rpc("/muster.v1.Provider/RotateSigningKey", Permission(P::ClusterIdentitySetConfig), Always("rotate", "the signing key"), USUAL, General);

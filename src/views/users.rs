@@ -6,6 +6,9 @@ use muster_state::auth::user_name::UserName;
 use crate::directory::TimeFormat;
 use crate::shell::quote;
 
+pub const AFTER_TOTP_RESET: &str = "Whoever next signs in with this user's password enrolls a new \
+    device. Tokens that clusters have issued stay valid; to revoke them too, lock the user.";
+
 /// Adds the prefix `user:` to a bare e-mail address.
 pub fn principal_of(text: &str) -> String {
     if text.contains('@') && !text.contains(':') {
@@ -48,6 +51,16 @@ pub fn account_state(account: &UserAccount) -> &'static str {
         AccountState::ConnectorDeleted => "connector deleted",
         AccountState::RemovalPending => "removal pending",
         AccountState::Active => "active",
+    }
+}
+
+/// Whether the user has an authenticator app. None if they neither have nor need one.
+pub fn totp_state(account: &UserAccount) -> Option<&'static str> {
+    match (account.totp_enrolled_at, account.totp_required) {
+        (Some(_), true) => Some("enrolled"),
+        (Some(_), false) => Some("enrolled, not required"),
+        (None, true) => Some("not enrolled"),
+        (None, false) => None,
     }
 }
 
@@ -109,6 +122,11 @@ pub fn fields(user: &DescribeUserResponse, format: TimeFormat<'_>) -> Vec<(&'sta
         fields.push(("rule of the job", user.job_rule.join(", ")));
     }
     for account in &user.accounts {
+        if let Some(state) = totp_state(account) {
+            let time = account.totp_enrolled_at.map(|time| format!(" ({})", format(time)));
+            let text = format!("{}, {state}{}", account.connector, time.unwrap_or_default());
+            fields.push(("one-time codes", text));
+        }
         if let Some(removal) = &account.last_removal {
             let time = removal.time.map(format).unwrap_or_default();
             fields.push((

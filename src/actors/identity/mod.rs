@@ -64,7 +64,7 @@ accept_commands!(IdentityActor: ConfigureIdentity, BootstrapIdentity, DeleteIden
     UpdateConnector, DeleteConnector, CreateClient, UpdateClient, DeleteClient, IssueCode, RedeemCode,
     RefreshGrant, EndGrant, AcceptAssertion, EndSessions, CountWrongPassword, UnlockPassword,
     StartDeviceLogin, DenyDeviceLogin, StartConsoleSession, EndConsoleSession, LeaseRefresh,
-    RecordRefusal);
+    RecordRefusal, EnrollTotp, RecordTotpAttempt, ResetTotp);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

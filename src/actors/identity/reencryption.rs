@@ -14,10 +14,11 @@ use muster_identity::secrets::{
     decrypt_client_secret, decrypt_connector_config, decrypt_previous_client_secret,
     encrypt_client_secret, encrypt_connector_config,
 };
+use muster_identity::totp::TotpKey;
 use muster_log::command::Kind;
 use muster_log::{
     ActivateLicense, BootstrapIdentity, ConfigureAuth, Connector, CreateClient, Internal,
-    OidcClient, OidcConfig, UpdateConnector,
+    OidcClient, OidcConfig, ReencryptTotp, TotpEnrollment, UpdateConnector,
 };
 use muster_notifications::{credentials, reencrypt_webhook_secrets};
 use muster_replica::{
@@ -34,8 +35,8 @@ use super::{SigningStart, is_done_by_other_leader, publish_key};
 use crate::context::ServerContext;
 use crate::license::reencrypt_registration;
 
-/// OIDC clients per log entry.
-const CLIENTS_PER_ENTRY: usize = 500;
+/// OIDC clients, or keys of authenticator apps, per log entry.
+const SECRETS_PER_ENTRY: usize = 500;
 const UNREADABLE: &str =
     "none of this replica's data keys can decrypt the secret: set the secret again";
 
@@ -109,6 +110,7 @@ fn next_step(state: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> Ree
         .or_else(|| oidc_client_secret(state, key, &mut remaining))
         .or_else(|| connector(state, key, &mut remaining))
         .or_else(|| clients(state, key, &mut remaining))
+        .or_else(|| totp_keys(state, key, &mut remaining))
         .or_else(|| webhook(state, key, &mut remaining))
         .or_else(|| receiver_urls(state, key, &mut remaining))
         .or_else(|| receiver_credentials(state, key, &mut remaining))
@@ -267,12 +269,33 @@ fn clients(
         Some((name, CreateClient { client, secret_generated: false }))
     });
 
-    let (names, clients): (Vec<_>, Vec<_>) = encrypted.take(CLIENTS_PER_ENTRY).unzip();
+    let (names, clients): (Vec<_>, Vec<_>) = encrypted.take(SECRETS_PER_ENTRY).unzip();
     if names.is_empty() {
         return None;
     }
     let command = BootstrapIdentity { clients, ..BootstrapIdentity::default() };
     Some(ReencryptionStep::Propose(names, Box::new(Kind::BootstrapIdentity(command))))
+}
+
+fn totp_keys(
+    state: &State,
+    key: &DataKey,
+    remaining: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    let all = state.identity().sign_ins().totp.iter();
+    let due = all.filter(|it| needs_reencryption(key, &it.secret_sealed));
+    let encrypted = due.filter_map(|stored| {
+        let name = format!("authenticator app of user:{}", stored.email);
+        let encrypted = TotpKey::decrypt(&stored.secret_sealed, key).and_then(|it| it.encrypt(key));
+        let secret_sealed = note_if_unreadable(&name, encrypted.ok(), remaining)?;
+        Some(TotpEnrollment { id: stored.id.clone(), secret_sealed, ..TotpEnrollment::default() })
+    });
+
+    let enrollments: Vec<_> = encrypted.take(SECRETS_PER_ENTRY).collect();
+    if enrollments.is_empty() {
+        return None;
+    }
+    Some(proposal("keys of authenticator apps", Kind::ReencryptTotp(ReencryptTotp { enrollments })))
 }
 
 /// The secrets of a receiver of notifications.

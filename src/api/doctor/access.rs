@@ -187,6 +187,29 @@ pub(super) fn restrictions(Facts { server, state, .. }: &Facts) -> Vec<DoctorFin
     findings
 }
 
+pub(super) fn totp(Facts { server, state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let records = state.identity().connectors().for_people();
+    let connectors: Vec<_> =
+        records.filter_map(|record| Some((&record.id, server.open_connector(record)?))).collect();
+
+    let mut findings = Vec::new();
+    for (id, weak) in connectors.iter().filter(|(_, it)| !it.requires_second_factor()) {
+        let mut strict = connectors.iter().filter(|(_, it)| it.requires_totp());
+        let bypassed = strict.find(|(strict_id, strict)| {
+            let mut addresses = state.accounts_at(strict_id).flat_map(|it| &it.addresses);
+            weak.shares_domain_with(strict) || addresses.any(|it| weak.allows_email(&it.email))
+        });
+        if let Some((strict_id, _)) = bypassed {
+            findings.push(advice(
+                &format!("Connector {id} admits the users of {strict_id} without a one-time code."),
+                "Require a second factor there too, or keep the users apart with allowedEmailDomains.",
+                &format!("muster connector describe {}", quote(id)),
+            ));
+        }
+    }
+    findings
+}
+
 /// A group counts unless Muster knows members of it, and all of them are locked.
 fn is_locked_out(state: &State, principal: &str) -> bool {
     let locks = state.management().locks();

@@ -92,6 +92,14 @@ const CHECKS: &[Check] = &[
         find: access::restrictions,
     },
     Check {
+        name: "totp",
+        subject: "Ways around one-time codes",
+        passed_text: "There are none",
+        goal: "No connector admits users without the code that another one requires",
+        added_in: Some(Release::V0_9),
+        find: access::totp,
+    },
+    Check {
         name: "administrators",
         subject: "Administrators",
         passed_text: "There is an administrator besides root",

@@ -44,6 +44,8 @@ methods! {
         IdentityService::list_sessions;
     revoke_sessions(v1::RevokeSessionsRequest) -> v1::RevokeSessionsResponse:
         IdentityService::revoke_sessions;
+    reset_totp(v1::ResetTotpRequest) -> v1::RevokeSessionsResponse:
+        IdentityService::reset_totp;
 
     |service, request, handler| {
         let (_permit, call) = service.admission.admit(&request)?;

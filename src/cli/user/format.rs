@@ -1,7 +1,7 @@
 //! Accounts and people, as text and as JSON.
 
 use muster_proto::v1::{DescribeUserResponse, UserAccount};
-use muster_views::users::{account_name, account_state, fields};
+use muster_views::users::{account_name, account_state, fields, totp_state};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -25,6 +25,14 @@ pub(super) fn accounts_table(accounts: &[UserAccount], now: Option<&Timestamp>) 
             or_dash(&account.groups.join(", ")),
         ]
     };
+    if accounts.iter().any(|account| totp_state(account).is_some()) {
+        let with_totp = |account: &UserAccount| {
+            let [address, name, state, login, groups] = row(account);
+            [address, name, state, login, groups, or_dash(totp_state(account).unwrap_or_default())]
+        };
+        let rows: Vec<_> = accounts.iter().map(with_totp).collect();
+        return table(["ADDRESS", "ACCOUNT", "STATE", "LAST LOGIN", "GROUPS", "TOTP"], &rows);
+    }
     let rows: Vec<_> = accounts.iter().map(row).collect();
     table(["ADDRESS", "ACCOUNT", "STATE", "LAST LOGIN", "GROUPS"], &rows)
 }
@@ -43,6 +51,8 @@ pub(super) fn account_json(account: &UserAccount) -> Value {
         "last_removal": account.last_removal.as_ref().map(removal_json),
         "pending_removal": account.pending_removal.as_ref().map(removal_json),
         "refusal": account.refusal,
+        "totp_required": account.totp_required,
+        "totp_enrolled_at": time_json(account.totp_enrolled_at.as_ref()),
         "reported": account.is_reported,
         "directory_checked_at": time_json(account.directory_checked_at.as_ref()),
     })

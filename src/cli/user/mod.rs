@@ -4,6 +4,7 @@ pub(crate) mod description;
 pub(crate) mod forget;
 mod format;
 pub(crate) mod locks;
+mod reset_totp;
 pub(crate) mod sessions;
 
 use clap::{Args, Subcommand};
@@ -39,6 +40,8 @@ pub(crate) enum User {
     Release(Release),
     /// Revoke the tokens of a deleted connector's users, and delete their accounts.
     Forget(forget::Forget),
+    /// Let a user who has lost their device enroll again for one-time codes, and end their sessions.
+    ResetTotp(reset_totp::ResetTotp),
     #[command(flatten)]
     Locks(LockCommand),
     #[command(subcommand)]
@@ -81,6 +84,7 @@ pub(crate) async fn run(command: User, invocation: &Invocation) -> Result<(), Fa
         User::Describe(command) => command.run(invocation).await,
         User::Release(command) => command.run(invocation).await,
         User::Forget(command) => Box::pin(command.run(invocation)).await,
+        User::ResetTotp(command) => command.run(invocation).await,
         User::Locks(command) => Box::pin(command.run(invocation)).await,
         User::Session(command) => command.run(invocation).await,
     }

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::config_object::ConfigObject;
 use super::directory::{AccountStatuses, DirectorySettings, KnownAccount, LookupScope};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::ignored_restrictions::PASSWORD_TYPES;
 use super::interface::{
     AssertionConnector, CheckRequest, IdentitySource, LoginMethod, PasswordConnector,
     RedirectConnector,
@@ -32,11 +33,40 @@ pub struct Connector(Arc<Inner>);
 
 struct Inner {
     method: LoginMethod,
+    second_factor: SecondFactor,
     restrictions: Restrictions,
     directory: DirectorySettings,
     warnings: Vec<String>,
     ignored_restrictions: Vec<String>,
     empty_restrictions: Vec<String>,
+}
+
+/// What a login must prove beyond the password.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SecondFactor {
+    Unchecked,
+    /// Muster asks for a one-time code.
+    Totp,
+    /// The identity provider must confirm a second factor.
+    AtProvider,
+}
+
+impl SecondFactor {
+    /// Must run before the connector takes its own settings from `config`.
+    fn read(
+        kind: ConnectorType,
+        config: &mut ConfigObject<'_>,
+    ) -> Result<SecondFactor, ConnectorConfigError> {
+        if PASSWORD_TYPES.contains(&kind) && config.boolean("requireTOTP")? == Some(true) {
+            return Ok(SecondFactor::Totp);
+        }
+
+        let is_set = |key| config.clone().strings(key).is_ok_and(|values| !values.is_empty());
+        let is_confirmed = (kind == ConnectorType::Oidc
+            && (is_set("requireAMR") || is_set("requireACR")))
+            || (kind == ConnectorType::Saml && is_set("requireAuthnContext"));
+        Ok(if is_confirmed { SecondFactor::AtProvider } else { SecondFactor::Unchecked })
+    }
 }
 
 impl fmt::Debug for Connector {
@@ -65,6 +95,7 @@ impl Connector {
         let for_people = if kind == ConnectorType::Job { &mut empty } else { &mut config };
         let restrictions = Restrictions::new(kind, for_people)?;
         let directory = DirectorySettings::new(kind, for_people)?;
+        let second_factor = SecondFactor::read(kind, for_people)?;
         let method = constructor(kind)(&mut config, options)?;
 
         if let LoginMethod::Redirect(connector) = &method
@@ -80,6 +111,7 @@ impl Connector {
 
         let connector = Connector(Arc::new(Inner {
             method,
+            second_factor,
             restrictions,
             directory,
             warnings,
@@ -148,6 +180,25 @@ impl Connector {
     /// Label of the user name field. None for redirect connectors.
     pub fn password_prompt(&self) -> Option<&str> {
         Some(self.password().ok()?.prompt())
+    }
+
+    /// Whether a login needs a one-time code after the password.
+    pub fn requires_totp(&self) -> bool {
+        self.0.second_factor == SecondFactor::Totp
+    }
+
+    pub fn requires_second_factor(&self) -> bool {
+        self.0.second_factor != SecondFactor::Unchecked
+    }
+
+    /// Whether `allowedEmailDomains` admits this address.
+    pub fn allows_email(&self, email: &str) -> bool {
+        self.0.restrictions.allows_email(email)
+    }
+
+    /// Whether it admits any address, or a domain that `other` names too.
+    pub fn shares_domain_with(&self, other: &Connector) -> bool {
+        self.0.restrictions.shares_domain_with(&other.0.restrictions)
     }
 
     /// Tries the requests of a login that need no user's credentials, and searches the login name

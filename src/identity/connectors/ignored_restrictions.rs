@@ -3,12 +3,15 @@
 //! the files of Dex have some.
 
 use muster_state::identity::connector_type::ConnectorType::{
-    self, Bitbucket, Crowd, Gitea, Github, Gitlab, Google, Job, Ldap, Microsoft, Oidc, Openshift,
-    Saml,
+    self, Bitbucket, Crowd, Gitea, Github, Gitlab, Google, Job, Keystone, Ldap, Microsoft,
+    MockPassword, Oidc, Openshift, Saml,
 };
 use serde_json::{Map, Value, json};
 
 use super::config_object::UnknownKey;
+
+/// The types for which Muster itself shows the password form.
+pub(super) const PASSWORD_TYPES: &[ConnectorType] = &[Ldap, Crowd, Keystone, MockPassword];
 
 const FINDINGS_MAX: usize = 8;
 /// Longer keys resemble no restriction.
@@ -35,7 +38,7 @@ const BY_CLAIMS: Option<&str> = Some("restrict a job with claims: {NAME: VALUE}"
 const BY_GROUPS: Option<&str> = Some("write allowedGroups: [GROUP]");
 const BY_PROVIDER: Option<&str> = Some(
     "require the second factor at the provider itself, or use the type oidc with requireAMR or \
-     requireACR, or saml with requireAuthnContext",
+     requireACR, or saml with requireAuthnContext, or ldap with requireTOTP",
 );
 
 #[rustfmt::skip]
@@ -50,6 +53,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction { names: &["requireAMR", "amr", "amrValues", "requireMFA", "mfa"], types: &[Oidc], form: "requireAMR: [METHOD]", otherwise: BY_PROVIDER },
     Restriction { names: &["requireACR", "acr"], types: &[Oidc], form: "requireACR: [CLASS]", otherwise: BY_PROVIDER },
     Restriction { names: &["requireAuthnContext", "authnContext"], types: &[Saml], form: "requireAuthnContext: [CLASS]", otherwise: BY_PROVIDER },
+    Restriction { names: &["requireTOTP", "totp", "enableTOTP", "totpRequired", "require2FA", "2fa", "requireMFA", "mfa"], types: PASSWORD_TYPES, form: "requireTOTP: true", otherwise: BY_PROVIDER },
     Restriction { names: &["filterGroups"], types: &[Saml], form: "filterGroups: true", otherwise: None },
     Restriction { names: &["ssoIssuer"], types: &[Saml], form: "ssoIssuer: ISSUER", otherwise: None },
     Restriction { names: &["hostedDomains", "hd"], types: &[Oidc, Google], form: "hostedDomains: [DOMAIN]", otherwise: Some("write allowedEmailDomains: [DOMAIN]") },

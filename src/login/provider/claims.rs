@@ -109,6 +109,9 @@ pub struct IdTokenClaims {
     /// None if the connector does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_time: Option<u64>,
+    /// How the user has authenticated (RFC 8176), if Muster has checked a second factor itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub amr: Option<[&'static str; 3]>,
     /// When the identity provider gave the claims about the user, in microseconds. A session may
     /// repeat them much later.
     #[serde(skip_serializing_if = "Option::is_none")]

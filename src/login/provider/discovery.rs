@@ -44,6 +44,7 @@ pub fn document(issuer: &Issuer) -> String {
             "iat",
             "exp",
             "auth_time",
+            "amr",
             "nonce",
             "sid",
             "at_hash",

@@ -19,7 +19,7 @@ use super::authorization_request::{
 };
 use super::scopes::Scopes;
 use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
-use super::{Provider, ProviderView};
+use super::{NextStep, Provider, ProviderView};
 use muster_actors::audit::LoginProblem;
 use muster_actors::context::connector_cache::drop_groups_of_other_connectors;
 
@@ -91,8 +91,12 @@ pub enum LoginError {
     /// The data key is missing or wrong.
     #[error("the data key is missing or wrong: give every replica the same --data-key-file")]
     NoDataKey,
-    #[error("this sign-in needs feature level 3: upgrade all replicas")]
+    #[error(
+        "this sign-in needs a higher feature level: upgrade all replicas, and finalize the upgrade"
+    )]
     UpgradeUnfinished,
+    #[error("the form for the one-time code is of another login, or the connector has changed")]
+    TicketInvalid,
     #[error("the identity provider has not verified the e-mail address")]
     EmailUnverified,
     #[error(transparent)]
@@ -220,7 +224,7 @@ impl Provider {
         (transaction.id == id).then_some(PendingLogin { transaction, prompt, name })
     }
 
-    /// Signs a user in with a password. None if user name or password is wrong.
+    /// Continues a login with a password. None if user name or password is wrong.
     pub async fn check_password(
         &self,
         view: &ProviderView,
@@ -228,7 +232,7 @@ impl Provider {
         name: &str,
         password: &str,
         browser: &BrowserContext,
-    ) -> Result<Option<SignedIn>, LoginError> {
+    ) -> Result<Option<NextStep>, LoginError> {
         let connector = self.connector(view, &login.transaction)?;
         let mut requirements = requirements_of_request(&login.transaction.request);
         // A session is checked at each use, as a refresh token is.
@@ -240,9 +244,13 @@ impl Provider {
         };
 
         let identity = ConnectorIdentity { authenticated_at: Some(self.now()), ..identity };
-        self.complete_login(view, &login.transaction, identity, AssertionTimes::default(), browser)
-            .await
-            .map(Some)
+        let login = &login.transaction;
+        if connector.requires_totp() {
+            return self.ask_for_code(login, identity, browser).await.map(Some);
+        }
+        let grant = self.grant_from_connector(view, login, identity, browser)?;
+        let signed_in = self.complete_login(view, login, grant, None, browser).await?;
+        Ok(Some(NextStep::SignedIn(signed_in)))
     }
 
     /// Continues a login when the browser returns from the identity provider. `proxy_headers` are
@@ -286,7 +294,9 @@ impl Provider {
         let mut identity = view.check_denial(&login.request, result)?;
         self.enforce_max_age(view, &login.request, &connector, &mut identity)?;
 
-        let signed_in = self.complete_login(view, login, identity, times, browser).await?;
+        let mut grant = self.grant_from_connector(view, login, identity, browser)?;
+        grant.person.get_or_insert_default().asserted_us = times.issued_us;
+        let signed_in = self.complete_login(view, login, grant, times.session_end, browser).await?;
         Ok(CallbackOutcome::SignedIn(signed_in))
     }
 
@@ -345,16 +355,14 @@ impl Provider {
         opened.effective_redirect_uri(&view.issuer.endpoint_url("/callback")).map(str::to_owned)
     }
 
-    /// Issues the code for a user who has come from the connector, and starts or renews the
-    /// session. Idempotent.
-    async fn complete_login(
+    /// The grant for a user who has just come from the connector.
+    pub(super) fn grant_from_connector(
         &self,
         view: &ProviderView,
         login: &Transaction,
         mut identity: ConnectorIdentity,
-        times: AssertionTimes,
         browser: &BrowserContext,
-    ) -> Result<SignedIn, LoginError> {
+    ) -> Result<Grant, LoginError> {
         let key = self.data_key()?;
         if identity.has_groups_overage {
             let resource = format!("login at {}: user:{}", login.connector, identity.email);
@@ -368,11 +376,20 @@ impl Provider {
         // claims count as being from the start of the login.
         let is_direct = self.connector(view, login)?.password_prompt().is_some();
         let asked = if is_direct { view.now } else { LogTime::from_micros(login.started_us()) };
-        let mut grant = grant_of(view, login, identity, asked, key)?;
-        grant.person.get_or_insert_default().asserted_us = times.issued_us;
+        Ok(grant_of(view, login, identity, asked, key)?)
+    }
 
+    /// Issues the code for a user who has authenticated, and starts or renews the session. Idempotent.
+    pub(super) async fn complete_login(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+        mut grant: Grant,
+        session_end: Option<LogTime>,
+        browser: &BrowserContext,
+    ) -> Result<SignedIn, LoginError> {
         let (cookie, session) =
-            self.renew_session(view, login, &grant, times.session_end, browser)?.unzip();
+            self.renew_session(view, login, &grant, session_end, browser)?.unzip();
         grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
         let url = self.issue_code(view, login, grant, session, browser).await?;
         Ok(SignedIn { url, session: cookie.unwrap_or_default() })
@@ -484,6 +501,7 @@ pub(super) fn grant_of(
         signed_in_us: identity.authenticated_at.unwrap_or_default().saturating_mul(1_000_000),
         person: Some(person_record(view, identity, claimed, key)?),
         session_id: String::new(),
+        has_one_time_code: false,
     })
 }
 

@@ -31,6 +31,7 @@ mod revoked_users;
 pub mod scopes;
 mod sessions;
 mod tokens;
+mod totp;
 pub mod transaction;
 pub mod wrong_passwords;
 
@@ -59,6 +60,7 @@ pub use self::login::{
 };
 pub use self::sessions::SIGNED_OUT;
 pub use self::tokens::{TokenError, TokenRequest, TokenResponse};
+pub use self::totp::{CodeRefusal, CodeRequest, NextStep};
 use muster_actors::context::ServerContext;
 use muster_actors::context::connector_cache::ConnectorCache;
 use muster_actors::context::mailbox::Request;

@@ -125,6 +125,7 @@ impl Provider {
             has_groups: requirements_of_request(&login.request).groups
                 || connector.uses_assertions(),
             signed_in_us: grant.signed_in_us,
+            has_one_time_code: grant.has_one_time_code,
             ends_us: end.map_or(configured_end, |end| end.min(configured_end)).as_micros(),
             kept_us: (configured_end
                 + Duration::from_secs(id_lifetime(view).max(refresh_lifetime(view)).as_secs()))
@@ -200,7 +201,14 @@ impl Provider {
         };
 
         let grant = grant_of(view, &login, identity, claimed, self.data_key()?)?;
-        let grant = Grant { session_id: session.id.clone(), ..grant };
+        let grant = Grant {
+            session_id: session.id.clone(),
+            has_one_time_code: session.has_one_time_code,
+            ..grant
+        };
+        if self.lacks_one_time_code(view, &grant) {
+            return Ok(None);
+        }
         match self.issue_code(view, &login, grant, None, browser).await {
             // The session has just ended, or the user's address has changed.
             Err(LoginError::Call(CallError::Rejected(it)))

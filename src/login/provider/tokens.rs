@@ -375,6 +375,11 @@ impl Provider {
         let Granted { grant, grant_id, generation } = granted;
         let grant = grant.ok_or(TokenError::Unavailable)?;
         check_still_permitted(view, &grant, scopes)?;
+        if self.lacks_one_time_code(view, &grant) {
+            return Err(TokenError::InvalidGrant(
+                "the user must sign in again with a one-time code",
+            ));
+        }
         let id_lifetime = id_lifetime_for(view, &grant);
 
         let principal =
@@ -419,6 +424,7 @@ impl Provider {
             exp: now.saturating_add(id_lifetime.as_secs()),
             iat: now,
             auth_time: (auth_time > 0).then_some(auth_time),
+            amr: grant.has_one_time_code.then_some(["pwd", "otp", "mfa"]),
             claims_time_us: (person.claimed_us > 0).then_some(person.claimed_us),
             nonce: grant.nonce,
             sid: grant.session_id,

@@ -10,7 +10,7 @@ use super::command_records::RecordPolicy;
 
 /// Methods that sign somebody in, or that only try or repeat something. Without a request, a record has
 /// the name of its command instead.
-const ROUTINE_METHODS: [&str; 25] = [
+const ROUTINE_METHODS: [&str; 26] = [
     "Authenticate",
     "Check",
     "CheckConnector",
@@ -25,6 +25,7 @@ const ROUTINE_METHODS: [&str; 25] = [
     "IssueCode",
     "IssueUserToken",
     "RecordRefusal",
+    "RecordTotpAttempt",
     "RedeemCode",
     "RefreshAccess",
     "RefreshGrant",

@@ -220,7 +220,7 @@ impl ReplicatedCommand for IssueCode {
 }
 
 /// Rejects a user whose address or account is locked, or whom the directory has deactivated.
-fn check_not_locked(state: &State, grant: &Grant) -> Result<(), Rejection> {
+pub(super) fn check_not_locked(state: &State, grant: &Grant) -> Result<(), Rejection> {
     let locks = state.management.locks();
     locks.require_unlocked(&user_of(grant))?;
     if locks.is_account_locked(AccountRef::of_grant(grant)) || state.is_first_login_of_leaver(grant)

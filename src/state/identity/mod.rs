@@ -42,6 +42,7 @@ mod row_index;
 mod sessions;
 pub mod sign_ins;
 pub mod table;
+mod totp;
 pub mod user;
 mod wrong_passwords;
 
@@ -183,12 +184,16 @@ impl IdentityState {
         self.revoked_grants.insert(grant_id, now + limits::ACCESS_TOKEN_LIFETIME);
     }
 
-    /// Deletes codes, refresh tokens and all records of logins except accounts. A restore with
+    /// Deletes codes, refresh tokens and all records of logins except accounts and enrollments. A restore with
     /// `drop_tokens` does this, so that credentials revoked after the backup are not valid again.
     pub(super) fn delete_sessions(&mut self) {
         self.codes = AuthorizationCodes::default();
         self.refresh_tokens = RefreshTokens::default();
-        self.sign_ins = SignIns { accounts: self.sign_ins.accounts.clone(), ..SignIns::default() };
+        self.sign_ins = SignIns {
+            accounts: self.sign_ins.accounts.clone(),
+            totp: self.sign_ins.totp.clone(),
+            ..SignIns::default()
+        };
     }
 
     /// Prepares for setting the clock back. In addition to the sessions, this deletes the signing
@@ -196,7 +201,7 @@ impl IdentityState {
     /// their times would lie in the future, so a revocation would also refuse new tokens.
     pub(super) fn delete_keys_and_sessions(&mut self) {
         self.delete_sessions();
-        self.sign_ins = SignIns::default();
+        self.sign_ins = SignIns { totp: self.sign_ins.totp.without_times(), ..SignIns::default() };
         self.directories.forget_times();
         self.keys = SigningKeys::default();
         self.cluster_keys = SigningKeys::default();

@@ -1,9 +1,9 @@
-//! Groups the tables of expiring records about logins, so that one call saves, loads or cleans up
+//! Groups the tables of records about logins, so that one call saves, loads or cleans up
 //! all of them.
 
 use muster_log::{
     Account, AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice,
-    SignInRecords, WrongPasswords,
+    SignInRecords, TotpEnrollment, WrongPasswords,
 };
 use prost::Message;
 
@@ -20,6 +20,7 @@ pub struct SignIns {
     pub device_logins: Table<DeviceLogin>,
     pub console_sessions: Table<ConsoleSession>,
     pub accounts: Table<Account>,
+    pub totp: Table<TotpEnrollment>,
 }
 
 /// Defines the methods of `SignIns` that do the same for each table. A table has the same name as
@@ -61,7 +62,8 @@ tables!(
     wrong_passwords,
     device_logins,
     console_sessions,
-    accounts
+    accounts,
+    totp
 );
 
 fn chunks<R: Row + Message>(table: &Table<R>) -> impl Iterator<Item = Vec<R>> {

@@ -205,6 +205,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Provider/GetClientSettings: clusterAdmin oidcAppAdmin root
         /muster.v1.Provider/ListConnectorStates: clusterAdmin idpAdmin root
         /muster.v1.Provider/ListSessions: clusterAdmin root
+        /muster.v1.Provider/ResetTotp: clusterAdmin root
         /muster.v1.Provider/RevokeSessions: clusterAdmin root
         /muster.v1.Provider/RotateClientSecret: clusterAdmin oidcAppAdmin root
         /muster.v1.Provider/RotateSigningKey: clusterAdmin identityAdmin root

@@ -34,6 +34,7 @@ mod revocations;
 mod sign_ins;
 mod silences;
 mod snapshot;
+mod totp;
 mod years;
 
 use std::collections::BTreeMap;
@@ -230,6 +231,7 @@ impl<'a> ScriptLine<'a> {
                 .or_else(|| self.identity_command(verb))
                 .or_else(|| self.grants_command(verb))
                 .or_else(|| self.sign_in_command(verb))
+                .or_else(|| self.totp_command(verb))
                 .or_else(|| self.management_command(verb))
                 .unwrap_or_else(|| self.auth_command(verb)),
         };

@@ -74,6 +74,7 @@ const EXAMPLES: &[&str] = &[
     "user list example.com",
     "user describe ann",
     "user release ann@example.com",
+    "user reset-totp ann@example.com",
     "directory describe company",
     "directory approve company",
     "user lock ann@example.com --wait 1m",

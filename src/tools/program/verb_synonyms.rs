@@ -31,7 +31,7 @@ pub(super) const SYNONYMS: [&[&str]; 7] = [
 ];
 
 /// These changes ask no question. They accept `--yes`, so that nobody has to remember which ones do.
-const WITHOUT_QUESTION: [&str; 14] = [
+const WITHOUT_QUESTION: [&str; 15] = [
     "user lock",
     "user unlock",
     "connector create",
@@ -44,6 +44,7 @@ const WITHOUT_QUESTION: [&str; 14] = [
     "idp delete-connector",
     "incident ack",
     "user release",
+    "user reset-totp",
     "backup create",
     "replica add",
 ];

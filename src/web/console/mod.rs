@@ -138,6 +138,7 @@ static ROUTES: &[Route] = routes! {
     Form "/locks/unlock" => lock_actions::unlock,
     Page "/identity" => identity::page,
     Form "/identity/end-sessions" => identity::end_sessions,
+    Form "/identity/reset-totp" => identity::reset_totp,
     Page "/access" => access::page,
     Form "/access/roles" => access::set_roles,
     Form "/access/revoke" => access::revoke,

@@ -9,7 +9,7 @@ use muster_login::provider::authorization_request::{
     AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
 };
 use muster_login::provider::{
-    CallbackOutcome, LoginError, PendingLogin, SIGNED_OUT, SignedIn, StartedTransaction,
+    CallbackOutcome, LoginError, NextStep, PendingLogin, SIGNED_OUT, SignedIn, StartedTransaction,
 };
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use tracing::Instrument as _;
@@ -84,7 +84,7 @@ impl ProviderRequest {
     }
 
     /// The path of the password form of the login `id`.
-    fn form_path(&self, connector: &str, id: &str) -> String {
+    pub(super) fn form_path(&self, connector: &str, id: &str) -> String {
         format!("{}/login?state={id}", connector_path(self.view.issuer().path(), connector))
     }
 
@@ -259,7 +259,7 @@ impl ProviderRequest {
         self.provider().pending_login(&self.view, id, sealed)
     }
 
-    /// `/auth/{connector}/login`: the password form.
+    /// `/auth/{connector}/login`: the password form, and then the form for the one-time code.
     pub(super) async fn handle_password_form(&self) -> HttpResponse {
         let connector = &self.connector();
         let Some(login) = self.pending_login().filter(|it| it.transaction.connector == *connector)
@@ -276,7 +276,28 @@ impl ProviderRequest {
         if site == Some("cross-site") {
             return pages::CROSS_SITE.response();
         }
-        self.sign_in_with_password(&login, prompt).await
+        match self.form.get("ticket") {
+            "" => Box::pin(self.sign_in_with_password(&login, prompt)).await,
+            ticket => Box::pin(self.sign_in_with_code(&login, ticket)).await,
+        }
+    }
+
+    async fn sign_in_with_code(&self, login: &PendingLogin, ticket: &str) -> HttpResponse {
+        if let Err(seconds) = self.check_page_limit(Limit::Callback) {
+            return too_many(pages::TOO_MANY, seconds);
+        }
+        let code = self.form.get("code");
+        match self.provider().check_code(&login.transaction, ticket, code, &self.browser()).await {
+            Ok(step) => self.continue_login(login, &step),
+            Err(error) => self.error_response(&error, pages::error_message(&error)),
+        }
+    }
+
+    fn continue_login(&self, login: &PendingLogin, step: &NextStep) -> HttpResponse {
+        match step {
+            NextStep::SignedIn(signed_in) => self.redirect_signed_in(login, signed_in),
+            NextStep::EnterCode(request) => self.code_form(login, request),
+        }
     }
 
     async fn sign_in_with_password(&self, login: &PendingLogin, prompt: &str) -> HttpResponse {
@@ -291,9 +312,9 @@ impl ProviderRequest {
         let provider = self.provider();
         let browser = self.browser();
         match provider.check_password(&self.view, login, name, password, &browser).await {
-            Ok(Some(signed_in)) => {
+            Ok(Some(step)) => {
                 attempt.succeeded();
-                self.redirect_signed_in(login, &signed_in)
+                self.continue_login(login, &step)
             }
             Ok(None) => {
                 count("wrong_password");

@@ -9,6 +9,7 @@ mod pages;
 mod request;
 mod scim;
 mod tokens;
+mod totp;
 
 use std::future::ready;
 use std::sync::Arc;

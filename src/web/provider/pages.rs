@@ -224,7 +224,8 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
         ),
         LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
             RequestError::UnknownUserCode,
-        )) => LOGIN_INVALID,
+        ))
+        | LoginError::TicketInvalid => LOGIN_INVALID,
         LoginError::Connector(error) => connector_message(error),
         LoginError::Call(CallError::Rejected(no)) if no.kind() == RejectionKind::GrantInvalid => {
             LOGIN_INVALID

@@ -89,7 +89,8 @@ pub(super) async fn read_form(
 
     let payload = request.extract::<web::Payload>().await?;
     let is_callback = request.path().ends_with("/callback");
-    let has_groups = is_callback || request.path().ends_with("/logout");
+    let has_groups =
+        is_callback || ["/logout", "/login"].iter().any(|end| request.path().ends_with(end));
     let bytes_max = if has_groups { LARGE_FORM_BYTES_MAX } else { FORM_BYTES_MAX };
     let body = payload.to_bytes_limited(bytes_max);
     let status = match tokio::time::timeout(FORM_TIMEOUT, body).await {

@@ -17,3 +17,4 @@ mod other_connectors;
 mod provider;
 mod saml;
 mod sessions;
+mod totp;

@@ -36,13 +36,14 @@ const NOT_RUN: [(&str, &str); 5] = [
     ("replica abandon", "replica promote"),
 ];
 
-/// Commands that need a held removal, a reused address, a server with backups, or a project or repo
+/// Commands that need a held removal, a reused address, an enrolled user, a server with backups, or a project or repo
 /// of a cluster.
-const NOT_RECORDED: [&str; 6] = [
+const NOT_RECORDED: [&str; 7] = [
     "backup create",
     "directory approve",
     "directory discard",
     "user release",
+    "user reset-totp",
     "auth check project",
     "auth check repo",
 ];

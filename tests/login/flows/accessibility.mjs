@@ -30,6 +30,7 @@ export function setBrands(group) {
 /// Adds the connectors for the password form and the form with a SAML request, so that no server is needed.
 export async function addConnectors(site) {
   await site.addConnector({ id: LONG_NAME, type: 'mockPassword', config: { username: 'admin', password: 'password' } });
+  await site.addConnector({ id: 'totp', type: 'mockPassword', config: { username: 'admin', password: 'password', requireTOTP: true } });
   const caData = site.group.authority().toString('base64');
   await site.addConnector({ id: 'form', type: 'saml', config: { ssoURL: `${site.wiki.url}/unused`, caData } });
 }
@@ -41,6 +42,13 @@ async function tour(site, member, visitor, check) {
   await page.goto(site.wiki.url);
   await page.getByRole('link', { name: 'form', exact: true }).click();
   await check('request_form', 'Sign in');
+
+  await page.goto(site.wiki.url);
+  await visitor.choose({ id: 'totp' });
+  await enter('Username', 'admin');
+  await enter('Password', 'password');
+  await visitor.press('Sign in');
+  await check('totp_form', 'Set up one-time codes');
 
   const terminal = await site.group.login('tour', member.at);
   await page.goto(terminal.url);

@@ -9,6 +9,7 @@ import { runScenarios } from '../scenarios.mjs';
 import { accessibilityScenarios, addConnectors, setBrands } from './accessibility.mjs';
 import { signInScenarios } from './sign-in.mjs';
 import { Site } from './site.mjs';
+import { totpScenarios } from './totp.mjs';
 import { Visitor } from './visitor.mjs';
 
 const [muster, repository, list, ...rest] = process.argv.slice(2);
@@ -49,6 +50,7 @@ for (const [at, server] of servers.entries()) {
   console.log(`${server.name} ${await versions[at]}, Chromium ${browser.version()}`);
   await visit({ scripts: false }, ({ page }) => site.connect(server, page));
   await runScenarios(signInScenarios(site, server, visit), rest);
+  if (server.name === 'openldap') await runScenarios(totpScenarios(site, server, visit), rest);
   await server.stop();
 }
 await browser.close();

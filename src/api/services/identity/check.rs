@@ -18,7 +18,7 @@ use muster_state::{LogTime, State};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use super::connectors::{issuer, require_effective_restrictions, warnings};
+use super::connectors::{issuer, require_effective_restrictions, require_totp_support, warnings};
 use super::{ID_NOT_FOUND, IdentityService, RpcResult, with_warnings};
 use crate::services::management::directories::{limited, removal_at};
 
@@ -52,6 +52,7 @@ impl IdentityService {
         if has_config {
             require_effective_restrictions(&checked)?;
         }
+        require_totp_support(&state, &checked)?;
         stored::check(&checked.record).map_err(CallError::Rejected)?;
         let user = (!request.user.is_empty()).then_some(request.user.as_str());
         if user.is_some() && !checked.connector.can_search_users() {
@@ -78,6 +79,9 @@ impl IdentityService {
 
         let mut response = response(report);
         response.stops_following = self.stops_following(stored, &checked);
+        if let Some(change) = self.totp_change(stored, &checked) {
+            change.clone_into(&mut response.totp_change);
+        }
         let works = response.steps.iter().all(|step| step.error.is_empty());
         if request.find_removals && works && checked.connector.can_look_up() {
             let scan = DirectoryScan {

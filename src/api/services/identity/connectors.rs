@@ -82,7 +82,28 @@ impl IdentityService {
         if self.stops_following(Some(current), &checked) {
             warnings.insert(0, format!("connector {id}: {STOPS_FOLLOWING}"));
         }
+        if let Some(change) = self.totp_change(Some(current), &checked) {
+            warnings.insert(0, format!("connector {id}: {change}"));
+        }
         Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings))
+    }
+
+    /// What it means for the users of a stored connector that `requireTOTP` changes.
+    pub(super) fn totp_change(
+        &self,
+        stored: Option<&Connector>,
+        new: &CheckedConnector,
+    ) -> Option<&'static str> {
+        let stored = self.server.open_connector(stored?)?;
+        match (stored.requires_totp(), new.connector.requires_totp()) {
+            (false, true) => Some(
+                "with requireTOTP, browser sessions and refresh tokens without a code stop \
+                 working; tokens at the clusters and at Muster, ID tokens and console sessions \
+                 stay valid until they expire, unless you lock and unlock their user",
+            ),
+            (true, false) => Some("without requireTOTP, a password alone is enough to sign in"),
+            (true, true) | (false, false) => None,
+        }
     }
 
     pub(super) fn stops_following(
@@ -197,10 +218,20 @@ pub(super) fn require_effective_restrictions(checked: &CheckedConnector) -> Resu
 }
 
 /// An older replica would offer a connector for jobs on its sign-in page, and would let other connectors
-/// assert the addresses of jobs.
+/// assert the addresses of jobs. It would also ask for no one-time code.
 fn require_support(state: &State, checked: &CheckedConnector) -> Result<(), Status> {
     if is_for_jobs(&checked.record) {
         require_feature(state, Feature::ExpiringAccess, "the type job")?;
+    }
+    require_totp_support(state, checked)
+}
+
+pub(super) fn require_totp_support(
+    state: &State,
+    checked: &CheckedConnector,
+) -> Result<(), Status> {
+    if checked.connector.requires_totp() {
+        require_feature(state, Feature::OneTimeCodes, "requireTOTP")?;
     }
     Ok(())
 }

@@ -1,15 +1,17 @@
-//! Browser sessions, and the locks after wrong passwords.
+//! Browser sessions, the locks after wrong passwords, and the reset of one-time codes.
 
 use muster_log as log;
 use muster_login::provider::wrong_passwords::count_id;
 use muster_proto::v1::{
-    BrowserSession, ListSessionsRequest, ListSessionsResponse, RevokeSessionsRequest,
-    RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
+    BrowserSession, ListSessionsRequest, ListSessionsResponse, ResetTotpRequest,
+    RevokeSessionsRequest, RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
 };
 use muster_replica::Call;
+use muster_replica::status::require_feature;
 use muster_state::auth::user_name::UserName;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
+use muster_state::level::Feature;
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult};
@@ -48,6 +50,24 @@ impl IdentityService {
     ) -> RpcResult<RevokeSessionsResponse> {
         self.upgraded_state(&call).await?;
         let command = log::EndSessions { ids: request.ids, user: with_user_prefix(request.user) };
+        let log::SessionsEnded { number, tokens, refresh_tokens } =
+            self.server.identity.send(call, command).await?;
+        Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens }))
+    }
+
+    pub(crate) async fn reset_totp(
+        &self,
+        call: Call,
+        request: ResetTotpRequest,
+    ) -> RpcResult<RevokeSessionsResponse> {
+        let (state, _) = self.admission.current_state(&call).await?;
+        require_feature(&state, Feature::OneTimeCodes, "the reset of one-time codes")?;
+        let name = UserName::without_prefix(request.user.trim());
+        if name.is_empty() {
+            return Err(Status::invalid_argument("the user is empty"));
+        }
+
+        let command = log::ResetTotp { user: UserName::of_address(name).into_principal() };
         let log::SessionsEnded { number, tokens, refresh_tokens } =
             self.server.identity.send(call, command).await?;
         Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens }))

@@ -31,7 +31,8 @@ const PAGE_MAX: usize = 500;
 /// A page ends with the account that exceeds this size.
 const PAGE_BYTES_TARGET: usize = 1 << 20;
 
-fn account_message(state: &State, account: &Account) -> UserAccount {
+fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
+    let state = view.state;
     let key = AccountRef::of_row(account);
     let current = current_address(account).cloned().unwrap_or_default();
     let earlier =
@@ -47,7 +48,14 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
 
     let last_login = LogTime::from_micros(current.seen_us.max(account.cluster_login_us));
 
+    let record = state.identity().connectors().get(key.connector);
+    let connector = record.and_then(|record| view.server.open_connector(record));
+    let enrollment =
+        state.identity().sign_ins().totp.of_user(key, &current.email, &account.other_names);
+
     UserAccount {
+        totp_required: connector.is_some_and(|connector| connector.requires_totp()),
+        totp_enrolled_at: enrollment.and_then(|it| it.enrolled().to_proto()),
         last_removal: directories::last_removal(account),
         pending_removal: directories::pending_removal(state, account),
         is_reported: account.is_reported,
@@ -61,10 +69,8 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
         last_login_at: if account.is_reported { None } else { last_login.to_proto() },
         address: current.email,
         lock: lock.map(|lock| lock.user.clone()).unwrap_or_default(),
-        connector_deleted: state.identity().connectors().get(key.connector).is_none(),
-        connector_type: (state.identity().connectors().get(key.connector))
-            .map(|connector| connector.r#type.clone())
-            .unwrap_or_default(),
+        connector_deleted: record.is_none(),
+        connector_type: record.map(|connector| connector.r#type.clone()).unwrap_or_default(),
     }
 }
 
@@ -91,7 +97,7 @@ pub(super) fn list(
             break;
         }
         bytes += account.encoded_len();
-        page.accounts.push(account_message(view.state, account));
+        page.accounts.push(account_message(view, account));
     }
     Ok(page)
 }
@@ -126,7 +132,7 @@ pub(super) fn describe(
         access::of_principal(view, &GetAccessRequest { principal, filter: None }).ok()
     });
     Ok(DescribeUserResponse {
-        accounts: accounts.map(|account| account_message(view.state, account)).collect(),
+        accounts: accounts.map(|account| account_message(view, account)).collect(),
         access: access.collect(),
         lock: lock.map(lock_message),
         time: view.now.to_proto(),

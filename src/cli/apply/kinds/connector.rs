@@ -103,6 +103,9 @@ impl Kind for Connector {
             if checked.stops_following {
                 change.notes.push(STOPS_FOLLOWING.to_owned());
             }
+            if !checked.totp_change.is_empty() {
+                change.notes.push(checked.totp_change);
+            }
             let failed = checked.steps.into_iter().filter(|step| !step.error.is_empty());
             change.notes.extend(
                 failed.map(|step| format!("check failed: {}: {}", step.action, step.error)),

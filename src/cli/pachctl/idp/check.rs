@@ -44,6 +44,9 @@ impl Check {
         let report = response
             .map_err(|status| request_failure(server, "cannot check the connector at", &status))?;
 
+        if !report.totp_change.is_empty() {
+            output::write_stderr_line(&format!("note: {}", report.totp_change));
+        }
         let mut text = output::lines(report_lines(&report));
         text.extend(report.removals.as_ref().map(removals_text));
         text.extend(report.sign_outs.as_ref().map(sign_outs_text));

@@ -153,7 +153,11 @@ impl Restrictions {
         }
     }
 
-    fn allows_email(&self, email: &str) -> bool {
+    pub(super) fn shares_domain_with(&self, other: &Restrictions) -> bool {
+        self.allows_any_email() || self.domains.iter().any(|it| other.domains.contains(it))
+    }
+
+    pub(super) fn allows_email(&self, email: &str) -> bool {
         self.allows_any_email()
             || domain_of(email)
                 .is_some_and(|domain| self.domains.iter().any(|it| it.matches(&domain)))

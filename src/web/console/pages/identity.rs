@@ -5,8 +5,11 @@ use muster_pachyderm::identity_v2::{
     GetIdentityServerConfigRequest, ListIdpConnectorsRequest, ListOidcClientsRequest,
 };
 use muster_proto::v1::provider_client::ProviderClient;
-use muster_proto::v1::{ListConnectorStatesRequest, ListSessionsRequest, RevokeSessionsRequest};
+use muster_proto::v1::{
+    ListConnectorStatesRequest, ListSessionsRequest, ResetTotpRequest, RevokeSessionsRequest,
+};
 use muster_state::rpcs;
+use muster_views::users::AFTER_TOTP_RESET;
 use tonic::Status;
 
 use super::section::{Cell, Filter, Row, Section, Sections, column, optional, page_size};
@@ -192,9 +195,7 @@ fn user(context: &RequestContext) -> String {
 
 pub(in crate::console) async fn end_sessions(context: &RequestContext) -> Outcome {
     let user = user(context);
-    let email = user
-        .strip_prefix("user:")
-        .ok_or_else(|| Status::invalid_argument("the URL does not specify a user"))?;
+    let email = address_of(&user)?;
     let command = muster("user session revoke").flag("--user", email);
     Form::new(context, &format!("End the sessions of {email}"), command, PATH)
         .effect(
@@ -212,4 +213,25 @@ pub(in crate::console) async fn end_sessions(context: &RequestContext) -> Outcom
             })
         })
         .await
+}
+
+pub(in crate::console) async fn reset_totp(context: &RequestContext) -> Outcome {
+    let user = user(context);
+    let email = address_of(&user)?;
+    let command = muster("user reset-totp").argument(email);
+    Form::new(context, &format!("Reset the one-time codes of {email}"), command, "/console/users")
+        .effect("The codes of the user's device stop working, and their sessions at Muster end.")
+        .effect(AFTER_TOTP_RESET)
+        .destructive()
+        .run("Reset the codes", async {
+            let request = ResetTotpRequest { user: user.clone() };
+            let reset = ProviderClient::new(context.channel()).reset_totp(request).await;
+            reset.map(|_| "You have reset the one-time codes.".to_owned())
+        })
+        .await
+}
+
+fn address_of(user: &str) -> Result<&str, Status> {
+    user.strip_prefix("user:")
+        .ok_or_else(|| Status::invalid_argument("the URL does not specify a user"))
 }

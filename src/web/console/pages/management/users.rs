@@ -6,7 +6,7 @@ use muster_proto::v1::{DescribeUserRequest, DescribeUserResponse, ListUsersReque
 use muster_state::auth::user_name::UserName;
 use muster_state::rpcs;
 use muster_views::management::is_unmatched;
-use muster_views::users::{AccountState, account_name, fields};
+use muster_views::users::{AccountState, account_name, fields, totp_state};
 use tonic::Status;
 
 use super::Style;
@@ -35,7 +35,8 @@ fn state(account: &UserAccount) -> Cell {
         AccountState::RemovalPending => Badge::new(Tone::Warn, "Removal pending"),
         AccountState::Active => Badge::new(Tone::Good, "Active"),
     };
-    Cell::State(badge, String::new())
+    let totp = totp_state(account).map(|state| format!("One-time codes: {state}"));
+    Cell::State(badge, totp.unwrap_or_default())
 }
 
 pub(in crate::console) async fn page(context: &RequestContext) -> Outcome {
@@ -130,6 +131,10 @@ pub(super) async fn person_page<'a>(
 }
 
 fn offer_actions(page: &mut Page<'_>, user: &DescribeUserResponse, principal: &str) {
+    if user.accounts.iter().any(|account| account.totp_enrolled_at.is_some()) {
+        let reset = url("/console/identity/reset-totp", &[("user", principal)]);
+        page.offer(rpcs::PROVIDER_RESET_TOTP, Style::Plain, "Reset one-time codes", &reset);
+    }
     if let Some(lock) = &user.lock {
         let text = if is_unmatched(lock) {
             UNMATCHED_TEXT

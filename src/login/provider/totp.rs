@@ -1,0 +1,224 @@
+//! The one-time code after the password, for connectors with `requireTOTP`.
+//!
+//! A correct password yields a *ticket*: the encrypted identity, which the form for the code carries in a
+//! hidden field. So any replica can serve the next step. A ticket works only with the cookie of its login.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use muster_base::secrets::data_key::DataKey;
+use muster_identity::connectors::ConnectorIdentity;
+use muster_identity::totp::TotpKey;
+use muster_log::{
+    EnrollTotp, Grant, Person, RecordTotpAttempt, RejectionKind, TotpAttempt, TotpEnrollment,
+};
+use muster_replica::CallError;
+use muster_state::identity::grants::grant_id_of;
+use muster_state::level::Feature;
+use muster_state::secret::token_digest;
+use prost::Message as _;
+
+use super::transaction::Transaction;
+use super::{BrowserContext, LoginError, Provider, ProviderView, SignedIn};
+
+/// What follows a correct password, or a code.
+#[derive(Debug)]
+pub enum NextStep {
+    SignedIn(SignedIn),
+    EnterCode(CodeRequest),
+}
+
+/// The content of the form for the code.
+#[derive(Debug)]
+pub struct CodeRequest {
+    pub ticket: String,
+    /// The address under which the user has enrolled, or will enroll.
+    pub email: String,
+    /// The key for the app, if the user has to enroll.
+    pub new_key: Option<TotpKey>,
+    pub refusal: Option<CodeRefusal>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CodeRefusal {
+    Wrong,
+    Used,
+    /// No code is accepted for this time.
+    Blocked(Duration),
+}
+
+/// A login whose password was correct.
+struct PasswordChecked<'a> {
+    /// The linearizable state.
+    view: &'a ProviderView,
+    login: &'a Transaction,
+    grant: Grant,
+}
+
+impl<'a> PasswordChecked<'a> {
+    /// Binds a ticket to its login, and to the restrictions that the user has passed.
+    fn ticket_purpose(view: &ProviderView, login: &Transaction) -> String {
+        let connector = view.state.identity().connectors().get(&login.connector);
+        let version = connector.map_or(0, |connector| connector.version);
+        format!("correct password of the login {} at version {version}", login.id)
+    }
+
+    fn from_ticket(
+        view: &'a ProviderView,
+        login: &'a Transaction,
+        ticket: &str,
+        key: &DataKey,
+    ) -> Option<PasswordChecked<'a>> {
+        let sealed = URL_SAFE_NO_PAD.decode(ticket).ok()?;
+        let text = key.decrypt(&Self::ticket_purpose(view, login), &sealed).ok()?;
+        let grant = Grant::decode(URL_SAFE_NO_PAD.decode(text).ok()?.as_slice()).ok()?;
+        Some(PasswordChecked { view, login, grant })
+    }
+
+    /// The user without the groups, which the log does not need for a code.
+    fn person(&self) -> Person {
+        Person { groups: Vec::new(), ..self.grant.person.clone().unwrap_or_default() }
+    }
+
+    fn enrollment(&self) -> Option<&'a TotpEnrollment> {
+        self.view.state.identity().sign_ins().totp.of_person(&self.login.connector, &self.person())
+    }
+
+    /// The key stays the same when a phone reloads the page after a switch to the app. The verifier is
+    /// random, and with a password connector it never leaves the encrypted cookie.
+    fn new_key(&self) -> TotpKey {
+        TotpKey::derive(&format!("{} {}", self.login.verifier, self.person().user_id))
+    }
+
+    fn attempt(&self, step: Option<u64>) -> TotpAttempt {
+        let person = self.person();
+        let connector_id = self.login.connector.clone();
+        TotpAttempt {
+            login_id: grant_id_of(&token_digest(&self.login.id)),
+            password_checked_us: person.claimed_us,
+            login: Some(Grant { connector_id, person: Some(person), ..Grant::default() }),
+            step,
+        }
+    }
+
+    fn block(&self) -> Option<CodeRefusal> {
+        let remaining = self.enrollment()?.blocked_until() - self.view.now;
+        (!remaining.is_zero()).then_some(CodeRefusal::Blocked(remaining))
+    }
+
+    fn form(&self, refusal: Option<CodeRefusal>, key: &DataKey) -> Result<NextStep, LoginError> {
+        let text = URL_SAFE_NO_PAD.encode(self.grant.encode_to_vec());
+        let sealed = key.encrypt(&Self::ticket_purpose(self.view, self.login), &text)?;
+        let enrollment = self.enrollment();
+        Ok(NextStep::EnterCode(CodeRequest {
+            ticket: URL_SAFE_NO_PAD.encode(sealed),
+            email: enrollment.map_or_else(|| self.person().email, |it| it.email.clone()),
+            new_key: enrollment.is_none().then(|| self.new_key()),
+            refusal: self.block().or(refusal),
+        }))
+    }
+}
+
+impl Provider {
+    /// Continues a login after the correct password.
+    pub(super) async fn ask_for_code(
+        &self,
+        login: &Transaction,
+        identity: ConnectorIdentity,
+        browser: &BrowserContext,
+    ) -> Result<NextStep, LoginError> {
+        let view = &self.view_for_codes(browser).await?;
+        let grant = self.grant_from_connector(view, login, identity, browser)?;
+        PasswordChecked { view, login, grant }.form(None, self.data_key()?)
+    }
+
+    /// Checks the code that the user has entered, and signs them in or asks again.
+    pub async fn check_code(
+        &self,
+        login: &Transaction,
+        ticket: &str,
+        code: &str,
+        browser: &BrowserContext,
+    ) -> Result<NextStep, LoginError> {
+        let key = self.data_key()?;
+        let view = &self.view_for_codes(browser).await?;
+        let checked = PasswordChecked::from_ticket(view, login, ticket, key);
+        let checked = checked.ok_or(LoginError::TicketInvalid)?;
+
+        let refusal = match checked.enrollment() {
+            Some(enrollment) => self.use_code(&checked, enrollment, code, browser).await?,
+            None => self.enroll(&checked, code, browser).await?,
+        };
+        if refusal.is_some() {
+            // This attempt, or a simultaneous one, may have started a block.
+            let view = &self.view_for_codes(browser).await?;
+            return PasswordChecked { view, login, grant: checked.grant }.form(refusal, key);
+        }
+
+        let grant = Grant { has_one_time_code: true, ..checked.grant };
+        self.complete_login(view, login, grant, None, browser).await.map(NextStep::SignedIn)
+    }
+
+    async fn enroll(
+        &self,
+        checked: &PasswordChecked<'_>,
+        code: &str,
+        browser: &BrowserContext,
+    ) -> Result<Option<CodeRefusal>, LoginError> {
+        let new_key = checked.new_key();
+        let step = new_key.step_of(code, self.now());
+        // The page shows the key, so there is nothing to guess and nothing to count.
+        if step.is_none() {
+            return Ok(Some(CodeRefusal::Wrong));
+        }
+
+        let secret_sealed = new_key.encrypt(self.data_key()?)?;
+        let command = EnrollTotp { attempt: Some(checked.attempt(step)), secret_sealed };
+        self.execute(command, &browser.origin, browser.deadline).await?;
+        Ok(None)
+    }
+
+    async fn use_code(
+        &self,
+        checked: &PasswordChecked<'_>,
+        enrollment: &TotpEnrollment,
+        code: &str,
+        browser: &BrowserContext,
+    ) -> Result<Option<CodeRefusal>, LoginError> {
+        if let Some(block) = checked.block() {
+            return Ok(Some(block));
+        }
+
+        let stored_key = TotpKey::decrypt(&enrollment.secret_sealed, self.data_key()?)?;
+        let step = stored_key.step_of(code, self.now());
+        let attempt = Some(checked.attempt(step));
+        let command = RecordTotpAttempt { attempt, enrollment_id: enrollment.id.clone() };
+        match self.execute(command, &browser.origin, browser.deadline).await {
+            Ok(()) => Ok(step.is_none().then_some(CodeRefusal::Wrong)),
+            Err(CallError::Rejected(it)) if it.kind() == RejectionKind::TotpUsed => {
+                Ok(Some(CodeRefusal::Used))
+            }
+            Err(CallError::Rejected(it)) if it.kind() == RejectionKind::TotpBlocked => {
+                Ok(Some(CodeRefusal::Blocked(Duration::ZERO)))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The local state could lack an enrollment or a reset.
+    async fn view_for_codes(&self, browser: &BrowserContext) -> Result<ProviderView, LoginError> {
+        let view = self.current(browser.deadline).await?.ok_or(LoginError::ConnectorUnknown)?;
+        if !view.state.has(Feature::OneTimeCodes) {
+            return Err(LoginError::UpgradeUnfinished);
+        }
+        Ok(view)
+    }
+
+    /// Whether the grant is from before its connector required a code.
+    pub(super) fn lacks_one_time_code(&self, view: &ProviderView, grant: &Grant) -> bool {
+        let record = view.state.identity().connectors().get(&grant.connector_id);
+        let connector = record.and_then(|record| self.0.server.open_connector(record));
+        !grant.has_one_time_code && connector.is_some_and(|connector| connector.requires_totp())
+    }
+}
