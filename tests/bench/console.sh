@@ -15,11 +15,11 @@ console=http://127.0.0.1:$((port + 20))/console
 # Registers clusters, and sets $lost to the ID of one that is lost.
 register() {
   "$muster" bench heartbeat --seconds $((1 + $1 / 4000)) --warm-up 0 --clusters "$1" --target "127.0.0.1:$port" >/dev/null
-  "$muster" fleet set --text bench- --region eu --interval 1h --yes >/dev/null
+  "$muster" cluster update --text bench- --region eu --interval 1h --yes >/dev/null
   # IDs end with a number, and this is the start of one in a hundred.
   local prefix
   prefix=$(curl -sf "$console/clusters" | grep -oE 'bench-[[:alnum:]-]+-' | sed -n 1p)$(($1 > 100 ? 42 : 4))
-  "$muster" fleet set --text "$prefix" --tier production --interval 1s --yes >/dev/null
+  "$muster" cluster update --text "$prefix" --tier production --interval 1s --yes >/dev/null
   lost=$prefix
   for _ in {1..120}; do
     [[ $(curl -sf "$console/clusters?state=lost") != *"$lost"* ]] || return 0

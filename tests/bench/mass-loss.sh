@@ -19,7 +19,7 @@ stopped=$((clusters / 10))
 window=$((10 * grace + 20))
 receiver=http://127.0.0.1:$((port + 40))
 
-has_no_pending() { [[ -z $("$muster" fleet list --state pending --limit 1 -o name) ]]; }
+has_no_pending() { [[ -z $("$muster" cluster list --state pending --limit 1 -o name) ]]; }
 
 is_delivered() {
   local metrics
@@ -56,26 +56,26 @@ pids[receiver]=$!
 
 activate_license
 
-"$muster" notification add slack chat "$receiver/slack" >/dev/null
-"$muster" notification add pagerduty pager "$receiver/pagerduty" --routing-key-file "$work/key" \
+"$muster" receiver create slack chat "$receiver/slack" >/dev/null
+"$muster" receiver create pagerduty pager "$receiver/pagerduty" --routing-key-file "$work/key" \
   --min-severity critical >/dev/null
 
 # They stay HEALTHY, as their next heartbeat is due in an hour.
 register $((clusters - stopped))
 echo 'heartbeats in 60 s without a loss'
 measure 60
-"$muster" fleet set --text bench- --tier test --yes >/dev/null
+"$muster" cluster update --text bench- --tier test --yes >/dev/null
 
 # With this interval, they become LATE only after the attributes are set.
 register "$stopped"
-"$muster" fleet set --selector '!tier' --region stopping --interval "$((3 * grace))s" --yes >/dev/null
-first=$("$muster" fleet list --region stopping --limit 1 -o name)
+"$muster" cluster update --selector '!tier' --region stopping --interval "$((3 * grace))s" --yes >/dev/null
+first=$("$muster" cluster list --region stopping --limit 1 -o name)
 seq -f "${first%-*}-%.0f" 0 $((stopped / critical)) $((stopped - 1)) |
-  xargs "$muster" fleet set --tier production --yes >/dev/null
+  xargs "$muster" cluster update --tier production --yes >/dev/null
 printf '\nheartbeats in %d s in which %d of %d clusters become LATE, MISSING and LOST\n' "$window" "$stopped" "$clusters"
 measure "$window"
 wait_for receiver is_delivered
 
 echo
-"$muster" fleet events --type ClusterLost --last 0 -o json >"$work/events"
+"$muster" cluster events --type ClusterLost --last 0 -o json >"$work/events"
 python3 tests/bench/receiver.py report "$work/messages" "$work/events" "$stopped"

@@ -58,7 +58,7 @@ def enroll_cluster():
     Path("root-token").write_text(secrets.token_hex(32))
     shell(create_token)
     shell(f"{start_agent} --record record.json > agent.log 2>&1 &")
-    until("the enrollment", lambda: "payroll" in attempt("muster fleet list --managed=true").stdout)
+    until("the enrollment", lambda: "payroll" in attempt("muster cluster list --managed=true").stdout)
     return pachd
 
 

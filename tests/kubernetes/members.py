@@ -56,7 +56,7 @@ class Members:
             try:
                 return channel.unary_unary("/license_v2.API/AddCluster")(request, timeout=30, metadata=metadata)
             except grpc.RpcError:
-                return name in self.release.attempt(*self.release.command("fleet", "list")).stdout
+                return name in self.release.attempt(*self.release.command("cluster", "list")).stdout
 
     def send_on_one_connection(self, name):
         with self.connect() as channel:

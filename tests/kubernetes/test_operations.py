@@ -80,7 +80,7 @@ def test_rollback_until_the_upgrade_is_finalized(cluster, release):
         release.wait_rollout()
     assert reported(release, "version") == released_versions
     assert identities(release.wait_voters(3)) == identities(before)
-    assert "member-1" in release.run(*release.command("fleet", "list"))
+    assert "member-1" in release.run(*release.command("cluster", "list"))
     assert "leaver@example.com" in release.run(*release.command("auth", "list-locks"))
 
     release.upgrade()
@@ -186,7 +186,7 @@ def test_lose_one_volume_and_then_a_majority(release):
 
     recover(release, lost=down["replicas"][:2])
     assert release.wait_voters(3)["group"] != before["group"]
-    assert "member-1" in release.run(*release.command("fleet", "list"))
+    assert "member-1" in release.run(*release.command("cluster", "list"))
 
 
 def recover(release, lost):
@@ -224,7 +224,7 @@ def test_restore_after_a_wrong_name_in_pods_without_tmp(release):
     until("the failed restore", lambda: "there is no backup" in release.log("muster-2"))
 
     guide.restore(release, *without_tmp)
-    assert "member-1" in release.run(*release.command("fleet", "list"))
+    assert "member-1" in release.run(*release.command("cluster", "list"))
     assert sum("backup restored" in release.log(pod) for pod in PODS) == 1
 
 

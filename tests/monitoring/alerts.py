@@ -178,7 +178,7 @@ def lose_cluster(group, monitoring, processes):
         until("heartbeats", lambda: any(count >= HEARTBEATS_TO_LEARN for _, count in monitoring.query(heartbeats)))
         until("a healthy cluster", lambda: monitoring.has_number('muster:clusters{state="healthy"}', 1))
         monitoring.start_alertmanager(processes)
-        group.run("fleet", "set", CLUSTER, "--tier", "production")
+        group.run("cluster", "update", CLUSTER, "--tier", "production")
     until("the rule", lambda: monitoring.query('ALERTS{alertname="MusterClustersLost",alertstate="firing"}'))
 
 
@@ -220,16 +220,16 @@ def only_prometheus(group, monitoring, processes):
 
 
 def add_receivers(group, monitoring):
-    group.run("notification", "add", "alertmanager", "alerts", f"http://127.0.0.1:{monitoring.alertmanager}")
+    group.run("receiver", "create", "alertmanager", "alerts", f"http://127.0.0.1:{monitoring.alertmanager}")
     password = group.folder / "mail-password"
     add = [
-        *("notification", "add", "email", "office", f"smtp://{monitoring.mail.address}"),
+        *("receiver", "create", "email", "office", f"smtp://{monitoring.mail.address}"),
         *("--from", "muster@corp.example", "--to", OFFICE),
         *("--username", mail_server.USERNAME, "--password-file", str(password)),
     ]
     password.write_text("a wrong password")
     group.run(*add)
-    test = subprocess.run([group.muster, "notification", "test", "office"], env=group.environment, capture_output=True)
+    test = subprocess.run([group.muster, "receiver", "test", "office"], env=group.environment, capture_output=True)
     assert test.returncode == 1 and b"SMTP login failed with status 535" in test.stdout, test
     password.write_text(mail_server.PASSWORD)
     group.run(*add, "--replace")

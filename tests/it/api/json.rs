@@ -220,7 +220,7 @@ async fn notifications_link_to_their_incident() {
     ];
     let receivers = receivers.map(|(kind, place)| {
         let receiver = WebhookServer::start(|_| Some(200));
-        let mut arguments = vec!["notification", "add", kind, kind, &receiver.url];
+        let mut arguments = vec!["receiver", "create", kind, kind, &receiver.url];
         if kind == "pagerduty" {
             arguments.extend(["--routing-key-file", &routing_key]);
         }
@@ -228,7 +228,7 @@ async fn notifications_link_to_their_incident() {
         (kind, place, receiver)
     });
     let secret = client.add("payroll", "grpc://127.0.0.1:1").await.unwrap();
-    cli.ok(&["fleet", "set", "payroll", "--tier", "production", "--interval", "1s"]);
+    cli.ok(&["cluster", "update", "payroll", "--tier", "production", "--interval", "1s"]);
     client.heartbeat("payroll", &secret, "2.11.6").await.unwrap();
     let link = wait::until("an incident", || {
         let list = server.ok("muster.v1.Incident/List", "", "");

@@ -18,7 +18,7 @@ async fn stored_credentials_do_not_follow_a_receiver_to_another_server() {
     replicas.wait_ready();
     replicas.client(0).wait_newest_level().await;
     let run = |line: &str| {
-        let line = format!("notification {line} --address {}", replicas.pachd_address(0));
+        let line = format!("receiver {line} --address {}", replicas.pachd_address(0));
         cli.run(&line.split_whitespace().collect::<Vec<_>>())
     };
     let ok = |line: &str| {

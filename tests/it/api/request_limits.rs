@@ -50,12 +50,12 @@ async fn a_change_that_one_cluster_rejects_changes_none() {
     let (_replicas, _, cli) = start((0..1100).map(|number| format!("c{number:04}"))).await;
     let labels: Vec<String> = (0..32).map(|number| format!("l{number}=x")).collect();
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
-    cli.ok(&[&["fleet", "label", "c1050"], labels.as_slice()].concat());
-    let refused = cli.fails(&["fleet", "label", "-l", "!none", "new=1", "--yes"]);
+    cli.ok(&[&["cluster", "label", "c1050"], labels.as_slice()].concat());
+    let refused = cli.fails(&["cluster", "label", "-l", "!none", "new=1", "--yes"]);
     assert!(refused.contains("32 labels") && refused.contains("\"c1050\""), "{refused}");
-    assert_eq!(cli.ok(&["fleet", "list", "-l", "new", "-o", "name"]), "");
+    assert_eq!(cli.ok(&["cluster", "list", "-l", "new", "-o", "name"]), "");
 
-    let changed = cli.ok(&["fleet", "label", "-l", "!none", "new=1", "l0-", "--yes"]);
+    let changed = cli.ok(&["cluster", "label", "-l", "!none", "new=1", "l0-", "--yes"]);
     assert!(changed.starts_with("changed 1100 clusters"), "{changed}");
 }
 
@@ -63,12 +63,12 @@ async fn a_change_that_one_cluster_rejects_changes_none() {
 async fn dry_runs_reject_what_the_change_would_reject() {
     let (_replicas, _, cli) = start(["a".to_owned()].into_iter()).await;
     let long = "x".repeat(1025);
-    let maintenance = ["fleet", "maintenance", "start", "m", "-l", "team"];
+    let maintenance = ["silence", "create", "m", "-l", "team"];
     for (command, problem) in [
-        (vec!["fleet", "set", "a", "--region", "not valid!"], "invalid region"),
-        (vec!["fleet", "set", "a", "--tier", "a/b"], "invalid tier"),
-        (vec!["fleet", "set", "a", "--interval", "1000h"], "30 days"),
-        (vec!["fleet", "set", "a", "--interval", "900us"], "100 ms"),
+        (vec!["cluster", "update", "a", "--region", "not valid!"], "invalid region"),
+        (vec!["cluster", "update", "a", "--tier", "a/b"], "invalid tier"),
+        (vec!["cluster", "update", "a", "--interval", "1000h"], "30 days"),
+        (vec!["cluster", "update", "a", "--interval", "900us"], "100 ms"),
         ([&maintenance[..], &["--until", "2001-01-01"]].concat(), "in the past"),
         ([&maintenance[..], &["--for", "1h", "--reason", &long]].concat(), "longer than 1024"),
     ] {
@@ -82,9 +82,9 @@ async fn a_maintenance_covers_all_its_regions() {
     let regions = ["eu", "us", "ap"];
     let (_replicas, _, cli) = start(regions.map(str::to_owned).into_iter()).await;
     for region in regions {
-        cli.ok(&["fleet", "set", region, "--region", region]);
+        cli.ok(&["cluster", "update", region, "--region", region]);
     }
-    cli.ok(&["fleet", "maintenance", "start", "up", "--region", "eu,us", "--for", "1h", "--yes"]);
-    let listed = cli.ok(&["fleet", "maintenance", "list"]);
+    cli.ok(&["silence", "create", "up", "--region", "eu,us", "--for", "1h", "--yes"]);
+    let listed = cli.ok(&["silence", "list"]);
     assert!(listed.contains("2 of 3 clusters are in maintenance"), "{listed}");
 }

@@ -112,7 +112,7 @@ async fn streams_end_without_a_quorum_and_the_command_line_continues_later() {
     client.add("before", "grpc://member:1").await.unwrap();
     let file = replicas.folder().join("events");
     let mut command = muster();
-    command.args(["fleet", "events", "--follow", "--address", &replicas.pachd_address(0)]);
+    command.args(["cluster", "events", "--follow", "--address", &replicas.pachd_address(0)]);
     let _follower = Process::spawn("events", &mut command, &file);
     let wait_printed = |text: &str| {
         wait::until(text, || fs::read_to_string(&file).ok()?.contains(text).then_some(()));

@@ -45,12 +45,12 @@ async fn reads_without_secrets_and_dry_runs_leave_no_record() {
         Some(cli.ok(&["audit", "export"])).filter(|log| log.contains("sign-in with the root token"))
     });
     for command in [
-        "fleet list",
-        "fleet describe localhost",
-        "fleet events",
-        "fleet maintenance list",
-        "fleet set localhost --mute --dry-run",
-        "fleet maintenance start m --region eu --for 1h --dry-run",
+        "cluster list",
+        "cluster describe localhost",
+        "cluster events",
+        "silence list",
+        "cluster update localhost --mute --dry-run",
+        "silence create m --region eu --for 1h --dry-run",
     ] {
         cli.ok(&command.split(' ').collect::<Vec<_>>());
     }
@@ -115,9 +115,9 @@ async fn answers_that_reach_into_deleted_records_say_so() {
 async fn records_and_events_say_what_was_changed() {
     let (_replicas, _, cli, _key) = start(&[]).await;
     cli.ok(&["license", "add-cluster", "--id", "payroll", "--address", "grpc://member:1"]);
-    cli.ok(&["fleet", "set", "payroll", "localhost", "--mute", "--yes"]);
-    cli.ok(&["fleet", "label", "-l", "!old", "team=data", "old-", "--yes"]);
-    cli.ok(&["fleet", "set", "payroll", "--region", "eu", "--interval", "1m"]);
+    cli.ok(&["cluster", "update", "payroll", "localhost", "--mute", "--yes"]);
+    cli.ok(&["cluster", "label", "-l", "!old", "team=data", "old-", "--yes"]);
+    cli.ok(&["cluster", "update", "payroll", "--region", "eu", "--interval", "1m"]);
     let changes = resources(&cli, "SetAttributes");
     assert_eq!(changes[0], "cluster:payroll: interval 60000ms, region eu");
     assert!(
@@ -125,12 +125,12 @@ async fn records_and_events_say_what_was_changed() {
         "{changes:?}"
     );
     assert_eq!(changes[2], "2 clusters: muted; IDs: localhost, payroll");
-    let events = cli.ok(&["fleet", "events", "--cluster", "payroll"]);
+    let events = cli.ok(&["cluster", "events", "--cluster", "payroll"]);
     assert!(events.contains("cluster payroll updated: muted"), "{events}");
 
     let long = "x".repeat(600);
     cli.ok(&["license", "add-cluster", "--id", &long, "--address", "grpc://member:1"]);
-    cli.ok(&["fleet", "set", &long, "--mute"]);
+    cli.ok(&["cluster", "update", &long, "--mute"]);
     assert!(resources(&cli, "SetAttributes")[0].ends_with("xx: muted"));
     cli.ok_with(&["idp", "set-config"], "issuer: http://user:password@id.example/dex\n");
     let issuer = ["identity provider: issuer http://id.example/dex"];
@@ -141,7 +141,7 @@ async fn records_and_events_say_what_was_changed() {
 async fn a_url_instead_of_the_name_of_a_receiver_is_not_recorded() {
     let (_replicas, _, cli, _key) = start(&[]).await;
     for verb in ["test", "remove", "retry"] {
-        assert_ne!(cli.run(&["notification", verb, "https://chat.example/TOKEN"]).code, 0);
+        assert_ne!(cli.run(&["receiver", verb, "https://chat.example/TOKEN"]).code, 0);
     }
     assert_eq!(resources(&cli, "Notification/Test"), ["notification receiver:(not a name)"]);
     assert!(!cli.ok(&["audit", "export"]).contains("TOKEN"));

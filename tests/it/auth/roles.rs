@@ -282,7 +282,7 @@ async fn commands_with_an_address_read_the_token_from_a_file() {
     let replicas = start_with_auth(1).await;
     let cli = Cli::new();
     let (file, address) = (cli.home().join("token"), replicas.pachd_address(0));
-    let without_token = ["fleet", "list", "--address", &address];
+    let without_token = ["cluster", "list", "--address", &address];
     let rejected = cli.fails(&without_token);
     assert!(rejected.contains("no authentication token"), "{rejected}");
     assert!(rejected.contains("or use --token-file"), "{rejected}");

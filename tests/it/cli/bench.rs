@@ -47,7 +47,7 @@ fn clusters_behind_one_address_reconnect_without_a_failed_heartbeat() {
         assert!(replicas.metric(at, HANDSHAKES).unwrap() > 100, "{}", replicas.metrics(at));
         assert!(replicas.metric(at, WAITS).unwrap() > 100, "{}", replicas.metrics(at));
     }
-    assert_eq!(cli.ok(&words("fleet list --state=pending -o name")), "");
+    assert_eq!(cli.ok(&words("cluster list --state=pending -o name")), "");
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ fn a_license_is_activated_repeatedly_and_from_reformatted_codes() {
     }
     cli.ok_with(&["license", "activate", "--no-register"], &code);
     assert!(cli.ok(&["enterprise", "get-state"]).contains("state: ACTIVE\n"));
-    assert!(cli.ok(&["fleet", "describe", "localhost"]).contains("grpc://localhost:1653"));
+    assert!(cli.ok(&["cluster", "describe", "localhost"]).contains("grpc://localhost:1653"));
 }
 
 #[test]
@@ -72,8 +72,8 @@ fn flags_and_settings_have_the_same_duration_syntax() {
         ("1y", false),
     ] {
         for command in [
-            &["fleet", "events", "--since"][..],
-            &["fleet", "list", "--staleness"],
+            &["cluster", "events", "--since"][..],
+            &["cluster", "list", "--staleness"],
             &["replica", "list", "--rpc-timeout"],
             &["serve", "--check-config", "--insecure", "--data", "d", "--audit-age"],
         ] {

@@ -146,7 +146,7 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     assert!(link.contains("/console/sign-in/link?code="), "{link}");
     assert_eq!(run("muster cluster list --managed -o name").lines().count(), 12);
     wait::until("a lost cluster of the example fleet", || {
-        run("muster fleet list --state lost -l region=eu,team=finance")
+        run("muster cluster list --state lost -l region=eu,team=finance")
             .contains("payroll-eu")
             .then_some(())
     });
@@ -182,11 +182,11 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     assert!(shown.contains("[resolved] lost: demo-0"), "{shown}");
     assert!(receiver.requests(Some(403))[0].text.contains("AdaptiveCard"));
     assert!(!receiver.requests(Some(403)).iter().any(|it| it.text.contains("payroll")));
-    assert!(!run("muster notification list").contains("demo"));
+    assert!(!run("muster receiver list").contains("demo"));
     assert!(shown.contains("the user cannot sign in again"), "{shown}");
     assert!(run("muster user list").contains("grace@example.com"));
     assert!(run("muster backup list").contains("muster-"));
-    assert!(run("muster fleet list --managed").contains("lab-eu"));
+    assert!(run("muster cluster list --managed").contains("lab-eu"));
 
     let config = fs::metadata(user.home().join(data).join("demo-config.json")).unwrap();
     assert_eq!(config.permissions().mode() & 0o777, 0o600);

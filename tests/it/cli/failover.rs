@@ -13,7 +13,7 @@ async fn commands_leave_a_frozen_a_cut_off_and_a_dead_replica() {
     cli.ok(&["whoami"]);
     let works = |id: &str| {
         cli.ok(&["license", "add-cluster", "--id", id, "--address", "grpc://127.0.0.1:9"]);
-        assert!(cli.ok(&["fleet", "list"]).contains(id));
+        assert!(cli.ok(&["cluster", "list"]).contains(id));
         assert_eq!(cli.run(&["status"]).code, 7, "degraded, and not down");
     };
 
@@ -43,12 +43,14 @@ async fn a_learnt_address_that_another_group_has_taken_is_not_used() {
     let mut replicas = Replicas::start(2);
     replicas.client(0).wait_all_addresses().await;
     let cli = Cli::connected(&replicas.pachd_address(0));
-    cli.ok(&["fleet", "list"]);
+    cli.ok(&["cluster", "list"]);
 
     replicas.kill(0);
     replicas.kill(1);
     replicas.set_data_folder(1, replicas.folder().join("other"));
     replicas.launch_command(1, &mut replicas.command_without_peers(1));
     replicas.wait_replica_ready(1);
-    assert!(cli.fails(&["fleet", "list", "--rpc-timeout=2s"]).contains("cannot reach the replica"));
+    assert!(
+        cli.fails(&["cluster", "list", "--rpc-timeout=2s"]).contains("cannot reach the replica")
+    );
 }

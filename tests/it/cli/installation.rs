@@ -171,7 +171,7 @@ fn packing_brings_an_older_installation_up_to_date() {
 fn packing_a_certificate_from_another_ca_names_the_procedure() {
     let cli = Cli::new();
     cli.ok(&["init", "--url=https://localhost:8443"]);
-    assert!(!cli.run(&["tls", "renew", "installation"]).err.contains("fleet ca"));
+    assert!(!cli.run(&["tls", "renew", "installation"]).err.contains("cluster ca"));
 
     let new = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let tls = cli.home().join("installation/tls");

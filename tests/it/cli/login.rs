@@ -26,10 +26,10 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         .run("status")
         .run(&format!("login {} --context test --token-file root", replicas.pachd_address(0)))
         .run("license add-cluster --id payroll --address grpc://127.0.0.1:9")
-        .run("fleet delete payrol -y")
-        .run("fleet delete localhost -y")
-        .run("fleet delete payroll")
-        .run("fleet delete payroll -y")
+        .run("cluster delete payrol -y")
+        .run("cluster delete localhost -y")
+        .run("cluster delete payroll")
+        .run("cluster delete payroll -y")
         .run("login --token-file robot")
         .run("whoami --context test-root")
         .run("logout")
@@ -55,16 +55,16 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         2| Stored the token in the context test.
         E$ license add-cluster --id payroll --address grpc://127.0.0.1:9
         Shared secret: SECRET
-        $ fleet delete payrol -y
+        $ cluster delete payrol -y
         2| server: SERVER (context test)
         2| error: there is no cluster "payrol"
         2|   try:   muster cluster list
         exit 1
-        $ fleet delete localhost -y
+        $ cluster delete localhost -y
         2| server: SERVER (context test)
         2| error: localhost is Muster's own registration, without which Muster rejects most users
         exit 1
-        $ fleet delete payroll
+        $ cluster delete payroll
         plan:
           delete the cluster payroll at grpc://127.0.0.1:9, and stop monitoring it
           up to Pachyderm 2.11, it loses its license at its next heartbeat
@@ -73,7 +73,7 @@ async fn each_error_of_a_new_user_names_the_next_step() {
         2|   cause: This will delete the cluster payroll
         2|   try:   --yes
         exit 2
-        $ fleet delete payroll -y
+        $ cluster delete payroll -y
         plan:
           delete the cluster payroll at grpc://127.0.0.1:9, and stop monitoring it
           up to Pachyderm 2.11, it loses its license at its next heartbeat

@@ -36,7 +36,7 @@ fn json(cli: &Cli, arguments: &[&str]) -> Value {
 }
 
 fn state(cli: &Cli, id: &str) -> String {
-    json(cli, &["fleet", "describe", id])["state"].as_str().unwrap().to_owned()
+    json(cli, &["cluster", "describe", id])["state"].as_str().unwrap().to_owned()
 }
 
 /// Starts a command that does not end, with its output in a file.
@@ -64,9 +64,9 @@ async fn a_grace_period_with_a_fraction_of_a_millisecond_does_not_stop_the_monit
     let secret = client.add("pach-1", "grpc://pach-1:30650").await.unwrap();
     client.wait_newest_level().await;
     let cli = Cli::connected(&replicas.pachd_address(0));
-    cli.ok(&["fleet", "set", "pach-1", "--interval", "1s"]);
+    cli.ok(&["cluster", "update", "pach-1", "--interval", "1s"]);
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
-    let events = ["fleet", "events", "-o", "json"];
+    let events = ["cluster", "events", "-o", "json"];
     wait::until("a missing cluster", || cli.ok(&events).contains("ClusterMissing").then_some(()));
 }
 
@@ -74,66 +74,66 @@ async fn a_grace_period_with_a_fraction_of_a_millisecond_does_not_stop_the_monit
 async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     let (mut replicas, cli, client, secret) = start().await;
     let (mut watch, watched) =
-        follow(&replicas, "watch", &["fleet", "list", "--watch", "-o", "json"]);
+        follow(&replicas, "watch", &["cluster", "list", "--watch", "-o", "json"]);
     let (mut events, followed) =
-        follow(&replicas, "events", &["fleet", "events", "--follow", "-o", "json"]);
+        follow(&replicas, "events", &["cluster", "events", "--follow", "-o", "json"]);
     wait_printed(&watched, "state", "HEALTHY");
 
-    let set = ["fleet", "set", "pach-1", "--interval", "1s", "--region", "eu"];
+    let set = ["cluster", "update", "pach-1", "--interval", "1s", "--region", "eu"];
     assert_eq!(cli.ok(&set), "changed 1 cluster: pach-1\n");
-    cli.ok(&["fleet", "label", "pach-1", "team=data"]);
-    let problems = ["fleet", "list", "--state", "LATE,missing,lost", "-o", "name"];
+    cli.ok(&["cluster", "label", "pach-1", "team=data"]);
+    let problems = ["cluster", "list", "--state", "LATE,missing,lost", "-o", "name"];
     // A cluster skips LATE if it is first evaluated after three seconds of silence.
     wait::until_ok("the event of a late cluster", || async {
         wait::until("a late cluster", || Some(()).filter(|()| cli.ok(&problems) == "pach-1\n"));
-        if cli.ok(&["fleet", "events", "--cluster", "pach-1"]).contains("ClusterLate") {
+        if cli.ok(&["cluster", "events", "--cluster", "pach-1"]).contains("ClusterLate") {
             return Ok(());
         }
         client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
         Err("it has skipped that state")
     })
     .await;
-    assert_eq!(cli.ok(&["fleet", "list", "-l", "team=data,region=eu", "-o", "name"]), "pach-1\n");
-    assert_eq!(cli.ok(&["fleet", "list", "--cluster-version", "2.10", "-o", "name"]), "pach-2\n");
+    assert_eq!(cli.ok(&["cluster", "list", "-l", "team=data,region=eu", "-o", "name"]), "pach-1\n");
+    assert_eq!(cli.ok(&["cluster", "list", "--cluster-version", "2.10", "-o", "name"]), "pach-2\n");
     wait::until("a lost cluster", || Some(()).filter(|()| state(&cli, "pach-1") == "LOST"));
-    let table = cli.ok(&["fleet", "list"]);
+    let table = cli.ok(&["cluster", "list"]);
     assert!(table.lines().nth(1).unwrap().starts_with("pach-1"), "most severe first:\n{table}");
-    let description = cli.ok(&["fleet", "describe", "pach-1"]);
+    let description = cli.ok(&["cluster", "describe", "pach-1"]);
     for text in ["LOST: ", "1s (configured)", "missed", "ClusterLate", "team=data"] {
         assert!(description.contains(text), "{text}:\n{description}");
     }
     let status = cli.ok(&["status"]);
     assert!(status.contains("pach-1 is unknown: no heartbeat for"), "{status}");
 
-    let start = ["fleet", "maintenance", "start", "upgrade", "--for", "2h"];
+    let start = ["silence", "create", "upgrade", "--for", "2h"];
     let in_region = [&start[..], &["--region", "eu", "--reason", "new release"]].concat();
     let planned = cli.ok(&[&in_region[..], &["--dry-run"]].concat());
     assert!(planned.starts_with("would start a silence of 1 cluster: pach-1\n* "), "{planned}");
     assert!(cli.ok(&in_region).ends_with(": 1 cluster: pach-1\n"));
-    let listed = cli.ok(&["fleet", "maintenance", "list"]);
+    let listed = cli.ok(&["silence", "list"]);
     assert!(listed.contains("region=eu") && listed.contains("new release"), "{listed}");
-    assert!(cli.ok(&["fleet", "list"]).contains("in maintenance"));
-    cli.ok(&["fleet", "maintenance", "end", "upgrade"]);
-    let of = |id| json(&cli, &["fleet", "describe", id])["maintenance_until"].clone();
+    assert!(cli.ok(&["cluster", "list"]).contains("in maintenance"));
+    cli.ok(&["silence", "end", "upgrade"]);
+    let of = |id| json(&cli, &["cluster", "describe", id])["maintenance_until"].clone();
     assert_eq!(of("pach-1"), Value::Null);
     cli.ok(&[&start[..], &["pach-2"]].concat());
     assert!(of("pach-2").is_string());
-    cli.ok(&["fleet", "maintenance", "end", "--cluster", "pach-2"]);
+    cli.ok(&["silence", "end", "--cluster", "pach-2"]);
     assert_eq!(of("pach-2"), Value::Null);
 
     // A cluster is RECOVERING for half of its interval.
-    cli.ok(&["fleet", "set", "pach-1", "--interval", "1h"]);
+    cli.ok(&["cluster", "update", "pach-1", "--interval", "1h"]);
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
     wait_printed(&followed, "type", "ClusterRecovered");
     wait_printed(&watched, "state", "RECOVERING");
-    let filtered = ["fleet", "events", "--type", "clusterlost", "--cluster", "pach-1"];
+    let filtered = ["cluster", "events", "--type", "clusterlost", "--cluster", "pach-1"];
     let lost = json(&cli, &filtered);
     assert!(lost["events"].as_array().unwrap().iter().all(|it| it["type"] == "ClusterLost"));
     assert!(cli.ok(&filtered).contains("LOST"));
 
     // Both continue after a restart of the replica.
     replicas.restart(0);
-    cli.ok(&["fleet", "set", "pach-2", "--region", "us"]);
+    cli.ok(&["cluster", "update", "pach-2", "--region", "us"]);
     wait_printed(&watched, "region", "us");
     wait_printed(&followed, "subject", "pach-2");
     for process in [&mut watch, &mut events] {
@@ -148,7 +148,7 @@ async fn descriptions_events_and_changes_are_printed_in_each_format() {
     let watches =
         [("yaml", "removed: true"), ("csv", "\"deleted, or"), ("name", "pach-2\npach-2\n")];
     let watches = watches.map(|(format, removal)| {
-        let arguments = ["fleet", "list", "--prefix", "pach-2", "--watch", "-o", format];
+        let arguments = ["cluster", "list", "--prefix", "pach-2", "--watch", "-o", format];
         (follow(&replicas, format, &arguments), removal)
     });
     let wait_text = |file: &std::path::Path, text: &str| {
@@ -162,13 +162,13 @@ async fn descriptions_events_and_changes_are_printed_in_each_format() {
         wait_text(file, removal);
     }
 
-    let describe = |format| cli.ok(&["fleet", "describe", "pach-1", "-o", format]);
+    let describe = |format| cli.ok(&["cluster", "describe", "pach-1", "-o", format]);
     let yaml: Value = serde_saphyr::from_str(&describe("yaml")).unwrap();
     assert_eq!((&yaml["id"], yaml["heartbeats"].is_array()), (&"pach-1".into(), true));
     assert_eq!(describe("name"), "pach-1\n");
     assert!(describe("csv").lines().nth(1).unwrap().starts_with("pach-1,HEALTHY,"));
 
-    let deletions = ["fleet", "events", "--type", "ClusterDeleted"];
+    let deletions = ["cluster", "events", "--type", "ClusterDeleted"];
     let events = |format| cli.ok(&[&deletions[..], &["-o", format]].concat());
     let expected = json(&cli, &deletions);
     assert_eq!(serde_saphyr::from_str::<Value>(&events("yaml")).unwrap(), expected);
@@ -182,22 +182,22 @@ async fn descriptions_events_and_changes_are_printed_in_each_format() {
 #[tokio::test]
 async fn several_clusters_are_changed_after_a_confirmation() {
     let (_replicas, cli, _client, _secret) = start().await;
-    let set = ["fleet", "set", "--text", "PACH", "--mute"];
+    let set = ["cluster", "update", "--text", "PACH", "--mute"];
     let planned = cli.ok(&[&set[..], &["--dry-run"]].concat());
     assert_eq!(planned, "would change 2 clusters: pach-1, pach-2\n");
     let asked = cli.run(&set);
     assert_eq!(asked.code, 2, "{asked:?}");
     assert!(asked.err.contains("2 clusters: pach-1, pach-2"), "{asked:?}");
     assert!(asked.err.contains("try:   --yes"), "{asked:?}");
-    let muted = || json(&cli, &["fleet", "describe", "pach-2"])["muted"].clone();
+    let muted = || json(&cli, &["cluster", "describe", "pach-2"])["muted"].clone();
     assert_eq!(muted(), false);
     assert_eq!(
         cli.ok(&[&set[..], &["--yes"]].concat()),
         "changed 2 clusters: pach-1, pach-2\nmuted without an end\n"
     );
     assert_eq!(muted(), true);
-    cli.ok(&["fleet", "outage", "--from", "20m", "--until", "10m", "--region", "eu"]);
-    assert!(cli.ok(&["fleet", "events"]).contains("ServerUnavailable"));
+    cli.ok(&["cluster", "outage", "--from", "20m", "--until", "10m", "--region", "eu"]);
+    assert!(cli.ok(&["cluster", "events"]).contains("ServerUnavailable"));
 }
 
 #[tokio::test]
@@ -225,6 +225,7 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("events --type lost", 2, "ClusterLost"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
+        // Scripts of earlier releases use this spelling.
         let ran = cli.run(&[&["fleet"], &words[..]].concat());
         assert_eq!(ran.code, code, "{line}: {ran:?}");
         assert!(ran.err.contains(text), "{line}: {ran:?}");
@@ -286,10 +287,10 @@ async fn clusters_with_long_texts_are_listed_and_watched_in_small_messages() {
 
     let cli = Cli::connected(&replicas.pachd_address(0));
     for order in ["id", "severity"] {
-        let listed = json(&cli, &["fleet", "list", "--sort", order]);
+        let listed = json(&cli, &["cluster", "list", "--sort", order]);
         let ids = listed["clusters"].as_array().unwrap().iter().map(|it| it["id"].to_string());
         let numbers: Vec<usize> = ids.map(|id| id[1..4].parse().unwrap()).collect();
         assert_eq!(numbers, (0..300).collect::<Vec<_>>());
     }
-    assert_eq!(cli.ok(&["fleet", "list", "--limit", "5", "-o", "name"]).lines().count(), 5);
+    assert_eq!(cli.ok(&["cluster", "list", "--limit", "5", "-o", "name"]).lines().count(), 5);
 }

@@ -29,8 +29,8 @@ async fn start() -> (Replicas, Client, Cli, TempDir) {
 async fn add_stopped(client: &Client, cli: &Cli, id: &str, flags: &[&str]) -> String {
     let secret = client.add(id, &format!("grpc://{id}:30650")).await.unwrap();
     client.heartbeat(id, &secret, "2.11.6").await.unwrap();
-    cli.ok(&["fleet", "label", id, "team=data"]);
-    cli.ok(&[&["fleet", "set", id, "--interval", "1s"], flags].concat());
+    cli.ok(&["cluster", "label", id, "team=data"]);
+    cli.ok(&[&["cluster", "update", id, "--interval", "1s"], flags].concat());
     secret
 }
 
@@ -89,7 +89,7 @@ async fn an_incident_is_described_acknowledged_and_resolved() {
     wait_critical_losses(&replicas, false, 0);
     wait_critical_losses(&replicas, true, 1);
 
-    cli.ok(&["fleet", "set", "payroll", "--interval", "1h"]);
+    cli.ok(&["cluster", "update", "payroll", "--interval", "1h"]);
     client.heartbeat("payroll", &secret, "2.11.6").await.unwrap();
     wait::until("the end", || (json(&cli, &describe)["state"] == "resolved").then_some(()));
     wait_critical_losses(&replicas, true, 0);
@@ -125,7 +125,7 @@ async fn status_names_a_disabled_receiver_and_a_cluster_that_was_never_heard() {
     let (_replicas, client, cli, _key) = start().await;
     WebhookServer::start(|_| Some(410)).add_to(&client, "pager", "").await;
     client.add("payroll", "grpc://payroll:30650").await.unwrap();
-    cli.ok(&["fleet", "set", "payroll", "--interval", "1s"]);
+    cli.ok(&["cluster", "update", "payroll", "--interval", "1s"]);
     for text in ["payroll is unknown: no heartbeat since the registration", "receiver pager"] {
         wait::until(text, || cli.ok(&["status"]).contains(text).then_some(()));
     }
@@ -137,9 +137,9 @@ async fn a_production_cluster_that_was_never_heard_is_listed_first() {
     for id in ["attic", "lab", "payroll"] {
         client.add(id, "grpc://pachd:30650").await.unwrap();
     }
-    cli.ok(&["fleet", "set", "payroll", "--tier", "production"]);
-    cli.ok(&["fleet", "set", "lab", "payroll", "--interval", "1s", "--yes"]);
-    let list = ["fleet", "list", "--state", "pending", "--sort", "urgency", "-o", "name"];
+    cli.ok(&["cluster", "update", "payroll", "--tier", "production"]);
+    cli.ok(&["cluster", "update", "lab", "payroll", "--interval", "1s", "--yes"]);
+    let list = ["cluster", "list", "--state", "pending", "--sort", "urgency", "-o", "name"];
     let expected = "payroll\nlab\nattic\n";
     wait::until("the order of the incidents", || (cli.ok(&list) == expected).then_some(()));
 
@@ -159,7 +159,7 @@ async fn the_list_is_complete_and_narrow_after_a_mass_loss() {
         let added = join_all(ids.iter().map(|id| client.add(id, "grpc://mass"))).await;
         assert!(added.iter().all(Result::is_ok), "{added:?}");
     }
-    cli.ok(&["fleet", "set", "--text", "grpc://mass", "--interval", "1s", "--yes"]);
+    cli.ok(&["cluster", "update", "--text", "grpc://mass", "--interval", "1s", "--yes"]);
     let table = wait::until("a row for each cluster", || {
         Some(cli.ok(&["incident", "list"])).filter(|it| it.lines().count() == 1 + ids.len())
     });
@@ -179,7 +179,7 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     let run = |line: &str| cli.run(&line.split(' ').collect::<Vec<_>>());
     let set = |url: &str| {
         let ran =
-            run(&format!("notification add slack chat {url} --replace --min-severity critical"));
+            run(&format!("receiver create slack chat {url} --replace --min-severity critical"));
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.err
     };
@@ -202,25 +202,25 @@ async fn a_corrected_receiver_gets_the_open_incident_with_its_acknowledgement() 
     let start = wait_for(&new, "Muster: [critical] lost, acknowledged: payroll");
     assert!(start.contains("Acknowledged: Kim is on it"), "{start}");
 
-    cli.ok(&["fleet", "set", "payroll", "--mute"]);
+    cli.ok(&["cluster", "update", "payroll", "--mute"]);
     wait_for(&new, "Muster: [muted] lost: payroll");
-    cli.ok(&["fleet", "set", "payroll", "--unmute"]);
+    cli.ok(&["cluster", "update", "payroll", "--unmute"]);
     wait::until("the new incident at the receiver", || {
-        let listed = json(&cli, &["notification", "list"]);
+        let listed = json(&cli, &["receiver", "list"]);
         (listed["receivers"][0]["queue"] == 0).then_some(())
     });
-    assert!(run("notification remove chat").err.contains("open incidents (1) are resolved"));
+    assert!(run("receiver delete chat").err.contains("open incidents (1) are resolved"));
 
     let key = cli.home().join("key");
     std::fs::write(&key, "wrong").unwrap();
     let flags = format!("--routing-key-file {} --region EU", key.display());
-    let warnings = run(&format!("notification add pagerduty pager {} {flags}", old.url)).err;
+    let warnings = run(&format!("receiver create pagerduty pager {} {flags}", old.url)).err;
     for text in ["has 32 characters", "no cluster has the region \"EU\""] {
         assert!(warnings.contains(text), "{warnings}");
     }
     new.set_response(|_| Some(500));
-    run(&format!("notification add alertmanager alerts {} {}", old.url, new.url));
-    let test = run("notification test alerts");
+    run(&format!("receiver create alertmanager alerts {} {}", old.url, new.url));
+    let test = run("receiver test alerts");
     assert!(test.code == 1 && test.err.contains("1 of its 2 URLs failed"), "{test:?}");
 }
 

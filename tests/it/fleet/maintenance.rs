@@ -54,7 +54,7 @@ async fn now(client: &Client) -> Timestamp {
 
 /// The types of the starts and ends, oldest first.
 fn maintenance_events(cli: &Cli) -> Vec<String> {
-    let events = json(cli, "fleet events --type MaintenanceStarted,MaintenanceEnded");
+    let events = json(cli, "cluster events --type MaintenanceStarted,MaintenanceEnded");
     let events = events["events"].as_array().unwrap().iter();
     events.map(|it| it["type"].as_str().unwrap().to_owned()).collect()
 }
@@ -70,24 +70,24 @@ async fn a_loss_in_a_scheduled_occurrence_pages_after_it_across_a_leader_failure
     let receiver = WebhookServer::start(|_| Some(200));
     receiver.add_to(&client, "ops", "").await;
     add_with_heartbeat(&client, "payroll").await;
-    ok(&cli, "fleet set payroll --tier production --region eu");
+    ok(&cli, "cluster update payroll --tier production --region eu");
 
     // Kolkata is 5:30 ahead of UTC all year, so the schedule is right only in that time zone.
     let minute = now(&client).await.seconds / 60 * 60;
     let local = minute + 19_800;
     let schedule = format!("{}_{}_*_*_*", local / 60 % 60, local / 3600 % 24);
     let nightly = format!(
-        "fleet maintenance start nightly --region eu --schedule {schedule} --time-zone asia/kolkata"
+        "silence create nightly --region eu --schedule {schedule} --time-zone asia/kolkata"
     );
     // The occurrence is long until the cluster is lost.
     let started = ok(&cli, &format!("{nightly} --for 1h"));
     assert_eq!(started.matches("+05:30").count(), 4, "the end and three starts: {started}");
-    let window = || json(&cli, "fleet maintenance list")["maintenance"][0].clone();
+    let window = || json(&cli, "silence list")["maintenance"][0].clone();
     let occurrence = wait::until("the start", || Some(window()).filter(|it| it["running"] == true));
     let seconds = |time: &Value| time.as_str().unwrap().parse::<Timestamp>().unwrap().seconds;
     assert_eq!(seconds(&occurrence["end"]), minute + 3600, "{occurrence}");
-    ok(&cli, "fleet set payroll --interval 500ms");
-    let is_lost = || json(&cli, "fleet describe payroll")["state"] == "LOST";
+    ok(&cli, "cluster update payroll --interval 500ms");
+    let is_lost = || json(&cli, "cluster describe payroll")["state"] == "LOST";
     wait::until("the loss", || is_lost().then_some(()));
     assert_eq!(maintenance_events(&cli), ["MaintenanceStarted"]);
 
@@ -113,7 +113,7 @@ async fn a_loss_in_a_scheduled_occurrence_pages_after_it_across_a_leader_failure
     assert_eq!(page["data"]["severity"], "critical", "{page}");
     assert!(seconds(&page["time"]) >= end, "{page} {end}");
 
-    let next = &json(&cli, "fleet maintenance list")["maintenance"][0];
+    let next = &json(&cli, "silence list")["maintenance"][0];
     assert_eq!((&next["running"], &next["time_zone"]), (&false.into(), &"Asia/Kolkata".into()));
     assert_eq!(next["next_start"], occurrence["next_start"]);
     assert!(next["next_start"].as_str().unwrap().ends_with("+05:30"), "{next}");
@@ -136,25 +136,25 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
         ("web --for 1h --schedule 0_2_1-7_*_*/7", "SAT#2"),
         ("wep --for 1h --at 2099-01-01", "no cluster is registered as \"wep\""),
     ] {
-        let error = with_words(&format!("fleet maintenance start m {arguments}"), |it| cli.run(it));
+        let error = with_words(&format!("silence create m {arguments}"), |it| cli.run(it));
         assert!(error.code != 0 && error.err.contains(problem), "{arguments}: {error:?}");
     }
 
     let later = "--at 2099-01-31T02:00 --time-zone Europe/Berlin --for 2h";
     // The first command lacks `--at`, and the others correct it.
-    ok(&cli, "fleet maintenance start move bench --for 2h");
+    ok(&cli, "silence create move bench --for 2h");
     for _ in 0..2 {
-        let planned = ok(&cli, &format!("fleet maintenance start move bench {later}"));
+        let planned = ok(&cli, &format!("silence create move bench {later}"));
         assert_eq!(planned, "maintenance starts at 2099-01-31T02:00:00+01:00: 1 cluster: bench\n");
     }
-    ok(&cli, "fleet maintenance start leap -l team --schedule 0_2_29_2_* --for 1s");
-    ok(&cli, "fleet maintenance start disk web --for 1h --reason new_disk");
-    let listed = ok(&cli, "fleet maintenance list");
+    ok(&cli, "silence create leap -l team --schedule 0_2_29_2_* --for 1s");
+    ok(&cli, "silence create disk web --for 1h --reason new_disk");
+    let listed = ok(&cli, "silence list");
     for text in ["1 of 4 clusters", "new disk", "2099-01-31T02:00:00+01:00", "0 2 29 2 *"] {
         assert!(listed.contains(text), "{text}:\n{listed}");
     }
-    assert!(ok(&cli, "fleet describe web").contains("disk: new disk"));
-    let refused = cli.run(&["fleet", "maintenance", "end", "leap"]);
+    assert!(ok(&cli, "cluster describe web").contains("disk: new disk"));
+    let refused = cli.run(&["silence", "end", "leap"]);
     assert!(refused.code == 2 && refused.err.contains("--delete"), "{refused:?}");
     check_schedule_stays(&cli);
     check_end_by_cluster(&client, &cli).await;
@@ -163,10 +163,10 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
         ("move", "cancelled the silence move before its start\n"),
         ("disk", "ended the silence disk\n"),
     ] {
-        assert_eq!(ok(&cli, &format!("fleet maintenance end {arguments}")), text);
+        assert_eq!(ok(&cli, &format!("silence end {arguments}")), text);
     }
-    assert_eq!(ok(&cli, "fleet maintenance list").lines().count(), 2);
-    assert_eq!(json(&cli, "fleet describe web")["maintenance_until"], Value::Null);
+    assert_eq!(ok(&cli, "silence list").lines().count(), 2);
+    assert_eq!(json(&cli, "cluster describe web")["maintenance_until"], Value::Null);
     let audit = ok(&cli, "audit list -o json");
     for text in [
         "move of bench: for 2h00m from 2099-01-31T01:00:00Z",
@@ -184,15 +184,15 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
 
 /// `leap` is a waiting schedule.
 fn check_schedule_stays(cli: &Cli) {
-    let refused = with_words("fleet maintenance start leap -l team --for 5m", |it| cli.run(it));
+    let refused = with_words("silence create leap -l team --for 5m", |it| cli.run(it));
     assert!(refused.code == 2 && refused.err.contains("use another name"), "{refused:?}");
-    ok(cli, "fleet maintenance start leap attic --for 3h");
-    ok(cli, "fleet maintenance end leap --dry-run");
-    ok(cli, "fleet maintenance end leap");
-    assert_eq!(json(cli, "fleet describe attic")["maintenance_until"], Value::Null);
-    assert!(ok(cli, "fleet maintenance list").contains("0 2 29 2 *"));
+    ok(cli, "silence create leap attic --for 3h");
+    ok(cli, "silence end leap --dry-run");
+    ok(cli, "silence end leap");
+    assert_eq!(json(cli, "cluster describe attic")["maintenance_until"], Value::Null);
+    assert!(ok(cli, "silence list").contains("0 2 29 2 *"));
 
-    let command = "fleet maintenance start leap attic --schedule 0_2_29_2_* --for 1s --dry-run";
+    let command = "silence create leap attic --schedule 0_2_29_2_* --for 1s --dry-run";
     let planned = json(cli, command);
     let starts = planned["next_starts"].as_array().unwrap();
     assert!(starts.len() == 3 && starts[1] != starts[2], "{planned}");
@@ -201,21 +201,21 @@ fn check_schedule_stays(cli: &Cli) {
 
 /// `move` is planned for `bench`.
 async fn check_end_by_cluster(client: &Client, cli: &Cli) {
-    let end = || cli.run(&["fleet", "maintenance", "end", "--cluster", "bench"]);
+    let end = || cli.run(&["silence", "end", "--cluster", "bench"]);
     let refused = end();
     assert!(refused.code == 2 && refused.err.contains("silence delete move"), "{refused:?}");
 
     let mut soon = now(client).await;
     soon.seconds += 1;
-    ok(cli, &format!("fleet maintenance start soon bench --at {soon} --for 1h"));
-    let name = || json(cli, "fleet describe bench")["maintenance_name"].clone();
+    ok(cli, &format!("silence create soon bench --at {soon} --for 1h"));
+    let name = || json(cli, "cluster describe bench")["maintenance_name"].clone();
     wait::until("the start", || (name() == "soon").then_some(()));
-    ok(cli, "fleet maintenance start quick bench --for 2h");
+    ok(cli, "silence create quick bench --for 2h");
     assert_eq!(name(), "quick");
     let ended = end();
     assert!(ended.code == 0 && ended.err.contains("stays in"), "{ended:?}");
     assert_eq!(name(), "soon");
-    ok(cli, "fleet maintenance end soon");
+    ok(cli, "silence end soon");
 }
 
 /// Forwards one connection to `server`, up to the first request that contains `text`.
@@ -239,9 +239,9 @@ fn check_interruption(replicas: &Replicas, cli: &Cli) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("grpc://{}", listener.local_addr().unwrap());
     let mut command = muster();
-    command.args(["fleet", "set", "--text", "payr", "--mute", "--address", &address]);
+    command.args(["cluster", "update", "--text", "payr", "--mute", "--address", &address]);
     let log = cli.home().join("interrupted");
-    let mut process = Process::spawn("fleet set", command.env("HOME", cli.home()), &log);
+    let mut process = Process::spawn("cluster update", command.env("HOME", cli.home()), &log);
     // Only the request after the dry run has the whole ID.
     let server = replicas.address(0).replace("http://", "");
     let proxy = thread::spawn(move || forward_until(&listener, &server, b"payroll"));
@@ -260,23 +260,25 @@ fn check_warnings(cli: &Cli) {
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.err
     };
-    assert!(warnings("fleet set payroll --tier Production").contains("not the tier Production"));
-    assert!(!warnings("fleet set payroll --tier production --region eu").contains("warning"));
-    let added = warnings(&format!("notification add webhook ops {} --region eu,EU", receiver.url));
+    assert!(
+        warnings("cluster update payroll --tier Production").contains("not the tier Production")
+    );
+    assert!(!warnings("cluster update payroll --tier production --region eu").contains("warning"));
+    let added = warnings(&format!("receiver create webhook ops {} --region eu,EU", receiver.url));
     assert!(added.contains("region \"EU\"") && !added.contains("region \"eu\""), "{added}");
 }
 
 async fn check_order(client: &Client, cli: &Cli) {
-    ok(cli, "fleet set attic --mute");
-    ok(cli, "fleet set attic bench payroll --interval 500ms --yes");
-    let lost = || ok(cli, "fleet list --state lost -o name");
+    ok(cli, "cluster update attic --mute");
+    ok(cli, "cluster update attic bench payroll --interval 500ms --yes");
+    let lost = || ok(cli, "cluster list --state lost -o name");
     wait::until("three losses", || (lost().lines().count() == 3).then_some(()));
-    let table = ok(cli, "fleet list");
+    let table = ok(cli, "cluster list");
     let first = table.lines().nth(1).unwrap();
     assert!(first.starts_with("payroll") && first.contains("production"), "{table}");
-    assert_eq!(ok(cli, "fleet list --sort severity -o name"), "attic\nbench\npayroll\nweb\n");
-    assert_eq!(ok(cli, "fleet list --muted -o name"), "attic\n");
-    assert_eq!(ok(cli, "fleet list --muted=false --limit 1 -o name"), "bench\n");
+    assert_eq!(ok(cli, "cluster list --sort severity -o name"), "attic\nbench\npayroll\nweb\n");
+    assert_eq!(ok(cli, "cluster list --muted -o name"), "attic\n");
+    assert_eq!(ok(cli, "cluster list --muted=false --limit 1 -o name"), "bench\n");
 
     let order = ListOrder::Severity.into();
     let mut request = ListRequest { order, critical_first: true, page_size: 1, ..<_>::default() };

@@ -55,7 +55,7 @@ impl Operator {
     }
 
     fn words<'a>(&'a self, words: &[&'a str]) -> Vec<&'a str> {
-        [&["notification"], words, &["--address", &self.addresses]].concat()
+        [&["receiver"], words, &["--address", &self.addresses]].concat()
     }
 
     fn ok(&self, words: &[&str]) -> String {
@@ -66,7 +66,7 @@ impl Operator {
         self.cli.fails(&self.words(words))
     }
 
-    /// A receiver in the output of `muster notification list`.
+    /// A receiver in the output of `muster receiver list`.
     fn receiver(&self, name: &str) -> Value {
         let list: Value = serde_json::from_str(&self.ok(&["list", "-o", "json"])).unwrap();
         let found = list["receivers"].as_array().unwrap().iter().find(|it| it["name"] == name);

@@ -1,4 +1,4 @@
-//! `muster fleet report`, and muting with an end and a reason.
+//! `muster cluster report`, and muting with an end and a reason.
 
 use muster_proto::v1::ReportRequest;
 use muster_proto::v1::fleet_client::FleetClient;
@@ -25,30 +25,30 @@ async fn start() -> (Replicas, Cli, Client) {
     (replicas, cli, client)
 }
 
-fn fleet(cli: &Cli, line: &str) -> String {
-    cli.ok(&[vec!["fleet"], line.split(' ').collect()].concat())
+fn run(cli: &Cli, line: &str) -> String {
+    cli.ok(&line.split(' ').collect::<Vec<_>>())
 }
 
-fn fleet_json(cli: &Cli, line: &str) -> Value {
-    serde_json::from_str(&fleet(cli, &format!("{line} -o json"))).unwrap()
+fn run_json(cli: &Cli, line: &str) -> Value {
+    serde_json::from_str(&run(cli, &format!("{line} -o json"))).unwrap()
 }
 
 fn wait_lost(cli: &Cli, id: &str) -> Value {
     wait::until("a lost cluster", || {
-        Some(fleet_json(cli, &format!("describe {id}"))).filter(|it| it["state"] == "LOST")
+        Some(run_json(cli, &format!("cluster describe {id}"))).filter(|it| it["state"] == "LOST")
     })
 }
 
 #[tokio::test]
 async fn a_report_separates_downtime_from_planned_downtime() {
     let (_replicas, cli, client) = start().await;
-    fleet(&cli, "maintenance start upgrade b --for 1h");
+    run(&cli, "silence create upgrade b --for 1h");
     // A downtime starts when the next heartbeat is due, which must be within the maintenance.
     client.heartbeat("b", "b", "2.9.3").await.unwrap();
-    fleet(&cli, "set a b --interval 1s --yes");
+    run(&cli, "cluster update a b --interval 1s --yes");
     wait_lost(&cli, "a");
     wait_lost(&cli, "b");
-    let report = fleet_json(&cli, "report");
+    let report = run_json(&cli, "cluster report");
     let [a, b, c, unheard] = [0, 1, 2, 3].map(|at| &report["clusters"][at]);
     assert!(a["downtime_ms"].as_u64().unwrap() >= 2000, "{a}");
     assert!(a["availability_percent"].as_f64().unwrap() < 90.0, "{a}");
@@ -57,32 +57,34 @@ async fn a_report_separates_downtime_from_planned_downtime() {
     for up in [b, c] {
         assert_eq!((&up["availability_percent"], &up["downtime_ms"]), (&json!(100.0), &json!(0)));
     }
-    assert_eq!(c["since"], fleet_json(&cli, "describe c")["created_at"]);
+    assert_eq!(c["since"], run_json(&cli, "cluster describe c")["created_at"]);
     assert!(unheard["availability_percent"].is_null() && unheard["downtime_ms"].is_null());
 
-    fleet(&cli, "set a --interval 1h");
+    run(&cli, "cluster update a --interval 1h");
     client.heartbeat("a", "a", "2.11.6").await.unwrap();
-    let downtime = || fleet_json(&cli, "report")["clusters"][0]["downtime_ms"].as_u64().unwrap();
+    let downtime =
+        || run_json(&cli, "cluster report")["clusters"][0]["downtime_ms"].as_u64().unwrap();
     wait::until("the end of the downtime", || (downtime() == downtime()).then_some(()));
-    let earlier = fleet_json(&cli, "report --until 1h");
+    let earlier = run_json(&cli, "cluster report --until 1h");
     assert!(earlier["clusters"][0]["availability_percent"].is_null(), "{earlier}");
 }
 
 #[tokio::test]
 async fn a_report_has_deleted_clusters_and_muster_itself() {
     let (_replicas, cli, client) = start().await;
-    fleet(&cli, "delete a --yes");
-    fleet(&cli, "delete b --yes");
+    run(&cli, "cluster delete a --yes");
+    run(&cli, "cluster delete b --yes");
     client.add("a", "grpc://a:30650").await.unwrap();
 
     let report = wait::until("the first report of the leader", || {
-        Some(fleet_json(&cli, "report")).filter(|it| it["muster"]["availability_percent"].is_f64())
+        Some(run_json(&cli, "cluster report"))
+            .filter(|it| it["muster"]["availability_percent"].is_f64())
     });
     let rows = report["clusters"].as_array().unwrap().iter();
     let rows: Vec<String> = rows.map(|it| format!("{} {}", it["id"], it["state"])).collect();
     assert_eq!(rows[..3], [r#""a" "DELETED""#, r#""a" "PENDING""#, r#""b" "DELETED""#]);
     assert_eq!(report["clusters"][0]["until"], report["clusters"][0]["deleted_at"]);
-    assert!(fleet(&cli, "report b").contains("0 of 3, and 1 deleted"));
+    assert!(run(&cli, "cluster report b").contains("0 of 3, and 1 deleted"));
 
     let mut api = FleetClient::new(client.channel.clone());
     for (with_deleted, entries) in [(false, 1), (true, 2)] {
@@ -95,17 +97,17 @@ async fn a_report_has_deleted_clusters_and_muster_itself() {
 #[tokio::test]
 async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
     let (_replicas, cli, client) = start().await;
-    let older = fleet_json(&cli, "report --older-than 2.11");
+    let older = run_json(&cli, "cluster report --older-than 2.11");
     assert_eq!(older["versions"], json!([{ "version": "2.9.3", "clusters": 1 }]));
     assert_eq!(older["license"]["clusters"], 4);
-    let table = fleet(&cli, "report --older-than 3");
+    let table = run(&cli, "cluster report --older-than 3");
     for text in ["100.000%", "2.9.3    1\n2.11.6   1\n", "clusters: 2 of 4", "ACTIVE, 4 of "] {
         assert!(table.contains(text), "{text}:\n{table}");
     }
-    let csv = fleet(&cli, "report -o csv");
+    let csv = run(&cli, "cluster report -o csv");
     assert!(csv.contains("\nc,HEALTHY,,,'=1+1,true,"), "{csv}");
     assert!(csv.ends_with("\nunheard,PENDING,,,unknown,true,,,,,,,,\n"), "{csv}");
-    assert_eq!(fleet(&cli, "report --state pending -o csv").lines().count(), 2);
+    assert_eq!(run(&cli, "cluster report --state pending -o csv").lines().count(), 2);
 
     let mut api = FleetClient::new(client.channel.clone());
     let request = ReportRequest { page_size: 3, ..ReportRequest::default() };
@@ -117,10 +119,10 @@ async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
     assert_eq!(last.next_page_token, "");
 
     for (line, text) in [
-        ("fleet report --older-than <2.11", "a version such as 2.11"),
-        ("fleet report --since 1h --until 2h", "must start before its end"),
-        ("fleet report --since 2020-02-01 --until 2020-01-01", "must start before its end"),
-        ("fleet set a --mute --for 0s", "in the past"),
+        ("cluster report --older-than <2.11", "a version such as 2.11"),
+        ("cluster report --since 1h --until 2h", "must start before its end"),
+        ("cluster report --since 2020-02-01 --until 2020-01-01", "must start before its end"),
+        ("cluster update a --mute --for 0s", "in the past"),
     ] {
         let ran = cli.run(&line.split(' ').collect::<Vec<_>>());
         assert!(ran.code == 2 && ran.err.contains(text), "{line}: {ran:?}");
@@ -130,22 +132,22 @@ async fn a_report_has_versions_and_the_use_of_the_license_in_each_format() {
 #[tokio::test]
 async fn a_lost_cluster_gets_its_incident_when_the_muting_ends() {
     let (_replicas, cli, _client) = start().await;
-    fleet(&cli, "set a --interval 1s --mute --for 2h --reason moving");
+    run(&cli, "cluster update a --interval 1s --mute --for 2h --reason moving");
     let muted = wait_lost(&cli, "a");
     assert_eq!((&muted["mute_reason"], &muted["suppressed"]), (&json!("moving"), &json!(true)));
     assert!(muted["muted_until"].is_string(), "{muted}");
     assert!(muted["events"].as_array().unwrap().iter().all(|it| it["incident"].is_null()));
-    let text = fleet(&cli, "describe a");
+    let text = run(&cli, "cluster describe a");
     assert!(text.contains("(in 1h59m): moving") && text.contains("muted, no incident"), "{text}");
 
     // The command computes the end, which may have passed when its request arrives.
     wait::until("a short muting", || {
-        let ran = cli.run(&["fleet", "set", "a", "--mute", "--for", "3s"]);
+        let ran = cli.run(&["cluster", "update", "a", "--mute", "--for", "3s"]);
         assert!(ran.code == 0 || ran.err.contains("in the past"), "{ran:?}");
         (ran.code == 0).then_some(())
     });
     let ended = wait::until("the end of the muting", || {
-        let cluster = fleet_json(&cli, "describe a");
+        let cluster = run_json(&cli, "cluster describe a");
         (cluster["muted"] == false && cluster["suppressed"] == false).then_some(cluster)
     });
     assert!(ended["muted_until"].is_null(), "{ended}");

@@ -29,8 +29,8 @@ async fn add_receiver(replicas: &Replicas) -> WebhookServer {
     let receiver = WebhookServer::start(|_| Some(200));
     replicas.client(0).wait_newest_level().await;
     Cli::connected(&replicas.address(0)).ok(&[
-        "notification",
-        "add",
+        "receiver",
+        "create",
         "webhook",
         "ops",
         &receiver.url,

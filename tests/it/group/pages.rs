@@ -57,7 +57,7 @@ impl Site {
 
         let (url, key) = (&site.pager.url, site.path("key"));
         site.run(&format!(
-            "notification add pagerduty pager {url} --routing-key-file {key} --min-severity warning"
+            "receiver create pagerduty pager {url} --routing-key-file {key} --min-severity warning"
         ));
         site.run("status --wait");
         site

@@ -148,17 +148,17 @@ async fn a_disconnected_region_causes_one_event() {
     client.activate(&code()).await.unwrap();
     for region in ["ap", "us"] {
         client.add_with_request_id(region, region, "s").await.unwrap();
-        cli.ok(&["fleet", "set", region, "--region", region, "--interval", "1h"]);
+        cli.ok(&["cluster", "update", region, "--region", region, "--interval", "1h"]);
         client.heartbeat(region, "s", "2.11.6").await.unwrap();
     }
     replicas.kill(2);
-    let events = || cli.run(&["fleet", "events"]).out;
+    let events = || cli.run(&["cluster", "events"]).out;
     let wait_event =
         |text: &str| wait::until(text, || Some(events()).filter(|it| it.contains(text)));
     wait_event("RegionDisconnected");
     // Only now, so that no cluster is late before a slow group has noticed the loss.
     for region in ["ap", "us"] {
-        cli.ok(&["fleet", "set", region, "--interval", "5s"]);
+        cli.ok(&["cluster", "update", region, "--interval", "5s"]);
     }
     // The cluster in the connected region is silent for as long as the other one.
     wait_event("ClusterLate");

@@ -94,7 +94,7 @@ async fn stale_reads_need_no_quorum_and_report_their_age() {
     // The kernel still accepts connections to the stopped replicas.
     let addresses = [1, 2, 0].map(|at| replicas.pachd_address(at)).join(",");
     let listed = muster()
-        .args(["fleet", "list", "-o", "wide", "--staleness", "1h", "--address", &addresses])
+        .args(["cluster", "list", "-o", "wide", "--staleness", "1h", "--address", &addresses])
         .output()
         .unwrap();
     assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));

@@ -75,9 +75,9 @@ impl Administrator {
         Transcript::new(&self.cli, &self.replicas)
     }
 
-    /// The IDs in `fleet list`, without Muster itself.
+    /// The IDs in `cluster list`, without Muster itself.
     pub(super) fn listed(&self, flags: &str) -> Vec<String> {
-        let list = self.json(&format!("fleet list {flags}"));
+        let list = self.json(&format!("cluster list {flags}"));
         let ids = list["clusters"].as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap());
         let mut ids: Vec<_> = ids.filter(|id| *id != "localhost").map(str::to_owned).collect();
         ids.sort();
@@ -115,12 +115,12 @@ impl Administrator {
         self.ok(&format!("{} {flags}", enroll(id, &pachd)));
         let credentials = self.cli.home().join(format!("muster-{id}/credentials.json"));
         let agent = RunningAgent::start(&credentials, &pachd);
-        self.wait_json(&format!("fleet describe {id}"), "/managed", true);
+        self.wait_json(&format!("cluster describe {id}"), "/managed", true);
         (pachd, agent)
     }
 }
 
 /// The command that enrolls a cluster without a question.
 pub(super) fn enroll(id: &str, pachd: &TestPachd) -> String {
-    format!("fleet enroll {id} --cluster {} --yes", pachd.address)
+    format!("cluster create {id} --cluster {} --yes", pachd.address)
 }

@@ -304,7 +304,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
 }
 
 fn the_clients_of_clusters_are_protected(cli: &Cli, pachd: &TestPachd) {
-    cli.ok(&["fleet", "enroll", "lab", "--cluster", &pachd.address, "--yes"]);
+    cli.ok(&["cluster", "create", "lab", "--cluster", &pachd.address, "--yes"]);
     let pruned = run(cli, "apply --prune --yes -f -", "clients: {}", 0).out;
     assert!(pruned.contains("is skipped: the cluster lab uses it\nNo changes"), "{pruned}");
     let edited = run(cli, "export clients", "", 0).out.replace("stored", "{file: config/token}");
@@ -341,8 +341,8 @@ async fn attributes_come_from_spreadsheets() {
     }
     run(&cli, "apply -f Fleet.CSV", "", 0);
     for muting in [["--for=1h", "--reason=short"], ["--reason=lab", "--region="]] {
-        cli.ok(&[["fleet", "set", "b", "--mute"].as_slice(), &muting].concat());
-        run(&cli, "diff --prune -f -", &cli.ok(&["fleet", "list", "-o", "csv"]), 0);
+        cli.ok(&[["cluster", "update", "b", "--mute"].as_slice(), &muting].concat());
+        run(&cli, "diff --prune -f -", &cli.ok(&["cluster", "list", "-o", "csv"]), 0);
     }
     let capital = run(&cli, "diff -f -", "id,tier\na,Production\n", 1).out;
     assert!(capital.contains("Only the tier production makes a loss critical"), "{capital}");

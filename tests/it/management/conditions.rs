@@ -74,8 +74,8 @@ fn wait_unprotected(admin: &Administrator, id: &str, text: &str) {
 async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
     let receiver = WebhookServer::start(|_| Some(200));
-    admin.ok(&format!("notification add webhook ops {}", receiver.url));
-    admin.ok("fleet policy set all --all --principal group:all --role repoReader --yes");
+    admin.ok(&format!("receiver create webhook ops {}", receiver.url));
+    admin.ok("policy create all --all --principal group:all --role repoReader --yes");
     let mut clusters = Vec::new();
     for (id, ..) in DAMAGES {
         clusters.push(admin.manage(id, 11, "").await);
@@ -87,7 +87,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     confirmed(DAMAGES.len());
     // Agents apply policies after the license, which would otherwise undo a damage.
     for (id, ..) in DAMAGES {
-        admin.wait_json(&format!("fleet describe {id}"), "/management/policies_applied", true);
+        admin.wait_json(&format!("cluster describe {id}"), "/management/policies_applied", true);
     }
 
     let before: Vec<_> = clusters.iter().map(|(pachd, _)| pachd.state().clone()).collect();
@@ -96,7 +96,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     }
     for (id, _, text, locks_hold) in DAMAGES {
         wait_unprotected(&admin, id, text);
-        admin.wait_json(&format!("fleet describe {id}"), "/management/locks_applied", locks_hold);
+        admin.wait_json(&format!("cluster describe {id}"), "/management/locks_applied", locks_hold);
         let remedy = if down().contains(&id) {
             "which repairs the OIDC client"
         } else {
@@ -113,10 +113,10 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     confirmed(5);
     let unprotected = DAMAGES.len() - down().len();
     assert!(admin.run("status").out.contains(&format!("{unprotected} clusters are UNPROTECTED")));
-    assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
+    assert!(admin.ok("cluster describe auth").contains("all (not in force)"));
     // Muster itself is healthy, and would come before `login` and `token` by its ID.
     assert_eq!(
-        admin.json("fleet list --sort urgency")["clusters"][DAMAGES.len()]["id"],
+        admin.json("cluster list --sort urgency")["clusters"][DAMAGES.len()]["id"],
         "localhost"
     );
     let series = r#"muster_incidents{alert="MusterClusterUnprotected",severity="warning",acknowledged="false"}"#;
@@ -139,34 +139,33 @@ async fn the_roles_of_a_lost_record_are_removed_and_others_are_shown() {
     let admin = Administrator::start().await;
     let (pachd, mut agent) = admin.manage("a", 12, "").await;
     pachd.set_roles("", ANN, &["debugger"]);
-    admin.ok(&format!(
-        "fleet policy set p --all --principal {ANN} --role clusterAdmin,debugger --yes"
-    ));
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin
+        .ok(&format!("policy create p --all --principal {ANN} --role clusterAdmin,debugger --yes"));
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     agent.kill();
     let leftover =
-        |role: &str| admin.wait_json("fleet access ann@x.example", "/leftovers/0/role", role);
-    admin.ok(&format!("fleet policy set p --all --principal {ANN} --role debugger --yes"));
+        |role: &str| admin.wait_json("access list ann@x.example", "/leftovers/0/role", role);
+    admin.ok(&format!("policy create p --all --principal {ANN} --role debugger --yes"));
     leftover("clusterAdmin");
 
     agent = RunningAgent::start(&agent.credentials, &pachd);
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     assert_eq!(pachd.roles("", ANN), ["debugger"]);
-    admin.ok("fleet policy remove p --yes");
+    admin.ok("policy delete p --yes");
     leftover("debugger");
     agent.kill();
     let _agent = RunningAgent::start(&agent.credentials, &pachd);
-    admin.ok("fleet policy set other --all --principal group:other --role debugger --yes");
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
-    assert!(admin.ok("fleet access ann@x.example").contains("LEFT BEHIND"));
+    admin.ok("policy create other --all --principal group:other --role debugger --yes");
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
+    assert!(admin.ok("access list ann@x.example").contains("LEFT BEHIND"));
     pachd.set_roles("", ANN, &[]);
-    admin.wait_json("fleet access ann@x.example", "/leftovers", json!([]));
+    admin.wait_json("access list ann@x.example", "/leftovers", json!([]));
 
     // A restore of the cluster brings back the role that an earlier agent has removed.
     pachd.set_roles("", ANN, &["clusterAdmin"]);
-    admin.ok("fleet policy remove other --yes");
+    admin.ok("policy delete other --yes");
     leftover("clusterAdmin");
-    let described = admin.run("fleet describe a").out;
+    let described = admin.run("cluster describe a").out;
     assert!(described.contains("differs from the policies: it was withdrawn"), "{described}");
 }
 
@@ -208,11 +207,11 @@ async fn muster_is_degraded_without_its_own_registration_until_a_license_is_acti
     admin.run("enterprise heartbeat --enterprise");
     admin.wait_json("incident list", "/incidents/0/alert", "MusterUnregistered");
     admin.wait_json("status", "/health", "degraded");
-    admin.with_roles("fleetViewer", || assert_ne!(admin.run("fleet list").code, 0));
+    admin.with_roles("fleetViewer", || assert_ne!(admin.run("cluster list").code, 0));
 
     admin.cli.ok_with(&["license", "activate", "--no-register"], &code());
     admin.ok("enterprise heartbeat --enterprise");
-    admin.with_roles("fleetViewer", || assert!(admin.ok("fleet list").contains("localhost")));
+    admin.with_roles("fleetViewer", || assert!(admin.ok("cluster list").contains("localhost")));
     admin.wait_json("status", "/health", "healthy");
     admin.wait_json("incident list", "/incidents", json!([]));
 }
@@ -233,11 +232,11 @@ async fn a_repetition_restores_the_redirect_that_pachd_has_lost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn repeating_an_enrollment_that_a_restore_has_lost_grants_no_removed_role() {
     let mut admin = Administrator::start().await;
-    admin.ok(&format!("fleet policy set p --all --principal {ANN} --role clusterAdmin --yes"));
+    admin.ok(&format!("policy create p --all --principal {ANN} --role clusterAdmin --yes"));
     admin.ok("snapshot save saved.snap");
-    admin.ok("fleet policy remove p --yes");
+    admin.ok("policy delete p --yes");
     let (pachd, mut agent) = admin.manage("a", 12, "").await;
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     agent.kill();
     admin.restore("saved.snap");
 
@@ -245,8 +244,8 @@ async fn repeating_an_enrollment_that_a_restore_has_lost_grants_no_removed_role(
         .ok(&format!("{} --out new --cluster-token-file muster-a/root-token", enroll("a", &pachd)));
     agent.credentials = admin.cli.home().join("new/credentials.json");
     agent.launch();
-    admin.wait_json("fleet describe a", "/management/has_newer_state", true);
+    admin.wait_json("cluster describe a", "/management/has_newer_state", true);
     assert!(pachd.roles("", ANN).is_empty());
-    admin.ok("fleet policy confirm --yes");
+    admin.ok("policy confirm --yes");
     wait::until("the role", || (pachd.roles("", ANN) == ["clusterAdmin"]).then_some(()));
 }

@@ -13,11 +13,11 @@ use crate::support::webhook_server::WebhookServer;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_confirms_only_the_effects_that_were_shown() {
     let admin = with_clusters(&[]).await;
-    admin.ok("fleet policy set hr -l team=hr --principal group:hr --role repoReader");
+    admin.ok("policy create hr -l team=hr --principal group:hr --role repoReader");
     admin.write("all.csv", "id,label:team\na,hr\n");
     at_terminal(&admin.cli, "apply -f all.csv", || "n");
     let shown = at_terminal(&admin.cli, "apply -f all.csv", || {
-        admin.ok("fleet policy set hr -l team=hr --principal group:hr --role clusterAdmin");
+        admin.ok("policy create hr -l team=hr --principal group:hr --role clusterAdmin");
         "y"
     });
     assert!(shown.contains(OUTDATED), "{shown}");
@@ -29,13 +29,13 @@ async fn a_person_confirms_only_the_effects_that_were_shown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_command_stops_if_its_effects_change_before_the_answer() {
     let admin = with_clusters(&[]).await;
-    let policy = "fleet policy set hr -l team=hr --principal group:hr --role";
+    let policy = "policy create hr -l team=hr --principal group:hr --role";
     admin.ok(&format!("{policy} repoReader"));
-    let (join, leave) = ("fleet label b team=hr", "fleet label b team=other");
+    let (join, leave) = ("cluster label b team=hr", "cluster label b team=other");
     for (command, meanwhile) in [
-        ("fleet label a team=hr", format!("{policy} clusterAdmin").as_str()),
+        ("cluster label a team=hr", format!("{policy} clusterAdmin").as_str()),
         (&format!("{policy} repoOwner"), join),
-        ("fleet policy remove hr", leave),
+        ("policy delete hr", leave),
     ] {
         assert_stops(&admin, command, &[meanwhile]);
         // It would not ask again if the first attempt had made the change.
@@ -49,7 +49,7 @@ fn seconds(time: &Value) -> i64 {
 }
 
 fn server_seconds(admin: &Administrator) -> i64 {
-    seconds(&admin.json("fleet list")["time"])
+    seconds(&admin.json("cluster list")["time"])
 }
 
 #[track_caller]
@@ -70,26 +70,26 @@ async fn clusters_count_also_if_the_plan_does_not_name_them() {
     for id in &ids {
         admin.ok(&format!("license add-cluster --id {id} --address grpc://{id}.example:30650"));
     }
-    admin.ok(&format!("fleet label {} team=hr --yes", ids[..102].join(" ")));
+    admin.ok(&format!("cluster label {} team=hr --yes", ids[..102].join(" ")));
     let swaps = [
-        ["fleet label c201 team-", "fleet label c202 team=hr"],
-        ["fleet label c202 team-", "fleet label c201 team=hr"],
+        ["cluster label c201 team-", "cluster label c202 team=hr"],
+        ["cluster label c202 team-", "cluster label c201 team=hr"],
     ];
-    admin.ok("fleet policy set old -l team=hr --principal group:old --role repoReader --yes");
+    admin.ok("policy create old -l team=hr --principal group:old --role repoReader --yes");
     admin.write("p.yaml", "policies: {}");
     let commands = [
-        "fleet set -l team=hr --mute",
-        "fleet maintenance start hr -l team=hr --for 1h",
-        "fleet policy set hr -l team=hr --principal group:hr --role repoReader",
+        "cluster update -l team=hr --mute",
+        "silence create hr -l team=hr --for 1h",
+        "policy create hr -l team=hr --principal group:hr --role repoReader",
         "apply --prune -f p.yaml",
     ];
     for (command, swap) in commands.into_iter().zip(swaps.iter().cycle()) {
         assert_stops(&admin, command, swap);
     }
-    assert_stops(&admin, "fleet set -l team=hr --region eu", &["fleet label c202 team=hr"]);
+    assert_stops(&admin, "cluster update -l team=hr --region eu", &["cluster label c202 team=hr"]);
     assert!(admin.listed("--region eu").is_empty());
-    at_terminal(&admin.cli, "fleet set -l team=hr --region eu", || {
-        admin.ok("fleet label c202 rack=7");
+    at_terminal(&admin.cli, "cluster update -l team=hr --region eu", || {
+        admin.ok("cluster label c202 rack=7");
         "y"
     });
     assert_eq!(admin.listed("--region eu"), ids, "other changes do not count");
@@ -98,7 +98,7 @@ async fn clusters_count_also_if_the_plan_does_not_name_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_overwrites_only_what_it_has_shown() {
     let admin = Administrator::start().await;
-    admin.ok("fleet policy set old --all --principal group:old --role repoReader --yes");
+    admin.ok("policy create old --all --principal group:old --role repoReader --yes");
     admin.write("all.yaml", "role_bindings: {'user:ann': [fleetViewer]}\npolicies: {}");
     assert_stops(
         &admin,
@@ -122,9 +122,9 @@ async fn apply_overwrites_only_what_it_has_shown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_enrollment_stops_if_it_would_grant_other_roles() {
     let (admin, pachd) = (Administrator::start().await, TestPachd::start(11).await);
-    let policy = "fleet policy set all --all --principal group:hr --role";
+    let policy = "policy create all --all --principal group:hr --role";
     admin.ok(&format!("{policy} repoReader"));
-    let enroll = format!("fleet enroll a --cluster {}", pachd.address);
+    let enroll = format!("cluster create a --cluster {}", pachd.address);
     assert_stops(&admin, &enroll, &[&format!("{policy} clusterAdmin")]);
     assert!(admin.listed("").is_empty());
     at_terminal(&admin.cli, &enroll, || "y");
@@ -134,7 +134,7 @@ async fn an_enrollment_stops_if_it_would_grant_other_roles() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_enrollment_stops_if_pachd_changes_before_the_answer() {
     let (admin, pachd) = (Administrator::start().await, TestPachd::start(11).await);
-    let enroll = |id| format!("fleet enroll {id} --cluster {}", pachd.address);
+    let enroll = |id| format!("cluster create {id} --cluster {}", pachd.address);
     let shown = at_terminal(&admin.cli, &enroll("second"), || {
         admin.ok(&format!("{} --no-login --yes", enroll("a")));
         "y"
@@ -162,12 +162,12 @@ async fn an_enrollment_stops_if_pachd_changes_before_the_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_does_not_hold_for_a_replacement_with_the_same_name() {
     let (admin, hook) = (with_clusters(&[]).await, WebhookServer::start(|_| Some(200)));
-    let add = |path| format!("notification add slack chat {}/{path} --replace", hook.url);
+    let add = |path| format!("receiver create slack chat {}/{path} --replace", hook.url);
     admin.ok(&add("first"));
     admin.write("none.yaml", "receivers: {}");
     assert_stops(&admin, "apply --prune -f none.yaml", &[&add("second")]);
     for (name, clusters) in [("once", "-l team!=hr"), ("own", "a b")] {
-        let start = |time| format!("fleet maintenance start {name} {clusters} --for {time}");
+        let start = |time| format!("silence create {name} {clusters} --for {time}");
         admin.ok(&start("1h --yes"));
         assert_stops(&admin, &start("2h"), &[&start("9h --yes")]);
         let plan = admin.ok(&start("2h --dry-run"));
@@ -187,18 +187,18 @@ async fn a_script_at_a_terminal_is_not_asked_about_what_it_spells_out() {
          role_bindings: {'user:ann': [fleetViewer]}",
     );
     for command in [
-        &format!("notification add slack chat {}", hook.url),
-        &format!("notification add slack chat {} --selector team=data --replace", hook.url),
-        "fleet label a team=data",
-        "fleet set a --tier production",
-        "fleet maintenance start upgrade a --for 30m",
-        "fleet maintenance end --cluster a",
-        "fleet maintenance start data -l team=data --for 30m",
-        "fleet maintenance end data",
-        "fleet set a --mute",
+        &format!("receiver create slack chat {}", hook.url),
+        &format!("receiver create slack chat {} --selector team=data --replace", hook.url),
+        "cluster label a team=data",
+        "cluster update a --tier production",
+        "silence create upgrade a --for 30m",
+        "silence end --cluster a",
+        "silence create data -l team=data --for 30m",
+        "silence end data",
+        "cluster update a --mute",
         "apply -f all.csv",
         "apply -f all.yaml",
-        "notification remove chat",
+        "receiver delete chat",
     ] {
         unattended(&admin.cli, command);
     }
@@ -210,12 +210,12 @@ async fn a_script_at_a_terminal_is_not_asked_about_what_it_spells_out() {
 async fn a_label_that_takes_alerts_away_needs_an_answer() {
     let admin = with_clusters(&[]).await;
     let hook = WebhookServer::start(|_| Some(200));
-    admin.ok("fleet label a team=data");
-    admin.ok(&format!("notification add slack chat {} --selector team=data", hook.url));
-    admin.ok("fleet maintenance start move -l rack=7 --for 1h");
+    admin.ok("cluster label a team=data");
+    admin.ok(&format!("receiver create slack chat {} --selector team=data", hook.url));
+    admin.ok("silence create move -l rack=7 --for 1h");
 
     for (label, effect) in [("team=hr", "chat gets no new"), ("rack=7", "move covers")] {
-        let shown = at_terminal(&admin.cli, &format!("fleet label a {label}"), || "n");
+        let shown = at_terminal(&admin.cli, &format!("cluster label a {label}"), || "n");
         assert!(shown.contains(effect), "{shown}");
         assert!(admin.listed(&format!("-l {label}")).is_empty());
     }
@@ -226,7 +226,7 @@ async fn a_question_shows_its_plan_also_if_the_output_is_redirected() {
     let admin = with_clusters(&[]).await;
     admin.write("none.yaml", "policies: {}");
     for command in [
-        "fleet policy set hr --all --principal group:hr --role repoReader",
+        "policy create hr --all --principal group:hr --role repoReader",
         "apply --prune -f none.yaml",
     ] {
         for (format, answer) in [("json", "n"), ("table", "y")] {
@@ -247,6 +247,7 @@ async fn durations_count_from_the_answer() {
         ("maintenance start all -l team!=hr", "maintenance list", "/maintenance/0/end"),
     ] {
         let mut answered = 0;
+        // Scripts of earlier releases use this spelling.
         at_terminal(&admin.cli, &format!("fleet {command} --for 1h"), || {
             let asked = now();
             answered = wait::until("the next second", || Some(now()).filter(|time| *time > asked));
@@ -260,7 +261,7 @@ async fn durations_count_from_the_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_counts_after_the_connection_has_ended() {
     let mut admin = with_clusters(&[]).await;
-    let shown = at_terminal(&admin.cli, "fleet set a b --region eu", || {
+    let shown = at_terminal(&admin.cli, "cluster update a b --region eu", || {
         admin.replicas.kill(0);
         admin.replicas.launch(0);
         admin.replicas.wait_ready();

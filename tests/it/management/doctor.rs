@@ -100,13 +100,13 @@ async fn the_commands_lead_from_a_bare_server_to_access_and_alerts() {
     admin.wait_passed("agents");
 
     let receiver = WebhookServer::start(|_| Some(200));
-    admin.ok(&format!("notification add slack pager {} --min-severity critical", receiver.url));
+    admin.ok(&format!("receiver create slack pager {} --min-severity critical", receiver.url));
     admin.wait_finding("losses", "1 cluster: a");
     let plan = admin.apply_remedy("tiers", &[], "--dry-run");
     assert!(plan.contains("pager gets the critical incidents"), "{plan}");
     admin.apply_remedy("tiers", &[], "--yes");
     admin.wait_passed("losses");
-    admin.fails("fleet set a --tier test", 0, "pager gets no new critical incidents");
+    admin.fails("cluster update a --tier test", 0, "pager gets no new critical incidents");
     admin.wait_finding("receivers", "No receiver");
     admin.apply_remedy("losses", &[("NAME", "all"), ("URL", &receiver.url)], "");
     admin.wait_json("doctor --ignore tls,voters,backups,watchdog", "/ready", true);

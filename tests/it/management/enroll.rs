@@ -1,4 +1,4 @@
-//! `muster fleet enroll`, enrollment tokens, and the removal of an enrolled cluster.
+//! `muster cluster create`, enrollment tokens, and the removal of an enrolled cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -72,19 +72,19 @@ async fn an_agent_starts_without_the_replica_of_its_enrollment() {
 
     admin.replicas.process(0).signal("-STOP");
     let _agent = RunningAgent::start(&admin.cli.home().join("muster-a/credentials.json"), &pachd);
-    admin.wait_json("fleet describe a", "/managed", true);
+    admin.wait_json("cluster describe a", "/managed", true);
     let token = pachd.state().issue_token(ANN);
     admin.ok(&format!("auth lock {ANN} --wait 40s"));
     assert!(!pachd.state().tokens.contains_key(&token));
 
-    assert_eq!(admin.json("fleet delete a -y")["deleted_clients"], json!(["a"]));
+    assert_eq!(admin.json("cluster delete a -y")["deleted_clients"], json!(["a"]));
     admin.fails("idp get-client a", 1, "");
 }
 
 async fn new_cluster(admin: &Administrator) -> TestPachd {
     let pachd = TestPachd::start(11).await;
     let line = format!(
-        "fleet enroll a --cluster {} --region eu --tier production --label team=data \
+        "cluster create a --cluster {} --region eu --tier production --label team=data \
          --console-redirect https://a.example/oauth",
         pachd.address
     );
@@ -100,7 +100,7 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
     transcript.replace(&provider_url(&admin.replicas, 0, ""), "ISSUER");
     transcript.run(&format!("{line} --yes"));
     expect![[r#"
-        $ fleet enroll a --cluster PACHD --region eu --tier production --label team=data --console-redirect https://a.example/oauth --yes
+        $ cluster create a --cluster PACHD --region eu --tier production --label team=data --console-redirect https://a.example/oauth --yes
         cluster:    a at PACHD
         deployment: DEPLOYMENT
         attributes: region=eu,tier=production,team=data
@@ -135,7 +135,7 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
     for file in fs::read_dir(admin.cli.home().join("muster-a")).unwrap() {
         assert_eq!(file.unwrap().metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
-    let cluster = admin.json("fleet describe a");
+    let cluster = admin.json("cluster describe a");
     assert_eq!(cluster["labels"], json!({"team": "data"}));
     assert_eq!(cluster["management"]["clients"], json!(["a", "a-console"]));
     assert_eq!(admin.listed("--managed=false"), ["a"]);
@@ -153,10 +153,10 @@ async fn wrong_targets(admin: &Administrator, enrolled: &TestPachd) {
     let before = (snapshot(&other), admin.identity().clients().await);
     let alias = admin.replicas.pachd_address(0).replace("127.0.0.1", "localhost");
     for (line, code, text) in [
-        ("fleet enroll x --yes".to_owned(), 2, "is Muster itself"),
-        (format!("fleet enroll x --yes --cluster {alias}"), 2, "is Muster itself"),
+        ("cluster create x --yes".to_owned(), 2, "is Muster itself"),
+        (format!("cluster create x --yes --cluster {alias}"), 2, "is Muster itself"),
         (
-            format!("fleet enroll x --yes --cluster 127.0.0.1:{}", ports::free()),
+            format!("cluster create x --yes --cluster 127.0.0.1:{}", ports::free()),
             1,
             "cannot reach pachd",
         ),
@@ -204,10 +204,10 @@ async fn other_versions(admin: &Administrator) {
     admin.cli.context("new", &pachd.address);
     admin.ok("config set active-context new");
     admin.fails("enterprise register --id refused", 1, "unknown service");
-    admin.ok("fleet enroll without-login --no-login --yes");
+    admin.ok("cluster create without-login --no-login --yes");
     admin.ok("config set active-context test");
     assert_eq!(pachd.state().config, OidcConfig::default());
-    assert_eq!(admin.json("fleet describe without-login")["management"]["clients"], json!([]));
+    assert_eq!(admin.json("cluster describe without-login")["management"]["clients"], json!([]));
 }
 
 /// One that was set up with the commands of pachctl keeps all that it has.
@@ -223,7 +223,7 @@ async fn registered_cluster(admin: &Administrator) {
     let before = pachd.state().clone();
 
     // With the address and the token of the active context.
-    admin.ok("fleet enroll member --yes");
+    admin.ok("cluster create member --yes");
     admin.ok("config set active-context test");
     assert_enrolled(admin, "member", &pachd).await;
     let after = pachd.state().clone();
@@ -232,7 +232,7 @@ async fn registered_cluster(admin: &Administrator) {
     assert_eq!(after.roles("", ANN), ["repoReader"]);
     assert_eq!(after.roles("", ROBOT), ["clusterAdmin", "debugger"]);
     assert!(!admin.cli.home().join("muster-member/root-token").exists());
-    let cluster = admin.json("fleet describe member");
+    let cluster = admin.json("cluster describe member");
     assert_eq!(cluster["address"], "grpc://member.example:30650");
     assert_eq!(cluster["management"]["clients"], json!(["own"]));
 }
@@ -361,27 +361,27 @@ async fn enrollment_tokens_allow_only_what_they_were_created_for() {
     const INVALID: &str = "unknown, expired or used up";
     let admin = Administrator::start().await;
     let create = |file: &str, flags: &str| {
-        admin.write(file, &admin.ok(&format!("fleet enrollment-token create {flags}")));
+        admin.write(file, &admin.ok(&format!("cluster enrollment-token create {flags}")));
     };
     create("expired", "--ttl 1s");
     create("two", "--uses 2 --tier test --label team=data");
     create("for-taken", "--cluster taken");
-    let revoked = admin.json("fleet enrollment-token create");
+    let revoked = admin.json("cluster enrollment-token create");
     admin.write("revoked", revoked["secret"].as_str().unwrap());
     let revoke =
-        format!("fleet enrollment-token revoke {}", revoked["token"]["id"].as_str().unwrap());
+        format!("cluster enrollment-token revoke {}", revoked["token"]["id"].as_str().unwrap());
     admin.ok(&revoke);
     admin.fails(&revoke, 1, "no enrollment token has this ID");
     for flags in ["--ttl 0s", "--ttl 169h", "--uses 0", "--uses 1001", "--label team"] {
-        admin.fails(&format!("fleet enrollment-token create {flags}"), 2, "");
+        admin.fails(&format!("cluster enrollment-token create {flags}"), 2, "");
     }
     admin.with_roles("licenseAdmin,oidcAppAdmin", || {
-        admin.fails("fleet enrollment-token create", 1, "not authorized");
+        admin.fails("cluster enrollment-token create", 1, "not authorized");
     });
     admin.ok("license add-cluster --id taken --address grpc://taken.example:30650");
-    admin.ok("fleet policy set hr -l dept=hr --principal group:hr --role repoReader");
+    admin.ok("policy create hr -l dept=hr --principal group:hr --role repoReader");
     wait::until("the expiry of a token", || {
-        admin.json("fleet enrollment-token list")["tokens"].get(2).is_none().then_some(())
+        admin.json("cluster enrollment-token list")["tokens"].get(2).is_none().then_some(())
     });
 
     let server = admin.replicas.pachd_address(0);
@@ -402,7 +402,7 @@ async fn enrollment_tokens_allow_only_what_they_were_created_for() {
         (with("two", "a", &a) + " --tier production", "differs from that of the enrollment token"),
         (with("two", "a", &a) + " --label dept=hr", "changes which policies apply"),
         (with("two", "a", &a) + " --client-id app", "belongs to another cluster or application"),
-        (format!("fleet list --address {server} --token-file two"), "corrupted or has expired"),
+        (format!("cluster list --address {server} --token-file two"), "corrupted or has expired"),
     ] {
         admin.fails(&line, 1, text);
     }
@@ -421,7 +421,7 @@ async fn enrollment_tokens_allow_only_what_they_were_created_for() {
     }
     assert_eq!(admin.listed("--selector tier=test,team=data"), ["a", "b"]);
     assert_eq!(admin.listed("--region eu"), ["a"]);
-    let list = admin.ok("fleet enrollment-token list");
+    let list = admin.ok("cluster enrollment-token list");
     assert!(list.contains("2 of 2") && !list.contains(admin.read("two").trim()), "{list}");
     assert!(!admin.replicas.log_text(0).contains(admin.read("two").trim()));
 }

@@ -13,7 +13,7 @@ use crate::support::wait;
 async fn a_role_ends_while_muster_is_down_and_no_file_revives_it() {
     let mut admin = Administrator::start().await;
     let (pachd, _agent) = admin.manage("a", 11, "").await;
-    let set = "fleet policy set guest --all --principal user:guest@x --role repoReader --yes";
+    let set = "policy create guest --all --principal user:guest@x --role repoReader --yes";
     admin.fails(&format!("{set} --until 2020-01-31"), 2, "in the past");
     admin.ok(&format!("{set} --for 1h"));
     let has_role = || !pachd.roles("", "user:guest@x").is_empty();
@@ -22,14 +22,14 @@ async fn a_role_ends_while_muster_is_down_and_no_file_revives_it() {
     admin.ok(&format!("{set} --for 15s"));
     admin.write("fleet.yaml", &admin.ok("export"));
     assert!(admin.read("fleet.yaml").contains("until:"));
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     admin.replicas.kill(0);
     wait::until("the end of the role", || (!has_role()).then_some(()));
 
     admin.replicas.restart(0);
-    admin.wait_json("fleet policy list", "/policies", json!([]));
+    admin.wait_json("policy list", "/policies", json!([]));
     assert!(admin.ok("apply -f fleet.yaml").contains("it has ended"));
-    assert_eq!(admin.json("fleet policy list")["policies"], json!([]));
+    assert_eq!(admin.json("policy list")["policies"], json!([]));
     assert!(admin.ok("audit list").contains("EndPolicy"));
 }
 
@@ -65,7 +65,7 @@ async fn a_job_signs_in_to_muster_and_to_one_cluster_until_it_is_locked() {
         .find_map(|it| it["pachd_address"].as_str().map(str::to_owned));
     let login = ["login", &address.unwrap(), "--job", "deploy"];
     assert!(job.ok(&login).contains("user:deploy@jobs.muster.invalid"));
-    assert!(job.ok(&["fleet", "list"]).contains("HEALTH"));
+    assert!(job.ok(&["cluster", "list"]).contains("HEALTH"));
     assert!(job.fails(&["auth", "get-robot-token", "x"]).contains("not authorized"));
 
     let token = |cluster| ["token", "--job", "deploy", "--cluster", cluster];
@@ -83,7 +83,7 @@ async fn a_job_signs_in_to_muster_and_to_one_cluster_until_it_is_locked() {
     assert!(!Browser::default().get(&page).await.body.contains("Nightly"));
 
     admin.run("auth lock deploy@jobs.muster.invalid");
-    job.fails(&["fleet", "list"]);
+    job.fails(&["cluster", "list"]);
     assert!(job.fails(&token("a")).contains("locked"));
 
     platform.update(|state| state.claims["ref"] = "refs/heads/test".into());

@@ -27,11 +27,11 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     let valid = || tokens.each_ref().map(|(pachd, token)| pachd.is_valid(token));
     let of_bob = up.sign_in("bob@x.example", &[]);
     // A LATE cluster would count as unreachable instead of pending.
-    admin.ok("fleet set stopped --interval 1h");
+    admin.ok("cluster update stopped --interval 1h");
     stopped_agent.kill();
     broken.set_roles("", ROBOT, &[]);
     wait::until("the problem of an agent", || {
-        admin.ok("fleet describe broken").contains("but its agent reports").then_some(())
+        admin.ok("cluster describe broken").contains("but its agent reports").then_some(())
     });
 
     admin.fails("auth lock pach:root", 2, "it must be an e-mail address");
@@ -48,7 +48,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     assert!(admin.run("status").out.contains("locks are not confirmed"));
     let counts = "1 confirmed, 1 pending, 1 unreachable, 1 unmanaged  left";
     assert!(admin.ok("auth list-locks").contains(counts));
-    assert_eq!(admin.json(&format!("fleet access {MOCK_EMAIL}"))["lock"]["reason"], "left");
+    assert_eq!(admin.json(&format!("access list {MOCK_EMAIL}"))["lock"]["reason"], "left");
     let mut transcript = admin.transcript();
     transcript.run(&format!("{describe} --wait 0s"));
 
@@ -121,8 +121,8 @@ fn restore_loses_a_lock(admin: &mut Administrator) {
     admin.restore("saved.snap");
     admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
     admin.fails("auth list-locks", 0, "a restore has lost the locks of user:bob@x.example");
-    assert!(admin.ok("fleet policy list").contains("a restore has lost are in force in"));
-    let plan = admin.ok("fleet policy confirm --dry-run");
+    assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
+    let plan = admin.ok("policy confirm --dry-run");
     assert!(plan.contains("replace the newer ones in") && !plan.contains("try:"), "{plan}");
     admin.run("auth lock bob@x.example --wait 0s");
     assert_eq!(admin.json("auth list-locks")["lost"], json!([]));
@@ -135,7 +135,7 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     let wait_roles = |roles: &[&str]| {
         wait::until("the roles", || (pachd.roles("", "user:ann@x.example") == roles).then_some(()));
     };
-    let set_policy = "fleet policy set p --all --principal user:ann@x.example --yes --role";
+    let set_policy = "policy create p --all --principal user:ann@x.example --yes --role";
     admin.ok(&format!("{set_policy} clusterAdmin"));
     wait_roles(&["clusterAdmin"]);
 
@@ -149,7 +149,7 @@ async fn an_old_disk_brings_back_no_removed_role_and_no_locked_user() {
     admin.replicas.restart(0);
     admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
     wait::until("the incident", || admin.ok("incident list -o json").find("the agent of a shows"));
-    assert!(admin.ok("fleet policy list").contains("a restore has lost are in force in"));
+    assert!(admin.ok("policy list").contains("a restore has lost are in force in"));
 
     let of_bob = pachd.sign_in("bob@x.example", &[]);
     wait::until("the revocation", || (!pachd.is_valid(&of_bob)).then_some(()));

@@ -1,4 +1,4 @@
-//! `muster fleet ca`: an agent that is pinned to one CA follows Muster to another one.
+//! `muster cluster ca`: an agent that is pinned to one CA follows Muster to another one.
 
 use std::fs;
 
@@ -37,29 +37,29 @@ async fn an_agent_follows_an_announced_ca_and_no_mistake_cuts_it_off() {
 
     admin.cli.ok_with(&["license", "activate", "--no-register"], &format!("{}\n", code()));
     let pachd = TestPachd::start(12).await;
-    admin.ok(&format!("fleet enroll a --cluster {} --no-login --yes", pachd.address));
+    admin.ok(&format!("cluster create a --cluster {} --no-login --yes", pachd.address));
     let folder = admin.cli.home().join("muster-a");
     let mut command = muster();
     command.current_dir(&folder).args(["agent", "--listen=127.0.0.1:0", "--interval=500ms"]);
     command.args(["--credentials=credentials.json", "--cluster", &pachd.address]);
     let agent = Process::spawn("agent", &mut command, &folder.join("log"));
-    admin.wait_json("fleet describe a", "/management/locks_applied", true);
+    admin.wait_json("cluster describe a", "/management/locks_applied", true);
 
-    assert_eq!(admin.ok("fleet ca status"), "no CA is announced\n");
-    admin.fails(&format!("fleet ca announce {base}/new/peer-ca.crt"), 2, "between replicas");
-    admin.fails(&format!("fleet ca announce {base}/new/r0/api.crt"), 2, "is no CA");
-    assert!(admin.ok(&format!("fleet ca announce {base}/new/api-ca.crt")).contains("1 ready"));
+    assert_eq!(admin.ok("cluster ca status"), "no CA is announced\n");
+    admin.fails(&format!("cluster ca announce {base}/new/peer-ca.crt"), 2, "between replicas");
+    admin.fails(&format!("cluster ca announce {base}/new/r0/api.crt"), 2, "is no CA");
+    assert!(admin.ok(&format!("cluster ca announce {base}/new/api-ca.crt")).contains("1 ready"));
 
     // Muster still has the previous certificate.
-    admin.fails("fleet ca finish --wait 0s", 7, "not ready");
+    admin.fails("cluster ca finish --wait 0s", 7, "not ready");
     wait::until("the agent's refusal", || {
-        admin.run("fleet ca status").out.find("with the announced CAs")
+        admin.run("cluster ca status").out.find("with the announced CAs")
     });
 
     serve_certificate_of(&mut admin, "new");
-    admin.wait_json("fleet ca status", "/ready", 1);
-    admin.fails("fleet ca cancel", 1, "nothing was undone");
-    assert_eq!(admin.json("fleet ca status")["finished"], true);
+    admin.wait_json("cluster ca status", "/ready", 1);
+    admin.fails("cluster ca cancel", 1, "nothing was undone");
+    assert_eq!(admin.json("cluster ca status")["finished"], true);
     drop(agent);
     let _agent = Process::spawn("agent", &mut command, &folder.join("log"));
     let token = pachd.sign_in("ann@x.example", &[]);
@@ -67,5 +67,5 @@ async fn an_agent_follows_an_announced_ca_and_no_mistake_cuts_it_off() {
     assert!(!pachd.is_valid(&token));
 
     serve_certificate_of(&mut admin, "stranger");
-    admin.wait_json("fleet ca status", "/clusters/0/reason", "its agent does not report");
+    admin.wait_json("cluster ca status", "/clusters/0/reason", "its agent does not report");
 }

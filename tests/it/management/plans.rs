@@ -65,7 +65,7 @@ async fn the_plan_of_a_random_configuration_equals_the_change_that_follows() {
             let effects = items(&plan["effects"]).filter(|effect| effect["kind"] == kind);
             effects.flat_map(|effect| grants(effect, &effect["ids"])).collect()
         };
-        let listed = admin.json("fleet policy list");
+        let listed = admin.json("policy list");
         let after: BTreeSet<_> = items(&listed["policies"])
             .flat_map(|it| grants(&it["policy"], &it["clusters"]["ids"]))
             .collect();
@@ -82,32 +82,32 @@ async fn the_plan_of_a_random_configuration_equals_the_change_that_follows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denial_comes_before_the_first_change() {
     let admin = with_clusters(&[]).await;
-    admin.ok("fleet set c --tier test");
-    admin.ok("fleet policy set hr -l team=hr,tier=test --principal group:hr --role repoReader");
+    admin.ok("cluster update c --tier test");
+    admin.ok("policy create hr -l team=hr,tier=test --principal group:hr --role repoReader");
     admin.write("all.csv", "id,label:team,region\na,,eu\nb,hr,\nc,hr,\n");
     admin.with_roles("licenseAdmin", || {
         for command in
-            ["apply -f all.csv", "apply -f all.csv --dry-run", "fleet label c team=hr --dry-run"]
+            ["apply -f all.csv", "apply -f all.csv --dry-run", "cluster label c team=hr --dry-run"]
         {
             admin.fails(command, 1, "not authorized");
         }
     });
     assert!(admin.listed("--region eu").is_empty() && admin.listed("-l team").is_empty());
     let effect = "* Policy hr grants repoReader to group:hr in 1 cluster: c (1 not managed, where it has no effect)\n";
-    assert!(admin.ok("fleet label c team=hr --dry-run").ends_with(effect));
-    admin.fails("fleet label c team=hr", 0, effect);
+    assert!(admin.ok("cluster label c team=hr --dry-run").ends_with(effect));
+    admin.fails("cluster label c team=hr", 0, effect);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plans_name_the_incidents_that_end_and_begin() {
     let admin = with_clusters(&["--heartbeat-grace=1s"]).await;
-    admin.ok("fleet set a --tier production --interval 1s");
+    admin.ok("cluster update a --tier production --interval 1s");
     admin.wait_json("incident list", "/incidents/0/severity", "critical");
     let ends = "Open critical incidents end although the problem persists, for 1 cluster: a\n";
-    assert!(admin.ok("fleet set a b --mute --dry-run").ends_with(ends));
-    admin.fails("fleet maintenance start all -l env!=prod --for 1h --yes", 0, ends);
+    assert!(admin.ok("cluster update a b --mute --dry-run").ends_with(ends));
+    admin.fails("silence create all -l env!=prod --for 1h --yes", 0, ends);
     admin.wait_json("incident list", "/incidents", json!([]));
-    for command in ["fleet maintenance end all", "fleet label a env=prod"] {
+    for command in ["silence end all", "cluster label a env=prod"] {
         let plan = admin.ok(&format!("{command} --dry-run"));
         assert!(plan.contains("Silence all no longer covers"), "{plan}");
         assert!(plan.ends_with("New critical incidents open for 1 cluster: a\n"), "{plan}");
@@ -148,11 +148,11 @@ async fn the_removed_secret_of_a_client_does_not_come_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn plans_name_the_clusters_that_a_receiver_gains_and_loses() {
     let (admin, hook) = (with_clusters(&[]).await, WebhookServer::start(|_| Some(200)));
-    admin.ok("fleet label a b team=hr --yes");
-    let add = format!("notification add slack chat {} -l team=hr", hook.url);
+    admin.ok("cluster label a b team=hr --yes");
+    let add = format!("receiver create slack chat {} -l team=hr", hook.url);
     let gains = "* Receiver chat gets the incidents of 2 clusters: a, b\n";
     assert!(admin.ok(&format!("{add} --dry-run")).ends_with(gains));
-    assert_eq!(admin.json("notification list")["receivers"], json!([]));
+    assert_eq!(admin.json("receiver list")["receivers"], json!([]));
     admin.fails(&add, 0, gains);
     assert_ne!(admin.run(&format!("{add} --dry-run")).code, 0, "it exists");
     let stricter = admin.ok(&format!("{add} --replace --min-severity critical --dry-run"));
@@ -169,23 +169,23 @@ async fn plans_name_the_clusters_that_a_receiver_gains_and_loses() {
     assert_eq!(effects, ["* Receiver chat gets no new incidents of 1 cluster: b"]);
 
     admin.with_roles("licenseAdmin", || {
-        admin.fails("notification remove chat --dry-run", 1, "not authorized");
+        admin.fails("receiver delete chat --dry-run", 1, "not authorized");
     });
-    admin.fails("notification remove chat", 0, "gets no new incidents of 1 cluster: a\n");
+    admin.fails("receiver delete chat", 0, "gets no new incidents of 1 cluster: a\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     let admin = with_clusters(&[]).await;
-    admin.ok("fleet label a team=hr");
-    let effects = |line: &str| admin.json(&format!("fleet maintenance {line}"))["effects"].clone();
+    admin.ok("cluster label a team=hr");
+    let effects = |line: &str| admin.json(&format!("silence {line}"))["effects"].clone();
     let of_window = [effects("start work -l team=hr --for 1h"), effects("end work")];
     assert_eq!(effects("start work a --for 1h"), of_window[0]);
-    assert!(admin.json("fleet maintenance list")["single_clusters"][0]["start"].is_string());
+    assert!(admin.json("silence list")["single_clusters"][0]["start"].is_string());
     assert_eq!(effects("start work a --for 9h"), of_window[0], "an extension hides more");
     assert_eq!(effects("start work a --for 2h")[0]["kind"], "maintenance_shortens");
-    admin.ok("fleet maintenance start wide -l team --for 1h");
-    let plan = admin.ok("fleet maintenance end --cluster a --dry-run");
+    admin.ok("silence create wide -l team --for 1h");
+    let plan = admin.ok("silence end --cluster a --dry-run");
     assert!(plan.contains("a stays in the silence \"wide\""), "{plan}");
     assert_eq!(effects("end work"), of_window[1]);
     assert_eq!(of_window[1][0]["ids"], json!(["a"]));
@@ -194,13 +194,15 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_plan_of_an_enrollment_names_the_roles_that_begin_and_end() {
     let (admin, pachd) = (with_clusters(&[]).await, TestPachd::start(11).await);
-    admin.ok("fleet label a team=hr");
+    admin.ok("cluster label a team=hr");
     for team in ["hr", "lab"] {
-        admin.ok(&format!("fleet policy set {team} -l team={team} --principal group:{team} --role repoReader --yes"));
+        admin.ok(&format!(
+            "policy create {team} -l team={team} --principal group:{team} --role repoReader --yes"
+        ));
     }
     let plan = |id, flags| admin.ok(&format!("{} {flags}", enroll(id, &pachd)));
     let grants = "* Policy hr grants repoReader to group:hr in 1 cluster";
-    let token = admin.json("fleet enrollment-token create --label team=hr");
+    let token = admin.json("cluster enrollment-token create --label team=hr");
     admin.write("token", token["secret"].as_str().unwrap());
     admin.with_roles("none", || {
         let shown = plan("new", "--enrollment-token-file token --dry-run");

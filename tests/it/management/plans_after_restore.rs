@@ -12,7 +12,7 @@ use crate::support::wait;
 const REPLACED: &str = "replace any that a restore has lost";
 
 fn set(name: &str, team: &str) -> String {
-    format!("fleet policy set {name} -l team={team} --principal group:{name} --role clusterAdmin")
+    format!("policy create {name} -l team={team} --principal group:{name} --role clusterAdmin")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,19 +21,19 @@ async fn no_removed_role_returns_without_being_shown() {
     let (pachd, mut agent) = admin.manage("a", 12, "--label team=hr").await;
     let has_role = |name: &str| !pachd.roles("", &format!("group:{name}")).is_empty();
     admin.ok(&format!("{} --yes", set("old", "hr")));
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     admin.ok("snapshot save saved.snap");
-    admin.ok("fleet policy remove old --yes");
+    admin.ok("policy delete old --yes");
     admin.ok(&format!("{} --yes", set("new", "hr")));
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     agent.kill();
     admin.restore("saved.snap");
 
     let unrelated = set("other", "none");
     assert!(admin.ok(&format!("{unrelated} --dry-run")).contains(REPLACED), "before any report");
     agent.launch();
-    admin.wait_json("fleet describe a", "/management/has_newer_state", true);
-    for command in [&unrelated, "fleet policy confirm"] {
+    admin.wait_json("cluster describe a", "/management/has_newer_state", true);
+    for command in [&unrelated, "policy confirm"] {
         let shown = at_terminal(&admin.cli, command, || "n");
         for line in [
             "Policy old grants clusterAdmin to group:old in 1 cluster: a",
@@ -43,12 +43,12 @@ async fn no_removed_role_returns_without_being_shown() {
             assert!(shown.contains(line), "{shown}");
         }
     }
-    admin.fails("fleet label a team-", 0, "changes no roles in 1 cluster: a");
+    admin.fails("cluster label a team-", 0, "changes no roles in 1 cluster: a");
     admin.with_roles("fleetViewer", || {
-        admin.fails("fleet policy confirm --dry-run", 0, "no effects are shown");
+        admin.fails("policy confirm --dry-run", 0, "no effects are shown");
     });
-    let shown = at_terminal(&admin.cli, "fleet policy confirm", || {
-        admin.ok("fleet label a team=hr");
+    let shown = at_terminal(&admin.cli, "policy confirm", || {
+        admin.ok("cluster label a team=hr");
         "y"
     });
     assert!(shown.contains(OUTDATED), "{shown}");
@@ -68,18 +68,18 @@ async fn no_removed_role_returns_without_being_shown() {
             is_done.then_some(())
         });
     });
-    admin.wait_json("fleet describe a", "/management/has_newer_state", false);
+    admin.wait_json("cluster describe a", "/management/has_newer_state", false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_apply_is_finished_also_for_agents_that_the_backup_does_not_know() {
     let (mut admin, pachd) = (Administrator::start().await, TestPachd::start(12).await);
-    admin.ok(&format!("fleet enroll a --cluster {} --label team=hr --yes", pachd.address));
+    admin.ok(&format!("cluster create a --cluster {} --label team=hr --yes", pachd.address));
     admin.ok(&format!("{} --yes", set("old", "hr")));
     admin.ok("snapshot save saved.snap");
     admin.restore("saved.snap");
     assert!(admin.ok(&format!("{} --dry-run", set("other", "none"))).contains(REPLACED));
-    let plan = admin.ok("fleet label a team- --dry-run");
+    let plan = admin.ok("cluster label a team- --dry-run");
     assert!(plan.contains("withdraws") && plan.contains("changes no roles"), "{plan}");
 
     admin.write("none.yaml", "policies: {}");

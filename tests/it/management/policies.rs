@@ -1,4 +1,4 @@
-//! `muster fleet policy` and `muster fleet access`, with agents.
+//! `muster policy` and `muster access list`, with agents.
 
 use expect_test::expect;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::support::test_pachd::TestPachd;
 use crate::support::wait;
 
 const DATA: &str = "group:data";
-const SET: &str = "fleet policy set readers --principal group:data";
+const SET: &str = "policy create readers --principal group:data";
 
 fn wait_roles(pachd: &TestPachd, project: &str, roles: &[&str]) {
     wait::until(&format!("the roles {roles:?}"), || {
@@ -23,7 +23,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
     let (a, _agent) = admin.manage("a", 11, "--label team=data").await;
     let (b, _agent) = admin.manage("b", 12, "--label team=web").await;
     admin.ok("license add-cluster --id plain --address grpc://plain.example:30650");
-    admin.ok("fleet label plain team=data");
+    admin.ok("cluster label plain team=data");
     assert_eq!(admin.listed("--managed"), ["a", "b"]);
     assert_eq!(admin.listed("--managed=false"), ["plain"]);
     rejected_changes(&admin);
@@ -31,31 +31,31 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
     a.set_roles("", DATA, &["debugger"]);
     let mut transcript = admin.transcript();
     let first = format!("{SET} -l team=data --role repoReader,debugger");
-    transcript.run(&format!("{first} --dry-run")).run("fleet policy list");
+    transcript.run(&format!("{first} --dry-run")).run("policy list");
     transcript.run(&format!("{first} --yes")).run(&first);
     wait_roles(&a, "", &["debugger", "repoReader"]);
-    admin.wait_json("fleet policy describe readers", "/pending/total", 0);
+    admin.wait_json("policy describe readers", "/pending/total", 0);
     assert!(b.roles("", DATA).is_empty());
-    transcript.run("fleet policy list").run("fleet access group:data");
-    transcript.run("fleet access group:data --cluster b").run("fleet access ann@x.example");
+    transcript.run("policy list").run("access list group:data");
+    transcript.run("access list group:data --cluster b").run("access list ann@x.example");
 
     // The role that was there before stays.
     transcript.run(&format!("{SET} -l team=web --role projectViewer --project lab --yes"));
     wait_roles(&a, "", &["debugger"]);
-    admin.wait_json("fleet describe b", "/management/drift/0/kind", "missing-project");
-    assert!(admin.ok("fleet describe b").contains("missing-project  readers  lab"));
+    admin.wait_json("cluster describe b", "/management/drift/0/kind", "missing-project");
+    assert!(admin.ok("cluster describe b").contains("missing-project  readers  lab"));
     assert!(admin.run("status").out.contains("policies have drift"));
     b.create_project("lab");
     wait_roles(&b, "lab", &["projectViewer"]);
-    admin.wait_json("fleet describe b", "/management/drift", json!([]));
+    admin.wait_json("cluster describe b", "/management/drift", json!([]));
     b.set_roles("lab", DATA, &[]);
-    admin.wait_json("fleet describe b", "/management/drift/0/kind", "repaired");
+    admin.wait_json("cluster describe b", "/management/drift/0/kind", "repaired");
     assert_eq!(b.roles("lab", DATA), ["projectViewer"]);
 
-    transcript.run("fleet policy remove readers --yes").run("fleet policy confirm --yes");
+    transcript.run("policy delete readers --yes").run("policy confirm --yes");
     wait_roles(&b, "lab", &[]);
     expect![[r#"
-        $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger --dry-run
+        $ policy create readers --principal group:data -l team=data --role repoReader,debugger --dry-run
         plan: create the policy readers
         selector:    team=data
         principals:  group:data
@@ -66,9 +66,9 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed, where it has no effect)
         2| server: SERVER (context test)
-        $ fleet policy list
+        $ policy list
         no policies
-        $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger --yes
+        $ policy create readers --principal group:data -l team=data --role repoReader,debugger --yes
         plan: create the policy readers
         selector:    team=data
         principals:  group:data
@@ -81,13 +81,13 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         policy readers is set, but has no effect in 1 of its 2 clusters, until an agent manages them
           try: muster cluster list --managed=false
         2| server: SERVER (context test)
-        $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger
+        $ policy create readers --principal group:data -l team=data --role repoReader,debugger
         policy readers is unchanged
         2| server: SERVER (context test)
-        $ fleet policy list
+        $ policy list
         NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT  ENDS
         readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0      never
-        $ fleet access group:data
+        $ access list group:data
         principal: group:data
 
         ROLES                 ON       POLICY   THROUGH     IN                                    ENDS
@@ -98,14 +98,14 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         repoReader     cluster  a        group:data  policy readers
         The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster access list shows the affected clusters
-        $ fleet access group:data --cluster b
+        $ access list group:data --cluster b
         principal: group:data
 
         no policy grants a role
 
         no cluster reports a role
         The oldest of the clusters' reports was read AGE
-        $ fleet access ann@x.example
+        $ access list ann@x.example
         principal: user:ann@x.example
         groups:    not known, so policies for the user's groups are not listed
 
@@ -119,7 +119,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         projectWriter   project default  b         allClusterUsers  a direct grant
         The oldest of the clusters' reports was read AGE
         the report is incomplete for 1 of 3 cluster(s): muster access list shows the affected clusters
-        $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
+        $ policy create readers --principal group:data -l team=web --role projectViewer --project lab --yes
         plan: change the policy readers
         selector:    team=data -> team=web
         principals:  group:data
@@ -136,7 +136,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         policy readers is set
         2| server: SERVER (context test)
         2| warning: this replaces the policy readers, which loses: debugger, repoReader. To keep these, use muster policy update
-        $ fleet policy remove readers --yes
+        $ policy delete readers --yes
         plan: remove the policy readers
         selector:    team=web
         principals:  group:data
@@ -148,7 +148,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         * Policy readers withdraws projectViewer on project lab from group:data in 1 cluster: b
         policy readers is removed
         2| server: SERVER (context test)
-        $ fleet policy confirm --yes
+        $ policy confirm --yes
         no policies
 
         plan: no agent reports newer policies
@@ -168,10 +168,10 @@ fn rejected_changes(admin: &Administrator) {
     ] {
         admin.fails(&format!("{SET} {flags}"), 2, text);
     }
-    admin.fails("fleet policy remove readers --yes", 1, "there is no policy");
-    admin.fails("fleet policy describe readers", 1, "there is no policy");
+    admin.fails("policy delete readers --yes", 1, "there is no policy");
+    admin.fails("policy describe readers", 1, "there is no policy");
     admin.with_roles("licenseAdmin", || {
         admin.fails(&format!("{SET} --all --role repoReader --yes"), 1, "not authorized");
-        assert_eq!(admin.ok("fleet policy list"), "no policies\n");
+        assert_eq!(admin.ok("policy list"), "no policies\n");
     });
 }

@@ -26,7 +26,7 @@ fn wait_incident(admin: &Administrator, text: &str) -> String {
 async fn an_outage_and_a_silent_agent_have_their_own_incident_and_history() {
     let admin = Administrator::with_flags(&["--heartbeat-grace=3s"]).await;
     let (pachd, mut agent) = admin.manage("a", 11, "").await;
-    admin.wait_json("fleet describe a", "/probes/0/result", "ok");
+    admin.wait_json("cluster describe a", "/probes/0/result", "ok");
 
     pachd.fail_next(WRITE, Fault::Error(READ_ONLY));
     let cause = format!("users cannot write files (database): {READ_ONLY}");
@@ -34,24 +34,24 @@ async fn an_outage_and_a_silent_agent_have_their_own_incident_and_history() {
     assert!(admin.ok("cluster list").contains("down: database; "));
     pachd.fail_next(LOGIN, Fault::Error(ETCD_FULL));
     admin.wait_json(
-        "fleet describe a",
+        "cluster describe a",
         "/probes/0/detail",
         format!("users cannot sign in (etcd): {ETCD_FULL}"),
     );
     pachd.repair();
-    admin.wait_json("fleet describe a", "/state", "HEALTHY");
+    admin.wait_json("cluster describe a", "/state", "HEALTHY");
 
     agent.kill();
     assert!(
         wait_incident(&admin, "locks and policies do not arrive").contains("An agent is silent")
     );
-    assert_eq!(admin.json("fleet describe a")["probes"][1]["result"], "not checked");
+    assert_eq!(admin.json("cluster describe a")["probes"][1]["result"], "not checked");
 
-    let report = admin.ok("fleet report a --managed");
+    let report = admin.ok("cluster report a --managed");
     assert!(report.contains(&cause) && report.contains("the agent sent no heartbeats"), "{report}");
-    assert_eq!(admin.json("fleet report a --managed=false")["clusters"], json!([]));
-    assert_eq!(admin.json("fleet report a --month 2020-02")["until"], "2020-03-01T00:00:00Z");
-    admin.fails("fleet report a b", 1, "no cluster is registered as \"b\"");
+    assert_eq!(admin.json("cluster report a --managed=false")["clusters"], json!([]));
+    assert_eq!(admin.json("cluster report a --month 2020-02")["until"], "2020-03-01T00:00:00Z");
+    admin.fails("cluster report a b", 1, "no cluster is registered as \"b\"");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,8 +77,8 @@ async fn an_expired_certificate_is_an_outage_and_disabled_probes_send_nothing() 
     pachd.calls();
     let _agent = Process::spawn("agent", &mut command, &folder.join("log"));
 
-    admin.wait_json("fleet describe a", "/probes/2/result", "failed");
-    let cluster = admin.json("fleet describe a");
+    admin.wait_json("cluster describe a", "/probes/2/result", "failed");
+    let cluster = admin.json("cluster describe a");
     assert!(cluster["agent_problem"].to_string().contains("expired at 2020-01-31"), "{cluster}");
     assert_eq!(cluster["probes"][0]["detail"], "it is turned off");
     let calls = pachd.calls().concat();

@@ -1,10 +1,10 @@
-//! `muster fleet access --all`: what the clusters really have, and what the report lacks.
+//! `muster access list --all`: what the clusters really have, and what the report lacks.
 
 use super::administrator::Administrator;
 use crate::support::pachd_state::Binding;
 use crate::support::wait;
 
-const CSV: &str = "fleet access --all --refresh -o csv";
+const CSV: &str = "access list --all --refresh -o csv";
 
 /// The lines of a principal, without the times.
 fn lines_of(csv: &str, principal: &str) -> Vec<String> {
@@ -17,8 +17,8 @@ fn lines_of(csv: &str, principal: &str) -> Vec<String> {
 async fn roles_that_were_given_by_hand_appear_and_disappear() {
     let admin = Administrator::start().await;
     let (pachd, _agent) = admin.manage("a", 11, "--tier production").await;
-    admin.ok("fleet policy set admins --all --principal group:ops --role clusterAdmin --yes");
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.ok("policy create admins --all --principal group:ops --role clusterAdmin --yes");
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
     // pachd now lists Bob in the group ops, too.
     pachd.sign_in("bob@x.example", &["all"]);
     pachd.sign_in("ann@x.example", &["all", "ops"]);
@@ -26,7 +26,7 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     pachd.set_roles("default/images", "user:ann@x.example", &["repoOwner"]);
     pachd.set_roles("", "group:=nobody", &["clusterAdmin"]);
     let token = pachd.state().issue_token("robot:ci");
-    admin.ok("fleet access --all --refresh");
+    admin.ok("access list --all --refresh");
 
     let lock = admin.run("auth lock ANN@x.example");
     assert!(lock.err.contains("repoOwner on repo default/images in a"), "{lock:?}");
@@ -41,14 +41,13 @@ async fn roles_that_were_given_by_hand_appear_and_disappear() {
     assert_eq!(lines_of(&csv, "robot:ci"), ["robot:ci,,a,,,,,,,never,token-without-expiry,,"]);
     assert_eq!(lines_of(&csv, "user:bob@x.example"), ["user:bob@x.example,,a,,,,,,,,,,"]);
     assert!(!csv.contains(&token));
-    assert!(admin.ok("fleet access ann@x.example").contains("repo default/images"));
+    assert!(admin.ok("access list ann@x.example").contains("repo default/images"));
 
-    let findings =
-        admin.json("fleet access --all --findings --role CLUSTERADMIN --tier production");
+    let findings = admin.json("access list --all --findings --role CLUSTERADMIN --tier production");
     let principals = findings["rows"].as_array().unwrap().iter().map(|row| &row["principal"]);
     assert_eq!(principals.collect::<Vec<_>>(), ["group:=nobody", "user:ann@x.example"]);
-    admin.fails("fleet access --all --role clusterAdmn", 2, "clusterAdmin");
-    admin.fails("fleet access --all --cluster a,b", 1, "no cluster b");
+    admin.fails("access list --all --role clusterAdmn", 2, "clusterAdmin");
+    admin.fails("access list --all --cluster a,b", 1, "no cluster b");
 
     pachd.set_roles("default/images", "user:ann@x.example", &[]);
     pachd.state().tokens.remove(&token);
@@ -76,14 +75,14 @@ async fn an_auditor_reads_the_report_and_learns_what_it_lacks() {
         pachd.set_roles("default", &format!("user:{number}@x.example"), &["repoReader"]);
     }
 
-    admin.with_roles("fleetViewer", || admin.fails("fleet access --all", 1, "accessViewer"));
+    admin.with_roles("fleetViewer", || admin.fails("access list --all", 1, "accessViewer"));
     admin.with_roles("accessViewer", || {
         let report = admin.run(CSV);
         assert_eq!(report.code, 7);
         assert!(report.out.contains(",,plain,,,,,,,,incomplete (unmanaged): it has no agent"));
         assert_eq!(report.out.matches(",repoReader,").count(), 12_000, "{}", report.err);
 
-        for allowed in ["fleet access --all --managed", "user list", "directory list", "audit list"]
+        for allowed in ["access list --all --managed", "user list", "directory list", "audit list"]
         {
             admin.ok(allowed);
         }
@@ -93,7 +92,7 @@ async fn an_auditor_reads_the_report_and_learns_what_it_lacks() {
     for number in 12_000..40_000 {
         pachd.set_roles("default", &format!("user:{number}@x.example"), &["repoReader"]);
     }
-    let gap = "fleet access --all --cluster a --role debugger";
+    let gap = "access list --all --cluster a --role debugger";
     assert_eq!(admin.json(&format!("{gap} --refresh"))["gaps"][0]["kind"], "partial");
     agent.kill();
     wait::until("a stale report", || {
@@ -109,9 +108,9 @@ async fn the_review_has_the_roles_at_muster_and_the_ends_of_roles() {
     admin.ok("auth set enterprise clusterAdmin robot:deploy");
     admin.ok("auth get-robot-token deploy --enterprise");
     admin.ok(&format!(
-        "fleet policy set p --all --principal user:c@x.example --role debugger --until {END} --yes"
+        "policy create p --all --principal user:c@x.example --role debugger --until {END} --yes"
     ));
-    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.wait_json("cluster describe a", "/management/policies_applied", true);
 
     let csv = admin.ok(CSV);
     assert_eq!(
@@ -122,7 +121,7 @@ async fn the_review_has_the_roles_at_muster_and_the_ends_of_roles() {
         csv.contains(&format!("user:c@x.example,debugger,a,cluster,,policy,p,,,,,{END},")),
         "{csv}"
     );
-    for command in ["user describe", "fleet access"] {
+    for command in ["user describe", "access list"] {
         let text = admin.ok(&format!("{command} c@x.example"));
         assert!(text.contains("knows no login") && text.matches(END).count() == 2, "{text}");
     }

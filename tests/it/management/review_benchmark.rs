@@ -113,7 +113,7 @@ async fn cost_of_the_reports_on_access() {
         let upload = measure(Box::pin(async { drop(uploads.await) })).await;
         let cli = Cli::connected(&replicas.pachd_address(0));
         let print = move || {
-            let csv = cli.run(&["fleet", "access", "--all", "--text=.example", "-o", "csv"]).out;
+            let csv = cli.run(&["access", "list", "--all", "--text=.example", "-o", "csv"]).out;
             assert_eq!(u32::try_from(csv.matches("repoWriter").count()), Ok(CLUSTERS * bindings));
         };
         let report =

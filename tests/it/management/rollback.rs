@@ -46,9 +46,9 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     let replicas = PREVIOUS.start(&previous, deferring()).await;
     let mut admin = Administrator { cli: Cli::connected(&replicas.pachd_address(0)), replicas };
     let pachd = TestPachd::start(12).await;
-    admin.ok(&format!("fleet enroll a --cluster {} --no-login --yes", pachd.address));
+    admin.ok(&format!("cluster create a --cluster {} --no-login --yes", pachd.address));
     let agent = start_agent(&admin, &previous, &pachd);
-    admin.wait_json("fleet describe a", "/management/locks_applied", true);
+    admin.wait_json("cluster describe a", "/management/locks_applied", true);
 
     restart(&mut admin, current, &[0, 1]);
     admin.fails("upgrade finalize --yes", 1, "r2 runs version");
@@ -57,9 +57,7 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     let agent = start_agent(&admin, current, &pachd);
     admin.ok("auth lock ann@x.example --wait 60s");
     admin.ok("license add-cluster --id new --address grpc://new.example:30650");
-    admin.ok(
-        "fleet policy set guest --all --principal user:guest@x --role repoReader --for 1h --yes",
-    );
+    admin.ok("policy create guest --all --principal user:guest@x --role repoReader --for 1h --yes");
     let has_role = || !pachd.roles("", "user:guest@x").is_empty();
     wait::until("the role", || has_role().then_some(()));
     admin.wait_json("status", "/pending_upgrade/obstacles", json!([]));
@@ -71,7 +69,7 @@ async fn a_deferred_upgrade_is_rolled_back_without_loss_and_later_finalized() {
     wait_feature_level(&admin.replicas, PREVIOUS.feature_level).await;
     assert_eq!(admin.listed(""), ["a", "new"]);
     assert!(admin.ok("auth list-locks").contains("ann@x.example"));
-    admin.ok("fleet policy remove guest --yes");
+    admin.ok("policy delete guest --yes");
     wait::until("the previous agent to remove the role", || (!has_role()).then_some(()));
 
     restart(&mut admin, current, &[2, 1, 0]);

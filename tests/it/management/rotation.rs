@@ -1,4 +1,4 @@
-//! `muster fleet rotate-secrets`, and the delivery of a renewed license.
+//! `muster cluster rotate-secrets`, and the delivery of a renewed license.
 
 use expect_test::expect;
 use muster_pachyderm::enterprise_v2::State;
@@ -36,10 +36,10 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
 
     let mut transcript = admin.transcript();
     for flags in ["", "unknown", "plain", "--all --dry-run", "--all"] {
-        transcript.run(format!("fleet rotate-secrets {flags}").trim());
+        transcript.run(format!("cluster rotate-secrets {flags}").trim());
     }
     assert_eq!([&a, &b, &plain].map(secrets), before);
-    transcript.run("fleet rotate-secrets --all --yes");
+    transcript.run("cluster rotate-secrets --all --yes");
     assert_rotated(&admin, "a", &a, &before[0]).await;
     assert_rotated(&admin, "b", &b, &before[1]).await;
     assert_eq!(secrets(&plain), before[2]);
@@ -57,33 +57,33 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
     assert_eq!(secrets(&a), rotated);
 
     agent.kill();
-    transcript.run("fleet rotate-secrets a --wait 0s");
-    assert!(admin.ok("fleet describe a").contains("unfinished, requested"));
+    transcript.run("cluster rotate-secrets a --wait 0s");
+    assert!(admin.ok("cluster describe a").contains("unfinished, requested"));
     agent.launch();
-    admin.wait_json("fleet describe a", "/management/rotation_requested_at", ());
+    admin.wait_json("cluster describe a", "/management/rotation_requested_at", ());
     assert_rotated(&admin, "a", &a, &rotated).await;
     expect![[r#"
-        $ fleet rotate-secrets
+        $ cluster rotate-secrets
         2| error: no clusters are selected
         2|   try:   give IDs of clusters, or a filter such as --selector team=data
         exit 2
-        $ fleet rotate-secrets unknown
+        $ cluster rotate-secrets unknown
         2| server: SERVER (context test)
         2| error: no cluster is registered as "unknown"
         2|   cause: nothing was changed
         2|   try:   muster cluster list
         exit 1
-        $ fleet rotate-secrets plain
+        $ cluster rotate-secrets plain
         2| server: SERVER (context test)
         2| error: no agent manages 1 cluster: plain
         2|   cause: only an agent can give a cluster its new secrets, so enroll the cluster first
         2|   try:   muster cluster enrollment-token create --cluster plain
         exit 1
-        $ fleet rotate-secrets --all --dry-run
+        $ cluster rotate-secrets --all --dry-run
         plan: rotate the secrets of 2 clusters: a, b
         skipped, as not managed: 1 cluster: plain
         2| server: SERVER (context test)
-        $ fleet rotate-secrets --all
+        $ cluster rotate-secrets --all
         plan: rotate the secrets of 2 clusters: a, b
         skipped, as not managed: 1 cluster: plain
         2| server: SERVER (context test)
@@ -91,12 +91,12 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         2|   cause: This will rotate the secrets of 2 clusters: a, b
         2|   try:   --yes
         exit 2
-        $ fleet rotate-secrets --all --yes
+        $ cluster rotate-secrets --all --yes
         plan: rotate the secrets of 2 clusters: a, b
         skipped, as not managed: 1 cluster: plain
         rotated the secrets of 2 clusters: a, b
         2| server: SERVER (context test)
-        $ fleet rotate-secrets a --wait 0s
+        $ cluster rotate-secrets a --wait 0s
         plan: rotate the secrets of 1 cluster: a
         2| server: SERVER (context test)
         2| error: the rotation is not finished in 1 cluster: a

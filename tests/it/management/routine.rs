@@ -7,8 +7,8 @@ use crate::support::backups::activate_and_wait_for_backups;
 use crate::support::cli::Cli;
 use crate::support::process::EXIT_REJECTED;
 use crate::support::replicas::{Replicas, Setup};
-use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
+use crate::support::{http, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
@@ -22,7 +22,7 @@ async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
     activate_and_wait_for_backups(&admin.replicas, 0).await;
     admin.ok("license add-cluster --id a --address grpc://a.example:30650 --secret s");
     let receiver = WebhookServer::start(|_| Some(200));
-    admin.ok(&format!("notification add slack pager {} --min-severity critical", receiver.url));
+    admin.ok(&format!("receiver create slack pager {} --min-severity critical", receiver.url));
     admin.ok("backup run --to backups");
     let backups = admin.ok("backup list --from backups");
 
@@ -35,7 +35,7 @@ async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
     let drill = format!("--address {}", admin.replicas.pachd_address(1));
     wait::until("its incident", || admin.ok(&format!("incident list {drill}")).find("restore"));
     assert!(admin.run(&format!("status {drill}")).out.contains("in drill mode"));
-    admin.fails(&format!("notification test pager {drill}"), 1, "drill");
+    admin.fails(&format!("receiver test pager {drill}"), 1, "drill");
     admin.fails(&format!("backup run --to backups {drill}"), 1, "drill");
     let refused = admin.replicas.client(1).heartbeat("a", "s", "2.11.6").await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
@@ -59,9 +59,11 @@ async fn plans_show_a_role_that_stays_and_the_loss_of_own_access() {
     let (pachd, _agent) = admin.manage("a", 12, "").await;
     pachd.set_roles("", "group:hr", &["repoReader"]);
     let plan_of_removal = |flags: &str| {
-        admin.ok(&format!("fleet policy set hr --all --principal group:hr,group:it --role repoReader --yes {flags}"));
-        admin.wait_json("fleet describe a", "/management/policies_applied", true);
-        admin.ok("fleet policy remove hr --dry-run")
+        admin.ok(&format!(
+            "policy create hr --all --principal group:hr,group:it --role repoReader --yes {flags}"
+        ));
+        admin.wait_json("cluster describe a", "/management/policies_applied", true);
+        admin.ok("policy delete hr --dry-run")
     };
 
     let plan = plan_of_removal("");
@@ -70,7 +72,7 @@ async fn plans_show_a_role_that_stays_and_the_loss_of_own_access() {
         "{plan}"
     );
     assert!(plan_of_removal("--take-over").contains("from group:hr, group:it in"));
-    admin.ok("fleet policy remove hr --yes");
+    admin.ok("policy delete hr --yes");
     wait::until("the end of the role", || pachd.roles("", "group:hr").is_empty().then_some(()));
 
     admin.with_roles("clusterAdmin", || {
@@ -94,7 +96,7 @@ async fn ordinary_input_works_or_is_explained() {
     assert!(admin.cli.run(&["fleet\u{a0}list"]).err.contains("no-break space"));
     admin.write("p.yaml", &format!("{policy}    description: 👩\u{200d}💻\n"));
     admin.ok("apply -f p.yaml --yes");
-    assert!(admin.ok("fleet policy describe p").contains("👩\u{200d}💻"));
+    assert!(admin.ok("policy describe p").contains("👩\u{200d}💻"));
 
     assert!(admin.ok("audit list --since 2020-01-31T12:00:00+0100").contains("policy:p"));
     admin.write("audit", &(admin.ok("audit export") + "\r\n"));
@@ -104,7 +106,7 @@ async fn ordinary_input_works_or_is_explained() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_that_takes_over_can_be_exported_and_applied() {
     let admin = Administrator::start().await;
-    admin.ok("fleet policy set p --all --principal group:a --role repoReader --take-over --yes");
+    admin.ok("policy create p --all --principal group:a --role repoReader --take-over --yes");
     admin.write("all.yaml", &admin.ok("export"));
     admin.ok("diff -f all.yaml");
 }
@@ -112,7 +114,14 @@ async fn a_policy_that_takes_over_can_be_exported_and_applied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rotation_in_files_never_keeps_the_wrong_token() {
     let admin = Administrator::start().await;
-    admin.write("token", &"t".repeat(32));
+    let [old, new] = ["o", "n"].map(|letter| letter.repeat(32));
+    let statuses = || {
+        [&old, &new].map(|token| {
+            let headers = [("authorization", &*format!("Bearer {token}"))];
+            let port = admin.replicas.replica(0).identity;
+            http::request(port, "GET", "/dex/scim/c/Users", &headers).unwrap().status
+        })
+    };
     let set_tokens = |tokens: &str| {
         let config = format!(
             "host: '127.0.0.1:1', scimToken: {tokens}, userSearch: {{baseDN: dc=a, username: uid}}"
@@ -123,10 +132,17 @@ async fn a_rotation_in_files_never_keeps_the_wrong_token() {
         );
     };
 
-    for tokens in ["{file: token}", "[stored, {file: token}]"] {
+    let apply = |token: &str, tokens: &str| {
+        admin.write("token", token);
         set_tokens(tokens);
         admin.ok("apply -f c.yaml --yes");
-    }
+        statuses()
+    };
+
+    assert_eq!(apply(&old, "{file: token}"), [200, 401]);
+    assert_eq!(apply(&new, "[stored, {file: token}]"), [200, 200]);
     set_tokens("[stored]");
     assert!(admin.run("apply -f c.yaml --yes").err.contains("which secret to keep"));
+    assert_eq!(statuses(), [200, 200]);
+    assert_eq!(apply(&new, "{file: token}"), [401, 200]);
 }

@@ -15,7 +15,7 @@ use crate::support::replicas::muster;
 use crate::support::test_pachd::{Fault, TestPachd};
 use crate::support::{ports, wait};
 
-const CREATE_TOKEN: &str = "fleet enrollment-token create --cluster a --reusable --tier test";
+const CREATE_TOKEN: &str = "cluster enrollment-token create --cluster a --reusable --tier test";
 const ROOT_TOKEN: &str = "the-root-token-of-the-cluster";
 
 struct Pod {
@@ -98,7 +98,7 @@ async fn an_agent_enrolls_once_it_can_and_then_needs_no_token() {
     pod.wait_ready().await;
     assert_eq!(pachd.state().tokens[ROOT_TOKEN], ROOT);
     assert_eq!(pachd.state().config.redirect_uri, "https://a.example/authorization-code/callback");
-    assert_eq!(admin.json("fleet describe a")["tier"], "test");
+    assert_eq!(admin.json("cluster describe a")["tier"], "test");
     for file in fs::read_dir(pod.folder.path().join("record.enrollment")).unwrap() {
         assert!(!fs::read_to_string(file.unwrap().path()).unwrap().contains(ROOT_TOKEN));
     }
@@ -120,7 +120,7 @@ async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
     pod.wait_ready().await;
     let robots = pachd.state().tokens.values().filter(|it| *it == muster_agent::ROBOT).count();
     assert_eq!(robots, 1, "the token on the lost volume still administers the cluster");
-    assert_eq!(admin.json("fleet enrollment-token list")["tokens"][0]["uses"], 2);
+    assert_eq!(admin.json("cluster enrollment-token list")["tokens"][0]["uses"], 2);
     let audit = admin.ok("audit list");
     let uses = audit
         .lines()
@@ -132,7 +132,7 @@ async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
     assert!(!copy.state().is_auth_active());
 
     pachd.state().deployment_id = "upgraded".to_owned();
-    wait::until("the event", || admin.ok("fleet events").find("new deployment ID upgraded"));
+    wait::until("the event", || admin.ok("cluster events").find("new deployment ID upgraded"));
     assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
 
     let issuer = pachd.state().config.issuer.replace("127.0.0.1", "localhost");
@@ -141,9 +141,9 @@ async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
     assert_eq!(pachd.state().config.issuer, issuer);
 
     *pachd.state() = PachdState::new(11, "reinstalled");
-    admin.wait_json("fleet describe a", "/management/locks_applied", false);
+    admin.wait_json("cluster describe a", "/management/locks_applied", false);
     pod.write("token", &admin.ok(CREATE_TOKEN));
-    admin.wait_json("fleet describe a", "/management/locks_applied", true);
+    admin.wait_json("cluster describe a", "/management/locks_applied", true);
     assert_enforces_a_lock(&admin, &pachd, "bob@x.example");
 }
 
@@ -160,15 +160,17 @@ async fn an_agent_follows_new_addresses_without_a_token_and_reports_a_failure() 
     pod.flags = pod.flags.replace("https://a.example", "grpc://new.example:30650");
     pachd.fail_next("auth_v2.API/SetConfiguration", Fault::Always);
     pod.restart();
-    wait::until("the condition", || admin.ok("fleet describe a").find("cannot apply its settings"));
+    wait::until("the condition", || {
+        admin.ok("cluster describe a").find("cannot apply its settings")
+    });
 
     pachd.repair();
     wait::until("the end of the failure", || {
-        (!admin.ok("fleet describe a").contains("cannot apply its settings")).then_some(())
+        (!admin.ok("cluster describe a").contains("cannot apply its settings")).then_some(())
     });
     assert!(pachd.state().config.redirect_uri.starts_with("http://new.example:30657/"));
     assert!(format!("{:?}", pachd.state().registration).contains("localhost"));
-    assert!(admin.ok("fleet describe a").contains("new.example"));
+    assert!(admin.ok("cluster describe a").contains("new.example"));
     assert!(admin.ok("audit list").contains("agent:a"));
     assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
 }
@@ -185,14 +187,14 @@ async fn console_gets_its_client_and_doctor_names_a_cluster_without_a_token() {
     pod.write("console", "the-secret-of-console\n");
     pod.flags.push_str(" --console-secret-file console");
     pod.restart();
-    admin.wait_json("fleet describe a", "/management/clients/1", "a-console");
+    admin.wait_json("cluster describe a", "/management/clients/1", "a-console");
     let console = admin.ok("idp get-client a-console");
     assert!(console.contains("the-secret-of-console"), "{console}");
     assert!(console.contains("https://a.example/oauth/callback/?inline=true"), "{console}");
     assert!(admin.ok("idp get-client a").contains("a-console"));
 
-    let id = admin.json("fleet enrollment-token list")["tokens"][0]["id"].clone();
-    admin.ok(&format!("fleet enrollment-token revoke {}", id.as_str().unwrap()));
+    let id = admin.json("cluster enrollment-token list")["tokens"][0]["id"].clone();
+    admin.ok(&format!("cluster enrollment-token revoke {}", id.as_str().unwrap()));
     assert!(admin.run("doctor").out.contains(advice));
     pod.write("token", &admin.ok(CREATE_TOKEN));
     wait::until("the end of the advice", || {

@@ -131,11 +131,11 @@ async fn the_group_uses_a_reloaded_heartbeat_grace() {
     client.activate(&code()).await.unwrap();
     let secret = client.add("pach-1", "grpc://pach-1:30650").await.unwrap();
     let cli = Cli::connected(&replicas.pachd_address(0));
-    cli.ok(&["fleet", "set", "pach-1", "--interval", "1s"]);
+    cli.ok(&["cluster", "update", "pach-1", "--interval", "1s"]);
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
     reload(&mut replicas, "heartbeat-grace = '1s'");
     wait::until("a cluster with missing heartbeats", || {
-        let listed = cli.ok(&["fleet", "list", "--state", "late,missing,lost", "-o", "name"]);
+        let listed = cli.ok(&["cluster", "list", "--state", "late,missing,lost", "-o", "name"]);
         (listed == "pach-1\n").then_some(())
     });
 }

@@ -132,7 +132,7 @@ fn a_panic_of_a_delivery_does_not_restart_the_notifier() {
     let receiver = format!("http://127.0.0.1:{}/", replicas.replica(0).ops);
     let cli = Cli::connected(&replicas.pachd_address(0));
     // Fails until the group has raised its feature level.
-    let add = ["notification", "add", "alertmanager", "alerts", &receiver];
+    let add = ["receiver", "create", "alertmanager", "alerts", &receiver];
     wait::until("the receiver", || (cli.run(&add).code == 0).then_some(()));
     let restarts = "muster_task_restarts_total{task=\"delivery\"}";
     wait::until("the delivery task", || replicas.metric(0, restarts));

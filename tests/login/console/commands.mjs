@@ -25,6 +25,6 @@ export const commandScenarios = {
     const commands = [...source.matchAll(/(?:<code>muster |"muster |muster\(\s*")([^"<{\\]+)["<]/g)].map((match) => `muster ${match[1]}`);
     assert.ok(commands.length > 50, `${commands.length} commands`);
     assert.deepEqual(commands.flatMap(checkCommand), []);
-    assert.equal(checkCommand('muster fleet list --unknown').length, 1);
+    assert.equal(checkCommand('muster cluster list --unknown').length, 1);
   },
 };

@@ -38,9 +38,9 @@ async function assertReadable(element) {
 async function populate(site) {
   const admin = (line) => site.group.admin(line.split(' '));
   for (const id of [MARKUP, 'muted', 'serviced']) await site.addCluster(id);
-  await admin('fleet set muted --mute --region eu --tier production');
-  await admin('fleet maintenance start upgrade serviced --for 2h');
-  await admin(`notification add webhook ops ${site.otherUrl}/hook`);
+  await admin('cluster update muted --mute --region eu --tier production');
+  await admin('silence create upgrade serviced --for 2h');
+  await admin(`receiver create webhook ops ${site.otherUrl}/hook`);
   await site.addRobot('backup', 'fleetViewer');
   await site.addIncident('failing');
   await site.addManagement('managed');

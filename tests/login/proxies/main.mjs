@@ -70,7 +70,7 @@ const scenarios = (id) => ({
     assert.match(await group.run(['auth', 'whoami'], who), new RegExp(USER));
     assert.ok((await group.run(['console', '--no-browser'], who)).startsWith(`${url}/console/sign-in/link`));
 
-    const watch = spawn(muster, ['fleet', 'list', '--watch', '-o', 'json'], { env: { HOME: group.folder, ...who } });
+    const watch = spawn(muster, ['cluster', 'list', '--watch', '-o', 'json'], { env: { HOME: group.folder, ...who } });
     group.logins.push(watch);
     let output = '';
     watch.stdout.on('data', (said) => { output += said; });

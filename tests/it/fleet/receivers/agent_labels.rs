@@ -31,15 +31,22 @@ async fn labels_of_an_agent_are_marked_in_messages_incidents_and_csv() {
     client.license.clone().heartbeat(request).await.unwrap();
 
     let address = group.replicas.pachd_address(0);
-    let ran =
-        group.cli.run(&["fleet", "label", "payroll", "team=data", "rack-", "--address", &address]);
+    let ran = group.cli.run(&[
+        "cluster",
+        "label",
+        "payroll",
+        "team=data",
+        "rack-",
+        "--address",
+        &address,
+    ]);
     assert!(ran.code == 0 && ran.err.contains("the label rack stays"), "{ran:?}");
-    assert!(group.ok("fleet list -o csv").contains(r#","region,rack""#));
+    assert!(group.ok("cluster list -o csv").contains(r#","region,rack""#));
 
     let flags = "--min-severity critical -l team";
     let (chat, hook) =
         (group.serve(slack::API, "chat", flags), group.add("webhook", "hook", flags));
-    group.ok("fleet set payroll --tier production --interval 1s");
+    group.ok("cluster update payroll --tier production --interval 1s");
     wait_for(&chat, "payroll", 1);
     let text = slack::shown(&chat.accepted()[0]);
     let lines = "Labels: tier=production, team=data\nLabels from the agent, ignored by policies: region=eu, rack=7\n";

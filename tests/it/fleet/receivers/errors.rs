@@ -53,7 +53,7 @@ async fn an_error_of_a_service_is_shown_and_loses_no_message() {
         assert!(failed.windows(2).all(|it| it[1] - it[0] >= pause), "{name}: {failed:?}");
         if response.status == 410 {
             assert_eq!(failed.len(), 1);
-            group.ok(&format!("notification retry {name}"));
+            group.ok(&format!("receiver retry {name}"));
         }
     }
     for service in &services {

@@ -89,9 +89,9 @@ async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     beat(&secrets).await;
     // The most and the longest labels. Their syntax allows no markup.
     let labels: Vec<_> = (1..32).map(|it| format!("k{it:062}=v{it:062}")).collect();
-    group.ok(&format!("fleet label --text n000 --yes {}", labels.join(" ")));
-    group.ok("fleet label --text grpc:// --yes team=data");
-    group.ok("fleet set -l team=data --tier production --interval 1s --yes");
+    group.ok(&format!("cluster label --text n000 --yes {}", labels.join(" ")));
+    group.ok("cluster label --text grpc:// --yes team=data");
+    group.ok("cluster update -l team=data --tier production --interval 1s --yes");
     wait_named("[critical]");
     let alerts = wait_alerts(&pager, |_| Status::Triggered);
     assert!(alerts.len() <= pages_max(&alerts), "{} alerts", alerts.len());
@@ -116,7 +116,7 @@ async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     });
     wait_alerts(&pager, except_last(Status::Acknowledged));
 
-    group.ok("fleet set -l team=data --interval 1h --yes");
+    group.ok("cluster update -l team=data --interval 1h --yes");
     beat(&secrets[..last]).await;
     beat(&secrets[last + 1..]).await;
     let after_recovery = wait_alerts(&pager, except_last(Status::Resolved));

@@ -75,7 +75,7 @@ impl Group {
     /// Adds a receiver with a new server.
     fn add(&self, kind: &str, name: &str, flags: &str) -> WebhookServer {
         let server = WebhookServer::start(|_| Some(200));
-        self.ok(&format!("notification add {kind} {name} {} {flags}", server.url));
+        self.ok(&format!("receiver create {kind} {name} {} {flags}", server.url));
         server
     }
 
@@ -90,17 +90,17 @@ impl Group {
         let key = self.file("routing-key", &format!("{ROUTING_KEY}\n"));
         let key =
             if kind == "pagerduty" { format!("--routing-key-file {key}") } else { String::new() };
-        self.ok(&format!("notification add {kind} {name} {} {key} {flags}", service.url));
+        self.ok(&format!("receiver create {kind} {name} {} {key} {flags}", service.url));
     }
 
     fn listed(&self, name: &str) -> Value {
-        let list: Value = serde_json::from_str(&self.ok("notification list -o json")).unwrap();
+        let list: Value = serde_json::from_str(&self.ok("receiver list -o json")).unwrap();
         list["receivers"].as_array().unwrap().iter().find(|it| it["name"] == name).unwrap().clone()
     }
 
     /// Sends a sample and returns its request.
     fn sample(&self, name: &str, server: &WebhookServer) -> ReceivedRequest {
-        self.ok(&format!("notification test {name}"));
+        self.ok(&format!("receiver test {name}"));
         server.requests(Some(200)).pop().unwrap()
     }
 
@@ -109,10 +109,10 @@ impl Group {
     async fn lose(&self, id: &str, team: &str) -> String {
         let client = self.replicas.client(0);
         let secret = client.add(id, "grpc://cluster").await.unwrap();
-        self.ok(&format!("fleet label {id} team={team}"));
+        self.ok(&format!("cluster label {id} team={team}"));
         // Before the short interval, with which a late first heartbeat would be an incident.
         client.heartbeat(id, &secret, "2.11.6").await.unwrap();
-        self.ok(&format!("fleet set {id} --tier production --interval 1s"));
+        self.ok(&format!("cluster update {id} --tier production --interval 1s"));
         secret
     }
 }
@@ -126,7 +126,7 @@ async fn a_sample_a_loss_and_its_end_reach_slack_teams_and_pagerduty() {
     let group = Group::start().await;
     let services = [slack::API, teams::API, pagerduty::API].map(|api| {
         let service = group.serve(api, api.kind, "--min-severity critical");
-        group.ok(&format!("notification test {}", api.kind));
+        group.ok(&format!("receiver test {}", api.kind));
         service
     });
     let [slack, teams, pager] = &services;
@@ -144,7 +144,7 @@ async fn a_sample_a_loss_and_its_end_reach_slack_teams_and_pagerduty() {
     assert_eq!(statuses().collect::<Vec<_>>(), [Status::Resolved, Status::Triggered]);
     assert_eq!(pager.containing("payroll")[0]["payload"]["severity"], "critical");
 
-    group.ok("fleet set payroll --interval 1h");
+    group.ok("cluster update payroll --interval 1h");
     group.replicas.client(0).heartbeat("payroll", &secret, "2.11.6").await.unwrap();
     wait_for(slack, "[resolved]", 1);
     wait_for(teams, "[resolved]", 1);
@@ -177,7 +177,7 @@ async fn credentials_arrive_are_kept_and_are_never_shown() {
     let headers = group.file("headers", "\u{feff}X-Api-Key: hush:1\r\n\r\nX-Tenant: a\r\n");
     let flags = format!("--username ops --password-file {password} --header-file {headers}");
     let server = group.add("alertmanager", "am", &flags);
-    let replace = format!("notification add alertmanager am {} --replace", server.url);
+    let replace = format!("receiver create alertmanager am {} --replace", server.url);
     group.ok(&replace);
     let sent = group.sample("am", &server).headers;
     assert_eq!(sent["authorization"], format!("Basic {}", BASE64_STANDARD.encode("ops:hush word")));
@@ -189,8 +189,8 @@ async fn credentials_arrive_are_kept_and_are_never_shown() {
     group.ok(&format!("snapshot save {}", snapshot.display()));
     for text in [
         String::from_utf8_lossy(&std::fs::read(snapshot).unwrap()).into_owned(),
-        group.ok("notification list"),
-        group.ok("notification list -o json"),
+        group.ok("receiver list"),
+        group.ok("receiver list -o json"),
         group.replicas.log_text(0),
     ] {
         assert!(!text.contains("hush"), "{text}");
@@ -232,12 +232,12 @@ async fn unusable_settings_are_explained() {
         ("email", format!("{url} --from m@x.example --to a@x.example"), "smtp"),
         ("email", format!("{smtp} --from m@x.example --to a"), "ops@example.com"),
     ] {
-        let line = format!("notification add {kind} ops {rest}");
+        let line = format!("receiver create {kind} ops {rest}");
         let printed = group.fails(&line);
         assert!(printed.contains(problem) && !printed.contains("hush"), "{line}: {printed}");
     }
 
-    group.ok(&format!("notification add email mail {smtp} --from m@x.example --to a@x --to b@x"));
+    group.ok(&format!("receiver create email mail {smtp} --from m@x.example --to a@x --to b@x"));
     let listed = group.listed("mail");
     assert_eq!([&listed["urls"], &listed["email_to"]], [&json!([smtp]), &json!(["a@x", "b@x"])]);
     assert_eq!(listed["repeat_seconds"], 3600);

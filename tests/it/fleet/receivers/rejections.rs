@@ -82,7 +82,7 @@ async fn each_recipient_gets_each_loss_once_whatever_the_others_do() {
         group.lose(id, "data").await;
     }
     wait_for(&chat, "payroll", 1);
-    let add = format!("notification add email office {url} --from m@x --min-severity critical");
+    let add = format!("receiver create email office {url} --from m@x --min-severity critical");
     group.ok(&format!("{add} --to gone@x --to full@x --to ops@x"));
     mail.wait_once("ops@", "payroll");
     wait_for(&chat, "receiver office misses notifications", 1);
@@ -102,7 +102,7 @@ async fn each_recipient_gets_each_loss_once_whatever_the_others_do() {
     mail.wait_once("full@", "payroll");
     wait::until("the end of the problem", || {
         if group.listed("office")["failed"].to_string().contains("554") {
-            group.ok("notification retry office");
+            group.ok("receiver retry office");
         }
         chat.containing("works again").pop().or_else(|| chat.containing("nothing is overdue").pop())
     });
@@ -122,10 +122,10 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
             "",
         ))
     }));
-    group.ok(&format!("notification add webhook hook {} -l team", hook.url));
+    group.ok(&format!("receiver create webhook hook {} -l team", hook.url));
     group.lose("payroll", "data").await;
     wait::until("the refusal", || hook.requests(Some(400)).pop());
-    group.ok("fleet label payroll team=web");
+    group.ok("cluster label payroll team=web");
     let lost = wait::until("the loss", || hook.requests(Some(200)).pop()).json();
     assert_eq!(lost["type"], "muster.ClusterLost");
     wait::until("the skipped event", || {
@@ -139,7 +139,7 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
     wait::until("the incident", || {
         group.ok("incident list").contains("misses notifications").then_some(())
     });
-    group.ok("fleet set payroll --mute");
+    group.ok("cluster update payroll --mute");
     let end = wait::until("the end", || hook.requests(Some(200)).into_iter().nth(1)).json();
     assert_eq!(end["data"]["incident"]["labels"]["team"], "web");
 }
@@ -150,16 +150,16 @@ async fn a_skipped_end_is_sent_after_the_repair() {
     mail.is_repaired.store(true, Ordering::SeqCst);
     group.lose("payroll", "data").await;
     group.ok(&format!(
-        "notification add email office {url} --from m@x --to gone@x -l team --min-severity critical"
+        "receiver create email office {url} --from m@x --to gone@x -l team --min-severity critical"
     ));
     mail.wait_once("gone@", "payroll");
     mail.is_repaired.store(false, Ordering::SeqCst);
-    group.ok("fleet set payroll --mute");
+    group.ok("cluster update payroll --mute");
     wait::until("the refusal", || {
         group.listed("office")["failed"].to_string().contains("550").then_some(())
     });
     mail.is_repaired.store(true, Ordering::SeqCst);
-    group.ok("notification retry office");
+    group.ok("receiver retry office");
     mail.wait_once("[muted]", "payroll");
 }
 
@@ -173,7 +173,7 @@ async fn a_rejected_reminder_is_split() {
         let is_refused = request.text.contains("Reminder") && request.text.contains("blocked");
         Some(Response::new(if is_refused { 400 } else { 200 }, ""))
     }));
-    group.ok(&format!("notification add webhook hook {} -l team --remind 1s", hook.url));
+    group.ok(&format!("receiver create webhook hook {} -l team --remind 1s", hook.url));
     wait::until("two reminders", || {
         hook.requests(Some(200))
             .into_iter()
@@ -187,7 +187,7 @@ async fn hanging_recipients_do_not_use_up_the_connections() {
     let (group, (mail, url)) = (Group::start().await, MailServer::start().await);
     let to = "slow1@x,slow2@x,slow3@x,team@x";
     group.ok(&format!(
-        "notification add email office {url} --from m@x --to {to} --min-severity critical"
+        "receiver create email office {url} --from m@x --to {to} --min-severity critical"
     ));
     for id in ["payroll", "billing"] {
         group.lose(id, "data").await;

@@ -123,7 +123,7 @@ impl Installation {
 
         let url =
             self.receiver.url.replace("127.0.0.1", host_of(self.fault, Fault::NoRouteToReceiver));
-        self.admin.ok(&["notification", "add", "webhook", "ops", &url]);
+        self.admin.ok(&["receiver", "create", "webhook", "ops", &url]);
         for number in 0..CLUSTERS {
             let id = format!("--id=c{number}");
             self.admin.ok(&[

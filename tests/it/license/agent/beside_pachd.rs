@@ -141,7 +141,7 @@ async fn agents_report_a_pachd_without_its_database() {
     ] {
         pachd.set_database(database);
         wait_fleet_cluster(&replicas, cause, |it| it.agent_problem.ends_with(cause)).await;
-        let shown = cli.ok(&["fleet", "describe", "pach-7"]);
+        let shown = cli.ok(&["cluster", "describe", "pach-7"]);
         let reason = format!("the agent runs, but reports: pachd cannot use its database: {cause}");
         assert!(shown.contains(&reason), "{shown}");
     }
@@ -155,7 +155,7 @@ async fn only_the_rejection_of_its_own_secret_makes_a_cluster_unhealthy() {
     let (replicas, client) = start_with_registered_pachd().await;
     let cli = Cli::connected(&replicas.pachd_address(0));
     let outputs = || {
-        let commands = [&["fleet", "list"][..], &["fleet", "describe", "pach-7"], &["status"]];
+        let commands = [&["cluster", "list"][..], &["cluster", "describe", "pach-7"], &["status"]];
         commands.map(|command| cli.run(command).out)
     };
     let replace_secret = async |secret: &str| {
