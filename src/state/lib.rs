@@ -144,7 +144,7 @@ impl State {
                 }
                 _ => RecordPolicy::Always,
             };
-            self.record_audit_event(at, event, policy, &outcome);
+            self.record_audit_event(at, event, policy, command, &outcome);
         }
         self.audit.flush_ended_window(at);
 
@@ -160,6 +160,7 @@ impl State {
         at: AppliedEntry,
         event: AuditRecord,
         policy: RecordPolicy,
+        command: &Command,
         outcome: &Result<CommandOutcome, Rejection>,
     ) {
         match outcome {
@@ -167,6 +168,9 @@ impl State {
                 if self.has(Feature::DetailedAudit) =>
             {
                 self.audit.record_rejection(at, event, audit::REUSED);
+            }
+            Ok(CommandOutcome::Executed(_)) if identity::totp::is_wrong_code(command) => {
+                self.audit.record_rejection(at, event, audit::TOTP_WRONG);
             }
             Ok(CommandOutcome::Executed(done)) if !audit::command_records::has_no_record(done) => {
                 self.audit.record_success(at, event, policy);

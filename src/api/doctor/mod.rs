@@ -93,8 +93,8 @@ const CHECKS: &[Check] = &[
     },
     Check {
         name: "totp",
-        subject: "Ways around one-time codes",
-        passed_text: "There are none",
+        subject: "One-time codes",
+        passed_text: "No connector leads around a required code",
         goal: "No connector admits users without the code that another one requires",
         added_in: Some(Release::V0_9),
         find: access::totp,

@@ -55,7 +55,7 @@ pub(super) struct Times {
 }
 
 fn parse_length(text: &str) -> Result<Length, String> {
-    let duration = go_duration::parse(text).map_err(|problem| problem.to_string())?;
+    let duration = go_duration::parse(text)?;
     let duration = duration.try_into().map_err(|_| "it is too long")?;
     Ok(if text.trim_start().starts_with('+') {
         Length::Extension(duration)

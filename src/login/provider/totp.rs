@@ -14,9 +14,10 @@ use muster_log::{
     EnrollTotp, Grant, Person, RecordTotpAttempt, RejectionKind, TotpAttempt, TotpEnrollment,
 };
 use muster_replica::CallError;
-use muster_state::identity::grants::grant_id_of;
+use muster_state::identity::grants::{grant_id_of, user_of};
 use muster_state::level::Feature;
 use muster_state::secret::token_digest;
+use muster_state::{LogTime, rejection};
 use prost::Message as _;
 
 use super::transaction::Transaction;
@@ -73,7 +74,12 @@ impl<'a> PasswordChecked<'a> {
         let sealed = URL_SAFE_NO_PAD.decode(ticket).ok()?;
         let text = key.decrypt(&Self::ticket_purpose(view, login), &sealed).ok()?;
         let grant = Grant::decode(URL_SAFE_NO_PAD.decode(text).ok()?.as_slice()).ok()?;
-        Some(PasswordChecked { view, login, grant })
+
+        // The log would refuse it too, but only after the user has scanned a new key.
+        let checked_at = LogTime::from_micros(grant.person.as_ref()?.claimed_us);
+        let is_revoked =
+            view.state.identity().revoked_grants().covers(&user_of(&grant), checked_at);
+        (!is_revoked).then_some(PasswordChecked { view, login, grant })
     }
 
     /// The user without the groups, which the log does not need for a code.
@@ -130,6 +136,9 @@ impl Provider {
     ) -> Result<NextStep, LoginError> {
         let view = &self.view_for_codes(browser).await?;
         let grant = self.grant_from_connector(view, login, identity, browser)?;
+        if view.state.management().locks().is_locked(&user_of(&grant)) {
+            return Err(CallError::Rejected(rejection::new(RejectionKind::UserLocked)).into());
+        }
         PasswordChecked { view, login, grant }.form(None, self.data_key()?)
     }
 

@@ -48,6 +48,9 @@ pub const ANONYMOUS: &str = "anonymous";
 /// Error for the reuse of an authorization code or refresh token.
 pub const REUSED: &str = "REUSED";
 
+/// Error for a wrong one-time code.
+pub const TOTP_WRONG: &str = "TOTP_WRONG";
+
 #[derive(Clone, Debug, Default)]
 pub struct AuditLog {
     /// Oldest first.

@@ -42,7 +42,7 @@ mod row_index;
 mod sessions;
 pub mod sign_ins;
 pub mod table;
-mod totp;
+pub(crate) mod totp;
 pub mod user;
 mod wrong_passwords;
 

@@ -9,13 +9,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use muster_log::command::Kind;
 use muster_log::{
-    EnrollTotp, Grant, Person, RecordTotpAttempt, ReencryptTotp, Rejection, RejectionKind,
-    ResetTotp, SessionsEnded, TotpAttempt, TotpEnrollment, reply,
+    Account, Command, EnrollTotp, Grant, Person, RecordTotpAttempt, ReencryptTotp, Rejection,
+    RejectionKind, ResetTotp, SessionsEnded, TotpAttempt, TotpEnrollment, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use super::accounts::AccountRef;
+use super::addresses::current_address;
 use super::codes;
 use super::end_access::Scope;
 use super::grants::{grant_invalid, user_of};
@@ -135,6 +137,18 @@ fn count_wrong_code(enrollment: &mut TotpEnrollment, now: LogTime) {
     }
 }
 
+/// Such a command succeeds, because it changes the count, but the audit log shows it as a refusal.
+pub(crate) fn is_wrong_code(command: &Command) -> bool {
+    let Some(Kind::RecordTotpAttempt(record)) = &command.kind else { return false };
+    record.attempt.as_ref().is_some_and(|attempt| attempt.step.is_none())
+}
+
+fn has_given_up(account: &Account, email: &str) -> bool {
+    let is_current =
+        current_address(account).is_some_and(|it| UserName::are_same(&it.email, email));
+    !is_current && account.addresses.iter().any(|it| UserName::are_same(&it.email, email))
+}
+
 fn user_of_attempt(attempt: Option<&TotpAttempt>) -> Option<String> {
     attempt?.login.as_ref().map(user_of)
 }
@@ -143,7 +157,7 @@ impl ReplicatedCommand for EnrollTotp {
     const ACCESS: AccessRule = AccessRule::Internal;
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(format!("authenticator app of {}", user_of_attempt(self.attempt.as_ref())?))
+        Some(format!("new authenticator app of {}", user_of_attempt(self.attempt.as_ref())?))
     }
 
     fn audited_user(&self, _: &State) -> Option<String> {
@@ -223,12 +237,19 @@ impl ReplicatedCommand for ResetTotp {
         limits::check_text("user", &self.user, limits::PRINCIPAL_BYTES_MAX)?;
         let person = state.find_person(&self.user)?;
 
-        // After the clean-up of an idle account, only the given address leads to the enrollment.
-        let accounts = person.accounts.iter().map(|id| AccountRef::of_id(id).text());
-        let addresses = person.names.iter().map(|name| UserName::without_prefix(name).to_owned());
+        // The address is all that remains after the clean-up of an idle account. A former address may mean
+        // its new owner, so it must not open the account of the previous one to a new enrollment.
+        let given = UserName::without_prefix(&self.user);
+        let mut names = vec![given.to_owned()];
+        for account in state.accounts_of(&person).into_iter().filter(|it| !has_given_up(it, given))
+        {
+            names.push(account.id.clone());
+            names.extend(
+                current_address(account).filter(|it| !it.is_passed_on).map(|it| it.email.clone()),
+            );
+        }
         let table = &mut state.identity.sign_ins.totp;
-        let found =
-            accounts.chain(addresses).flat_map(|name| table.named(&UserName::folded(&name)));
+        let found = names.iter().flat_map(|name| table.named(&UserName::folded(name)));
         let ids: BTreeSet<String> = found.map(|enrollment| enrollment.id.clone()).collect();
         if ids.is_empty() {
             return Err(rejection::with_subject(RejectionKind::TotpUnknown, &self.user));

@@ -43,8 +43,13 @@ impl<'a> AppSetup<'a> {
     }
 }
 
-fn refusal_text(refusal: CodeRefusal) -> String {
+fn refusal_text(refusal: CodeRefusal, is_enrolling: bool) -> String {
     match refusal {
+        CodeRefusal::Wrong if is_enrolling => {
+            "The code is wrong. Scan the key on this page, which \
+            replaces any earlier one, and check the clock of your device."
+                .to_owned()
+        }
         CodeRefusal::Wrong => {
             "The code is wrong. Check the clock of your device, and try again.".to_owned()
         }
@@ -69,7 +74,8 @@ impl ProviderRequest {
 
         let (status, error) = match refusal {
             None => (StatusCode::OK, None),
-            Some(CodeRefusal::Wrong) => (StatusCode::UNAUTHORIZED, Some("TOTP_WRONG")),
+            // The command that has counted it is audited.
+            Some(CodeRefusal::Wrong) => (StatusCode::UNAUTHORIZED, None),
             Some(CodeRefusal::Used) => (StatusCode::UNAUTHORIZED, Some("TOTP_USED")),
             Some(CodeRefusal::Blocked(_)) => (StatusCode::TOO_MANY_REQUESTS, Some("TOTP_BLOCKED")),
         };
@@ -82,7 +88,7 @@ impl ProviderRequest {
             ticket,
             email,
             setup: new_key.as_ref().map(|key| AppSetup::new(key, self.view.issuer().text(), email)),
-            refusal: refusal.map(refusal_text),
+            refusal: refusal.map(|refusal| refusal_text(refusal, new_key.is_some())),
         };
         render(HttpResponse::build(status).insert_header(form_policy()), &form)
     }

@@ -1,8 +1,7 @@
 //! One-time codes after the password. `tests/login` tests them in a browser, with OpenLDAP.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use futures::future::join_all;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use serde_json::{Value, json};
 use totp_rs::{Builder, Secret};
 
@@ -20,6 +19,7 @@ const STRICT: &str = "{id: test, type: mockPassword, name: T, version: 1, \
                       config: {username: admin, password: password, requireTOTP: true}}";
 
 /// A browser in which a password was entered.
+#[derive(Clone)]
 struct Login {
     browser: Browser,
     url: String,
@@ -51,7 +51,7 @@ async fn authorize(browser: &mut Browser, replicas: &Replicas) -> BrowserRespons
 
 fn code(key: &str, steps_ahead: u64) -> String {
     let totp = Builder::new().with_secret(Secret::try_from_base32(key).unwrap()).build().unwrap();
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let now = SystemClock.now().0 / 1_000_000;
     totp.generate(now + 30 * steps_ahead).to_string()
 }
 
@@ -91,7 +91,10 @@ async fn nothing_from_before_the_setting_or_a_reset_leads_around_the_code() {
     let (mut user, mut rival) = (Login::start(&replicas).await, Login::start(&replicas).await);
     let key = user.offered_key().unwrap();
     assert!(user.enter(&replicas, 0, "12345").await.body.contains(&key), "the key stays");
-    let signed_in = user.enter(&replicas, 0, &code(&key, 0)).await;
+    let first_code = code(&key, 0);
+    let abandoned = user.clone().enter(&replicas, 0, &first_code).await;
+    let signed_in = user.enter(&replicas, 0, &first_code).await;
+    assert_eq!(signed_in.location, abandoned.location, "a double click");
     let own_code = code(&rival.offered_key().unwrap(), 1);
     assert_eq!(rival.enter(&replicas, 0, &own_code).await.status, 401, "a second enrollment");
     rival.page = user.page.clone();
@@ -105,15 +108,16 @@ async fn nothing_from_before_the_setting_or_a_reset_leads_around_the_code() {
     }
     assert!(cli.ok(&["user", "describe", MOCK_EMAIL]).contains("test, enrolled"));
 
+    let mut pending = Login::start(&replicas).await;
     cli.ok(&["user", "reset-totp", &MOCK_EMAIL.to_uppercase()]);
+    assert_eq!(pending.enter(&replicas, 0, &code(&key, 1)).await.status, 400);
     assert!(cli.fails(&["user", "reset-totp", MOCK_EMAIL]).contains("has not enrolled"));
     assert!(authorize(&mut user.browser, &replicas).await.location.contains("/test/login"));
     assert_eq!(refresh_tokens(&replicas, 0, "app", &refreshed["refresh_token"]).await.status, 400);
     assert_ne!(Login::start(&replicas).await.offered_key().unwrap(), key);
 
     wait_audit_line(&replicas, &["authenticator app of", MOCK_EMAIL]);
-    wait_audit_line(&replicas, &["wrong one-time code", MOCK_EMAIL]);
-    wait_audit_line(&replicas, &["TOTP_WRONG"]);
+    wait_audit_line(&replicas, &["TOTP_WRONG", MOCK_EMAIL]);
     wait_audit_line(&replicas, &["ResetTotp"]);
     assert!(!replicas.log_text(0).contains(&key) && !cli.ok(&["audit", "list"]).contains(&key));
 }
@@ -146,6 +150,8 @@ async fn three_replicas_accept_a_code_once_and_five_guesses_in_all() {
     assert_eq!(at_once(3, "12345").await, [429; 3]);
     assert_eq!(at_once(3, &code(&key, 1)).await, [429; 3]);
     assert!(Login::start(&replicas).await.page.body.contains("Try again in one minute"));
+    let description = root_cli(&replicas, 0).ok(&["user", "describe", MOCK_EMAIL]);
+    assert!(description.contains("5 wrong one-time codes block it"), "{description}");
 }
 
 #[tokio::test]

@@ -52,6 +52,14 @@ fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
     let connector = record.and_then(|record| view.server.open_connector(record));
     let enrollment =
         state.identity().sign_ins().totp.of_user(key, &current.email, &account.other_names);
+    let refusal = match enrollment.filter(|it| view.now < it.blocked_until()) {
+        Some(blocked) => format!(
+            "{} wrong one-time codes block it for another {} min",
+            blocked.wrong_codes,
+            (blocked.blocked_until() - view.now).as_secs().div_ceil(60)
+        ),
+        None => account.refusal_reason.clone(),
+    };
 
     UserAccount {
         totp_required: connector.is_some_and(|connector| connector.requires_totp()),
@@ -59,7 +67,7 @@ fn account_message(view: &View<'_>, account: &Account) -> UserAccount {
         last_removal: directories::last_removal(account),
         pending_removal: directories::pending_removal(state, account),
         is_reported: account.is_reported,
-        refusal: account.refusal_reason.clone(),
+        refusal,
         directory_checked_at: LogTime::from_micros(checked_us).to_proto(),
         connector: key.connector.to_owned(),
         user_id: key.user_id.to_owned(),

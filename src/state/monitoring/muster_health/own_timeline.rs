@@ -60,7 +60,7 @@ impl Fleet {
         let Some(timeline) = &mut self.monitoring.own_timeline else { return };
         match (start, timeline.current()) {
             (Some(start), None) => {
-                Arc::make_mut(timeline).begin(own_downtime(start, ADDRESS_PROBLEM))
+                Arc::make_mut(timeline).begin(own_downtime(start, ADDRESS_PROBLEM));
             }
             (None, Some(_)) => Arc::make_mut(timeline).end(now),
             (Some(_), Some(_)) | (None, None) => (),
@@ -88,7 +88,7 @@ impl Fleet {
             match Liveness::of(period) {
                 _ if period.is_planned || period.start() < opened - WITNESS_LEAD_MAX => (),
                 Liveness::Down(component) if component.may_be(Component::Issuer) => {
-                    blaming.push(period.start())
+                    blaming.push(period.start());
                 }
                 Liveness::Absent => silent.push(period.start()),
                 Liveness::Up | Liveness::Down(_) | Liveness::Excused => (),

@@ -174,7 +174,7 @@ impl Fleet {
         self.record_silences(&changed, "");
         for (id, new) in changed {
             self.modify(id, |cluster| {
-                cluster.attributes = (*new != Attributes::default()).then_some(new)
+                cluster.attributes = (*new != Attributes::default()).then_some(new);
             });
         }
     }
