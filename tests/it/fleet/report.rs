@@ -138,7 +138,7 @@ async fn a_lost_cluster_gets_its_incident_when_the_muting_ends() {
     assert!(muted["muted_until"].is_string(), "{muted}");
     assert!(muted["events"].as_array().unwrap().iter().all(|it| it["incident"].is_null()));
     let text = run(&cli, "cluster describe a");
-    assert!(text.contains("(in 1h59m): moving") && text.contains("muted, no incident"), "{text}");
+    assert!(text.contains("(in 1h59m): moving") && text.contains("silenced for another"), "{text}");
 
     // The command computes the end, which may have passed when its request arrives.
     wait::until("a short muting", || {

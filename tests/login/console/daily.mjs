@@ -134,7 +134,7 @@ async function addTestAndDeleteWebhook(site, page, pictures) {
     assert.deepEqual([path, token, signingSecret].filter((it) => html.includes(it)), [], entry);
   }
 
-  await follow(page, row(page, 'sales').getByRole('link', { name: /^Remove/ }));
+  await follow(page, row(page, 'sales 1 cluster').getByRole('link', { name: /^Remove/ }));
   await fill(page, { confirmation: 'sales' });
   await press(page, 'Remove the receiver');
   assert.equal(await stored(), undefined);

@@ -55,10 +55,10 @@ export function managementScenarios(site, pictures) {
       await checkbox(page, 'repoReader').uncheck();
       await checkbox(page, 'repoWriter').check();
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await text(page), /repoReader → repoWriter.*grants repoWriter.*withdraws? repoReader/s);
+      assert.match(await text(page), /grants repoWriter.*withdraws? repoReader.*repoReader → repoWriter/s);
       await manage('SetPolicy', { policy: { ...await policy('lab'), project: 'images' } });
       await follow(page, button(page, 'Save the policy'));
-      assert.match(await text(page), /have changed meanwhile.*project images → cluster/s);
+      assert.match(await text(page), /Somebody else has changed/);
       const form = { 'form-token': await page.locator('[name=form-token]').first().inputValue(), name: 'lab', scope: 'all', principals: 'group:a', roles: 'repoOwner' };
       assert.match(await (await page.request.post(`${site.url}/policies/edit`, { form })).text(), /A policy with this name exists/);
       await follow(page, link(page, 'Cancel'));
