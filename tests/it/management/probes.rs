@@ -31,7 +31,7 @@ async fn an_outage_and_a_silent_agent_have_their_own_incident_and_history() {
     pachd.fail_next(WRITE, Fault::Error(READ_ONLY));
     let cause = format!("users cannot write files (database): {READ_ONLY}");
     assert!(wait_incident(&admin, &cause).contains("A cluster is down"));
-    assert!(admin.ok("cluster list").contains("down: database; "));
+    assert!(admin.ok("cluster list").contains("down: database for "));
     pachd.fail_next(LOGIN, Fault::Error(ETCD_FULL));
     admin.wait_json(
         "cluster describe a",

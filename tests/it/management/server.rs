@@ -230,6 +230,7 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
 async fn the_renewals_of_an_idle_fleet_share_their_log_entries() {
     const AGENTS: u64 = 100;
     let (replicas, channel, mut management) = start().await;
+    let applied_index = || replicas.metric(0, "muster_raft_applied_index").unwrap();
     let mut agents = Vec::new();
     for number in 0..AGENTS {
         let id = format!("c{number}");
@@ -245,20 +246,20 @@ async fn the_renewals_of_an_idle_fleet_share_their_log_entries() {
 
     // A renewal is due after half of the minute for which a report is valid.
     tokio::time::sleep(Duration::from_secs(31)).await;
-    let before = replicas.wait_same_index().await;
+    let before = applied_index();
     for (secret, id, received) in &agents {
         sync(&channel, (id, secret), *received, 0).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let entries = replicas.wait_same_index().await - before;
+    let entries = applied_index() - before;
     assert!((1..AGENTS / 4).contains(&entries), "{entries} entries");
 
     // Without their renewals, the reports would have expired, and each call would write at once.
     tokio::time::sleep(Duration::from_secs(28)).await;
-    let before = replicas.wait_same_index().await;
+    let before = applied_index();
     for (secret, id, received) in &agents {
         sync(&channel, (id, secret), *received, 0).await.unwrap();
     }
-    let entries = replicas.wait_same_index().await - before;
+    let entries = applied_index() - before;
     assert!(entries < AGENTS / 4, "{entries} entries");
 }

@@ -12,7 +12,7 @@ const LAPTOP = { width: 1280, height: 720 };
 export const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
 /// The crawl must find at least these.
 const EXPECTED = [
-  '/cluster', '/cluster/delete', '/cluster/unmute', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
+  '/cluster', '/cluster/delete', '/maintenance/end', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
   '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke', '/users', '/checklist',
   '/users/user', '/review', '/access', '/events', '/license', '/clusters/report', '/maintenance/schedule', '/backups/create',
   '/notifications/edit', '/notifications/test', '/notifications/remove',

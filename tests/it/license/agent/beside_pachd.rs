@@ -184,7 +184,7 @@ async fn only_the_rejection_of_its_own_secret_makes_a_cluster_unhealthy() {
     for text in [list, describe] {
         assert!(text.contains("MISSING") && text.contains("its secret was replaced"), "{text}");
     }
-    assert!(status.contains("1 missing") && status.contains("pach-7"), "{status}");
+    assert!(status.contains("pach-7 is down: registration"), "{status}");
 
     replace_secret("repaired").await;
     pachd_heartbeat(&client, "repaired").await.unwrap();
