@@ -372,8 +372,8 @@ fn rejection_status(rejection: &Rejection) -> Status {
         }
         RejectionKind::TotpUsed => (Code::FailedPrecondition, "this code was already used".to_owned()),
         RejectionKind::TotpBlocked => (Code::FailedPrecondition, "too many wrong codes were entered".to_owned()),
-        RejectionKind::TotpUnknown => (Code::NotFound, format!("{} has not enrolled for one-time codes; after a rename, give the address that \
-                 the sign-in page shows when it asks for the code", rejection.subject)),
+        RejectionKind::TotpUnknown => (Code::NotFound, "this user has not enrolled for one-time codes; after a rename, give the address that \
+             the sign-in page shows when it asks for the code".to_owned()),
         RejectionKind::SigningKeysChanged => {
             (Code::Aborted, "the signing keys were changed by another request".to_owned())
         }
