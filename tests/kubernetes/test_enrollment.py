@@ -90,6 +90,8 @@ def test_a_cluster_enrolls_itself_and_stays_enrolled(installation, release, pach
     check_login_and_lock(installation, pachd)
 
     pachd.deployment_id = "second-deployment"
-    until("the new deployment ID", lambda: pachd.deployment_id in muster(installation, "cluster", "describe", "payroll"))
+    until(
+        "the new deployment ID", lambda: pachd.deployment_id in muster(installation, "cluster", "describe", "payroll")
+    )
     check_login_and_lock(installation, pachd)
     assert release.restarts(AGENT) == 0
