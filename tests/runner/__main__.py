@@ -1,6 +1,7 @@
 """Runs tests for tests/run: each with a time limit, and with an entry in the report if it fails."""
 
 import argparse
+import contextlib
 import os
 import re
 import signal
@@ -70,6 +71,7 @@ def parse_arguments() -> argparse.Namespace:
     script_mode = modes.add_parser("script", help="a suite that is one command")
     script_mode.add_argument("--limit", type=float, default=SCRIPT_LIMIT_SECONDS, metavar="SECONDS")
     script_mode.add_argument("--may-repeat", action="store_true")
+    script_mode.add_argument("--in-memory", action="store_true", help="keep temporary files off the disk")
     script_mode.add_argument("name")
     script_mode.add_argument("command", nargs=argparse.REMAINDER)
     return parser.parse_args()
@@ -89,7 +91,8 @@ def main() -> int:
             has_passed = run_rust_tests(executor, tests)
     else:
         test = Test(arguments.name, arguments.command, arguments.limit, arguments.may_repeat)
-        has_passed = run_script(executor, test)
+        with scratch.temporary_files_in_memory() if arguments.in_memory else contextlib.nullcontext():
+            has_passed = run_script(executor, test)
     return 0 if has_passed else 1
 
 

@@ -1,8 +1,9 @@
-"""Chooses the directory for the temporary files of the Rust tests.
+"""Chooses the directory for the temporary files of tests that start replicas.
 
 Replicas sync their logs. On a disk that is shared with a build and other tests, one sync can take seconds, and the
-replicas then rightly elect another leader and report a slow disk. That would fail tests at random. No test depends on
-a real sync, because a killed process loses no data that it has written. The fault injection still uses the disk.
+replicas then rightly elect another leader and report a slow disk. They also open an incident if the build has left less
+than a tenth of the disk free. Both would fail tests at random. No test depends on a real sync, because a killed process
+loses no data that it has written. The fault injection still uses the disk.
 """
 
 import contextlib
