@@ -12,6 +12,10 @@ source "$(dirname "$0")/common.sh"
 clusters=${1:-300} seconds=${2:-600}
 # The agents start one after the other within a minute.
 warm_up=70
+# Each agent needs an open file, and a process has a limit on those.
+agents_per_process=10000
+# The processes finish their enrollments some seconds apart, and all must run until the measurement ends.
+overlap=10
 
 # cpu_ticks N
 cpu_ticks() {
@@ -37,10 +41,18 @@ wait_ready
 
 agents=("$muster" bench agents --token-file "$work/token" --ca "$ca" --target "${targets[@]/#/grpcs://}")
 retry "${agents[@]}" --clients 1 --warm-up 0 --seconds 1
-"${agents[@]}" --clients "$clusters" --connections "$clusters" --warm-up "$warm_up" --seconds "$((seconds + 1))" \
-  >"$work/load.log" 2>&1 &
-pids[load]=$!
-wait_for load grep -qs '^enrolled' "$work/load.log"
+loads=()
+for ((remaining = clusters; remaining > 0; remaining -= agents_per_process)); do
+  count=$((remaining < agents_per_process ? remaining : agents_per_process))
+  load=load${#loads[@]}
+  "${agents[@]}" --clients "$count" --connections "$count" --warm-up "$warm_up" --seconds "$((seconds + overlap))" \
+    >"$work/$load.log" 2>&1 &
+  pids[$load]=$!
+  loads+=("$load")
+done
+for load in "${loads[@]}"; do
+  wait_for "$load" grep -qs '^enrolled' "$work/$load.log"
+done
 
 sleep "$warm_up"
 for n in 0 1 2; do before[n]=$(cpu_ticks "$n"); done
@@ -58,6 +70,8 @@ echo "each replica writes $((($(written_bytes) - written_before) * 86400 / secon
 echo "the replicas send each other $((($(sent_bytes) - sent_before) / seconds)) bytes a second"
 echo "the log grows by $((($(metric 0 muster_raft_applied_index) - entries_before) * 60 / seconds)) entries a minute"
 
-wait "${pids[load]}"
-unset 'pids[load]'
-cat "$work/load.log"
+for load in "${loads[@]}"; do
+  wait "${pids[$load]}"
+  unset "pids[$load]"
+  cat "$work/$load.log"
+done

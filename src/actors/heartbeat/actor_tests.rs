@@ -47,15 +47,25 @@ struct Running {
 
 impl Running {
     fn start(round_trip: Duration) -> Running {
+        Running::start_with(round_trip, ROUTINE_ENTRY_INTERVAL)
+    }
+
+    fn start_with(round_trip: Duration, routine_interval: Duration) -> Running {
         let (sender, entries) = mpsc::channel(8);
         let log = Box::leak(Box::new(ManualLog { round_trip, entries: sender }));
-        Running { actor: HeartbeatActor::new(log, Handle::current()).start(), entries }
+        let actor =
+            HeartbeatActor { routine_interval, ..HeartbeatActor::new(log, Handle::current()) };
+        Running { actor: actor.start(), entries }
     }
 
     fn send(&self, id: &str) -> oneshot::Receiver<IndexedHeartbeatResult> {
+        self.send_as(id, Urgency::Immediate)
+    }
+
+    fn send_as(&self, id: &str, urgency: Urgency) -> oneshot::Receiver<IndexedHeartbeatResult> {
         let (result, receiver) = oneshot::channel();
         let beat = Beat { id: id.to_owned(), ..Beat::default() };
-        self.actor.do_send(Heartbeat { beat, sent_at: Instant::now(), result });
+        self.actor.do_send(Heartbeat { beat, urgency, sent_at: Instant::now(), result });
         receiver
     }
 
@@ -113,4 +123,33 @@ async fn between_regions_a_batch_does_not_wait_for_the_previous_commit() {
 
     first.commit(1);
     assert_eq!(a.await.unwrap().0, 1);
+}
+
+#[actix::test]
+async fn routine_heartbeats_share_an_entry_some_time_after_the_previous_one() {
+    let mut running = Running::start(Duration::ZERO);
+    let _a = running.send("a");
+    let first = running.expect_entry(&["a"]).await;
+
+    let _others = ["b", "c"].map(|id| running.send_as(id, Urgency::Routine));
+    let committed = Instant::now();
+    first.commit(1);
+    running.expect_entry(&["b", "c"]).await;
+    assert!(committed.elapsed() >= ROUTINE_ENTRY_INTERVAL);
+}
+
+#[actix::test]
+async fn a_heartbeat_with_news_does_not_wait_and_takes_the_routine_ones_along() {
+    let mut running = Running::start_with(Duration::ZERO, Duration::from_hours(1));
+    let _routine = ["a", "b"].map(|id| running.send_as(id, Urgency::Routine));
+    let _news = running.send("c");
+    running.expect_entry(&["a", "b", "c"]).await.commit(1);
+
+    // First while the batch expects a third heartbeat, and then after a quiet time.
+    for pause in [5 * BATCH_DELAY_MAX, 2 * BATCH_SIZE_TTL] {
+        let _routine = running.send_as("routine", Urgency::Routine);
+        tokio::time::sleep(pause).await;
+        let _news = running.send("news");
+        running.expect_entry(&["routine", "news"]).await.commit(2);
+    }
 }

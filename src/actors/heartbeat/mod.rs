@@ -2,7 +2,8 @@
 //! the group far more than a heartbeat in it, so the actor collects them in a batch.
 //!
 //! Messages: a `Heartbeat` from [`record`] for each request, and `EntryFinished` from the task of an entry.
-//! Timer: the end of the time in which a batch may fill.
+//! Timer: the end of the time in which a batch may fill. That time is longer while the batch has only
+//! *routine* heartbeats, which bring no news.
 //!
 //! ```text
 //!        a heartbeat            expected size, or timer
@@ -46,6 +47,10 @@ const PENDING_MAX: usize = 65_536;
 /// The longest time that a batch waits to reach the size of the previous one.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
 
+/// Routine heartbeats start an entry only this long after the previous one. In a small fleet, that time
+/// has usually passed. In a large one, they cause at most five entries a second.
+const ROUTINE_ENTRY_INTERVAL: Duration = Duration::from_millis(200);
+
 /// How long the size of the previous batch is used to predict the size of the next one.
 const BATCH_SIZE_TTL: Duration = Duration::from_millis(50);
 
@@ -86,6 +91,10 @@ pub struct HeartbeatActor {
     phase: Phase,
     /// The heartbeats for the next entries.
     queue: HeartbeatQueue<IndexedHeartbeatResult>,
+    /// That of the most urgent heartbeat in the queue.
+    urgency: Urgency,
+    /// [`ROUTINE_ENTRY_INTERVAL`], except in tests.
+    routine_interval: Duration,
     /// When the first heartbeat of the next batch was sent to the actor.
     first_arrival: Option<Instant>,
     /// The heartbeats of the last entry and those that arrived meanwhile.
@@ -99,10 +108,17 @@ pub struct HeartbeatActor {
 #[derive(Clone, Copy)]
 enum Phase {
     Idle,
-    /// The batch waits for more heartbeats, at most until this timer fires.
-    Filling(SpawnHandle),
+    /// The batch waits for more heartbeats, at most until the timer fires, which was set for this urgency.
+    Filling(SpawnHandle, Urgency),
     /// The next batch must wait for [`EntryFinished`].
     Proposing,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// The agent of a working cluster repeats its report.
+    Routine,
+    Immediate,
 }
 
 /// The log index of a heartbeat, which is 0 if it is unknown, and its result.
@@ -116,6 +132,7 @@ type ResultSender = oneshot::Sender<IndexedHeartbeatResult>;
 #[rtype(result = "()")]
 struct Heartbeat {
     beat: Beat,
+    urgency: Urgency,
     sent_at: Instant,
     result: ResultSender,
 }
@@ -134,11 +151,17 @@ struct EntryFinished {
 pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> HeartbeatResult {
     server.reader.with_local(|state| check_heartbeat_locally(&beat, state))?;
     let id = beat.id.clone();
+    let urgency = urgency_of(server, &beat);
 
     let _measurement = server.heartbeat.measure();
     let (sender, receiver) = oneshot::channel();
     // A heartbeat that the mailbox refuses is certainly not done.
-    server.heartbeat.try_send(Heartbeat { beat, sent_at: Instant::now(), result: sender })?;
+    server.heartbeat.try_send(Heartbeat {
+        beat,
+        urgency,
+        sent_at: Instant::now(),
+        result: sender,
+    })?;
 
     match tokio::time::timeout_at(call.deadline, receiver).await {
         Ok(Ok((index, result))) => {
@@ -148,6 +171,20 @@ pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> 
         // Timed out, or the actor panicked, possibly after it had proposed the heartbeat.
         Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
     }
+}
+
+fn urgency_of(server: &ServerContext, beat: &Beat) -> Urgency {
+    // A heartbeat of pachd is never routine, so it needs no lookup of its cluster.
+    if beat.report.is_none() {
+        return Urgency::Immediate;
+    }
+
+    let now = server.now();
+    let is_routine = server.reader.with_local(|state| {
+        let fleet = state.fleet();
+        fleet.get(&beat.id).is_some_and(|cluster| fleet.monitoring().is_routine(cluster, beat, now))
+    });
+    if is_routine { Urgency::Routine } else { Urgency::Immediate }
 }
 
 impl Actor for HeartbeatActor {
@@ -167,6 +204,7 @@ impl Handler<Heartbeat> for HeartbeatActor {
             drop(rejected.send((0, Err(NotDone::Overloaded.into()))));
             return;
         }
+        self.urgency = self.urgency.max(heartbeat.urgency);
         self.first_arrival.get_or_insert(heartbeat.sent_at);
         self.propose_when_full(context);
     }
@@ -193,6 +231,8 @@ impl HeartbeatActor {
             network_runtime,
             phase: Phase::Idle,
             queue: HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX),
+            urgency: Urgency::Routine,
+            routine_interval: ROUTINE_ENTRY_INTERVAL,
             first_arrival: None,
             recent_demand: 0,
             last_finished: Instant::now(),
@@ -206,23 +246,39 @@ impl HeartbeatActor {
             || self.last_finished.elapsed() > BATCH_SIZE_TTL
     }
 
+    /// How long the batch may wait for further heartbeats.
+    fn time_to_fill(&self) -> Duration {
+        match self.urgency {
+            Urgency::Routine => self.routine_interval.saturating_sub(self.last_finished.elapsed()),
+            Urgency::Immediate if self.is_batch_full() => Duration::ZERO,
+            Urgency::Immediate => BATCH_DELAY_MAX,
+        }
+    }
+
     fn propose_when_full(&mut self, context: &mut Context<Self>) {
+        let time_to_fill = self.time_to_fill();
         match self.phase {
-            Phase::Idle if self.is_batch_full() => self.propose_batch(context),
-            Phase::Idle => {
-                self.phase = Phase::Filling(context.run_later(BATCH_DELAY_MAX, Self::end_filling));
-            }
-            Phase::Filling(timer) if self.is_batch_full() => {
+            Phase::Proposing => return,
+            Phase::Filling(timer, urgency) => {
+                if urgency == self.urgency && !time_to_fill.is_zero() {
+                    return;
+                }
                 context.cancel_future(timer);
-                self.propose_batch(context);
             }
-            Phase::Filling(_) | Phase::Proposing => (),
+            Phase::Idle => (),
+        }
+
+        if time_to_fill.is_zero() {
+            self.propose_batch(context);
+        } else {
+            let timer = context.run_later(time_to_fill, Self::end_filling);
+            self.phase = Phase::Filling(timer, self.urgency);
         }
     }
 
     fn end_filling(&mut self, context: &mut Context<Self>) {
         // actix still runs a timer that was cancelled when it was already due.
-        if matches!(self.phase, Phase::Filling(_)) {
+        if matches!(self.phase, Phase::Filling(..)) {
             self.propose_batch(context);
         }
     }
@@ -232,6 +288,8 @@ impl HeartbeatActor {
             metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
         }
         let (beats, senders) = self.queue.take_batch();
+        // What did not fit into this entry already fills the next one.
+        self.urgency = if self.queue.is_empty() { Urgency::Routine } else { Urgency::Immediate };
         if beats.is_empty() {
             // All callers have stopped waiting.
             self.phase = Phase::Idle;

@@ -44,8 +44,11 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_START: Duration = Duration::from_secs(1);
 const HTTP_PORT: u16 = 80;
 
-/// A frozen server is noticed after twice this time. pachd allows a ping every 5 seconds.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// The time without data until a ping. It is longer than the 12 seconds for which an agent's poll waits,
+/// so idle agents need no pings. pachd allows a ping every 5 seconds.
+const PING_INTERVAL: Duration = Duration::from_secs(13);
+/// A frozen server is noticed after the interval and this time.
+const PING_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// More than the IP addresses that a client of one group uses.
 const USED_SOCKETS_MAX: usize = 64;
@@ -441,7 +444,7 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
         .and_then(|endpoint| endpoint.user_agent(concat!("muster/", env!("CARGO_PKG_VERSION"))))
         .map_err(unusable)?
         .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
 
     if let Address::Tcp { host, secured: true, .. } = address {

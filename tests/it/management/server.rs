@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
+use muster_pachyderm::license_v2::HeartbeatRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient;
 use muster_proto::v1::agent_client::AgentClient;
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{
-    AccessPolicy, CreateEnrollmentTokenRequest, DescribeLockRequest, DescribeRequest, EnrollAction,
-    EnrollClient, EnrollRequest, GetAccessRequest, LockState, LockUserRequest, SetPolicyRequest,
-    SyncReport, SyncRequest, SyncResponse, SyncRevisions, UnlockUserRequest,
+    AccessPolicy, AgentReport, CreateEnrollmentTokenRequest, DescribeLockRequest, DescribeRequest,
+    EnrollAction, EnrollClient, EnrollRequest, GetAccessRequest, LockState, LockUserRequest,
+    SetPolicyRequest, SyncReport, SyncRequest, SyncResponse, SyncRevisions, UnlockUserRequest,
 };
 use muster_state::access::AccessRule;
 use muster_state::rpcs::RPCS;
+use muster_types::heartbeat_metadata::insert_report;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataMap;
@@ -59,6 +62,13 @@ async fn sync(
         ..SyncRequest::default()
     };
     Ok(AgentClient::new(channel.clone()).sync(request).await?.into_inner())
+}
+
+/// The heartbeat of an agent whose cluster works.
+async fn heartbeat(channel: Channel, id: String, secret: String) {
+    let mut request = Request::new(HeartbeatRequest { id, secret, ..HeartbeatRequest::default() });
+    insert_report(request.metadata_mut(), &AgentReport::default());
+    ApiClient::new(channel).heartbeat(request).await.unwrap();
 }
 
 async fn start() -> (Replicas, Channel, ManagementClient<Channel>) {
@@ -227,7 +237,7 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_renewals_of_an_idle_fleet_share_their_log_entries() {
+async fn the_renewals_and_heartbeats_of_an_idle_fleet_share_their_log_entries() {
     const AGENTS: u64 = 100;
     let (replicas, channel, mut management) = start().await;
     let applied_index = || replicas.metric(0, "muster_raft_applied_index").unwrap();
@@ -235,7 +245,9 @@ async fn the_renewals_of_an_idle_fleet_share_their_log_entries() {
     for number in 0..AGENTS {
         let id = format!("c{number}");
         management.enroll(root(enrollment(&id, "test"))).await.unwrap();
-        agents.push((format!("secret of {id}"), id, None));
+        let secret = format!("secret of {id}");
+        heartbeat(channel.clone(), id.clone(), secret.clone()).await;
+        agents.push((secret, id, None));
     }
     // The second call reports what the first one has received.
     for _ in 0..2 {
@@ -254,8 +266,20 @@ async fn the_renewals_of_an_idle_fleet_share_their_log_entries() {
     let entries = applied_index() - before;
     assert!((1..AGENTS / 4).contains(&entries), "{entries} entries");
 
+    // The heartbeats are so far apart that each would otherwise have its own entry.
+    let end_of_first_reports = tokio::time::Instant::now() + Duration::from_secs(28);
+    let before = applied_index();
+    let mut heartbeats = tokio::task::JoinSet::new();
+    for (secret, id, _) in &agents {
+        heartbeats.spawn(heartbeat(channel.clone(), id.clone(), secret.clone()));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    heartbeats.join_all().await;
+    let entries = applied_index() - before;
+    assert!(entries < AGENTS / 2, "{entries} entries for heartbeats");
+
     // Without their renewals, the reports would have expired, and each call would write at once.
-    tokio::time::sleep(Duration::from_secs(28)).await;
+    tokio::time::sleep_until(end_of_first_reports).await;
     let before = applied_index();
     for (secret, id, received) in &agents {
         sync(&channel, (id, secret), *received, 0).await.unwrap();

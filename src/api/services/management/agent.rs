@@ -82,29 +82,30 @@ impl agent_server::Agent for AgentService {
         let allowed_wait = self.server.reader.with_local(|state| state.sync_wait(&request.id));
         let end = deadline.min(Instant::now() + wait.min(WAIT_MAX).min(allowed_wait));
 
+        let mut has_news = false;
         if let Some(state) = current_state {
             self.store_report(call, state, &request).await?;
+            has_news = self.has_news(&request)?;
         } else if let Some(renewal) = idle.and_then(|call| call.renewal) {
             self.server.management.notify(renewal);
         }
 
-        loop {
-            if Instant::now() >= end || self.has_news(&request)? {
-                // The deadline of the call may have ended the wait.
-                let read_deadline = Instant::now() + self.server.config.request_timeout;
-                self.server.reader.confirm_since(arrival, read_deadline).await?;
-                return self.response(&request).map(Response::new);
-            }
-
+        while !has_news && Instant::now() < end {
             let stop = tokio::select! {
-                () = sleep_until(end) => None,
+                () = sleep_until(end) => break,
                 () = self.server.stopping.cancelled() => Some(NotDone::Stopping),
                 _ = changes.changed() => changes.borrow().is_none().then_some(NotDone::NoLeader),
             };
             if let Some(reason) = stop {
                 return Err(CallError::from(reason).into());
             }
+            has_news = self.has_news(&request)?;
         }
+
+        // The deadline of the call may have ended the wait.
+        let read_deadline = Instant::now() + self.server.config.request_timeout;
+        self.server.reader.confirm_since(arrival, read_deadline).await?;
+        self.response(&request).map(Response::new)
     }
 
     async fn submit_secrets(
@@ -208,16 +209,20 @@ impl AgentService {
 
     /// `None` unless the secret is valid and the call is idle, as far as the local state knows.
     fn as_idle_call(&self, request: &SyncRequest) -> Option<IdleCall> {
-        let state = self.server.reader.local();
-        if self.has_news(request).ok()? || state.rollback_seen_by_agent(request).is_some() {
+        if self.has_news(request).ok()? {
             return None;
         }
 
-        let record = self.record_of(&state, request);
-        if record.as_ref().is_some_and(|record| !self.can_wait(&state, record)) {
-            return None;
-        }
-        Some(IdleCall { renewal: record.map(Renewal) })
+        self.server.reader.with_local(|state| {
+            if state.rollback_seen_by_agent(request).is_some() {
+                return None;
+            }
+            let record = self.record_of(state, request);
+            if record.as_ref().is_some_and(|record| !self.can_wait(state, record)) {
+                return None;
+            }
+            Some(IdleCall { renewal: record.map(Renewal) })
+        })
     }
 
     /// Whether the record only renews a report that is still valid at the agent's next call, which would
@@ -281,7 +286,10 @@ impl AgentService {
 
     /// Reads the local state, which is not older than the state that authenticated the call.
     fn response(&self, request: &SyncRequest) -> Result<SyncResponse, Status> {
-        let state = self.server.reader.local();
+        self.server.reader.with_local(|state| self.response_from(state, request))
+    }
+
+    fn response_from(&self, state: &State, request: &SyncRequest) -> Result<SyncResponse, Status> {
         let now = self.server.now();
         let id = &request.id;
         // The agent must see nothing that happened after its secret was replaced.

@@ -36,6 +36,10 @@ pub(crate) const REPORT_LIFETIME: Duration = Duration::from_hours(24);
 /// The time of a wrong secret is stored at most this often, as anybody can send one.
 const REJECTION_INTERVAL: Duration = Duration::from_mins(1);
 
+/// A heartbeat that follows the previous one sooner is never routine. Its agent has a reason to hurry, or
+/// an interval against which a delay would count.
+const ROUTINE_GAP_MIN: Duration = Duration::from_secs(30);
+
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct HeartbeatChange {
@@ -150,6 +154,26 @@ impl Monitoring {
             }
         }
         change.map(Box::new)
+    }
+
+    /// Whether the heartbeat only confirms what is stored: the agent of a working cluster repeats its
+    /// report. A replica may decide that from an old state, because only the speed of the write depends on it.
+    pub fn is_routine(&self, cluster: &Cluster, heartbeat: &Beat, now: LogTime) -> bool {
+        let (Some(report), Some(stored)) = (&heartbeat.report, &cluster.report) else {
+            return false;
+        };
+        if now - cluster.last_heartbeat < ROUTINE_GAP_MIN {
+            return false;
+        }
+
+        let is_working = cluster.health.status == Status::Healthy
+            && !cluster.health.overdue
+            && cluster.problem().is_empty()
+            && !self.is_unsettled(cluster);
+        let is_unchanged = Report::load(report) == **stored
+            && cluster.version() == heartbeat.version
+            && cluster.auth_enabled == heartbeat.auth_enabled;
+        is_working && is_unchanged
     }
 
     /// Whether any heartbeat can change the timeline or the alarm, even if it is like the previous one.

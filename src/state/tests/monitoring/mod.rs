@@ -2,6 +2,7 @@
 
 mod group_events;
 mod lockouts;
+mod routine;
 
 use std::fmt::Write as _;
 
