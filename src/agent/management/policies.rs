@@ -386,6 +386,21 @@ impl Policies {
         self.forget_unused();
     }
 
+    /// Like [`Policies::update`], for what a comparison of `compared` with the cluster has found. A role that
+    /// a policy has taken over since then keeps its claim, and the next round compares it again.
+    pub(super) fn update_after_comparison(
+        &mut self,
+        compared: &Policies,
+        mut grants: Vec<(Grant, Tracked)>,
+    ) {
+        grants.retain(|(grant, _)| self.origin(grant) == compared.origin(grant));
+        self.update(grants);
+    }
+
+    fn origin(&self, grant: &Grant) -> Option<Origin> {
+        self.0.get(grant)?.origin
+    }
+
     /// The drift to report, the most serious first.
     pub(super) fn drift(&self) -> Vec<PolicyDrift> {
         let mut drifted = Vec::new();
@@ -447,6 +462,27 @@ mod tests {
         );
         policies.replace(Vec::new(), 0, Timestamp(WATCH_PERIOD_US + 1));
         assert_eq!(policies, Policies::default());
+    }
+
+    #[test]
+    fn a_role_that_is_taken_over_during_a_comparison_stays_claimed() {
+        let policy = |take_over| AccessPolicy {
+            principals: vec!["group:ops".to_owned()],
+            roles: vec!["debugger".to_owned()],
+            take_over,
+            ..AccessPolicy::default()
+        };
+        for (take_over, expected) in [(false, Origin::Found), (true, Origin::Claimed)] {
+            let mut policies = Policies::default();
+            policies.replace(vec![policy(false)], 0, Timestamp(0));
+            let compared = policies.clone();
+            let (grant, mut found) = compared.grants().remove(0);
+            found.mark_present(Origin::Found, Timestamp(0));
+
+            policies.replace(vec![policy(take_over)], 0, Timestamp(0));
+            policies.update_after_comparison(&compared, vec![(grant.clone(), found)]);
+            assert_eq!(policies.origin(&grant), Some(expected));
+        }
     }
 
     #[test]

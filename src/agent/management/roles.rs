@@ -92,7 +92,8 @@ impl Manager {
 
         let Comparison { mut missing, mut unwanted, unchanged } =
             self.compare_grants(&record.policies).await?;
-        self.change(|stored| stored.policies.update(unchanged)).await?;
+        self.change(|stored| stored.policies.update_after_comparison(&record.policies, unchanged))
+            .await?;
 
         let mut result = Ok(());
         while !missing.is_empty() || !unwanted.is_empty() {
