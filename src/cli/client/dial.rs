@@ -153,9 +153,10 @@ fn retry_printer() -> impl Fn(&str) {
 pub(crate) fn failure(error: &DialError, context: Option<&str>) -> Failure {
     let failure = Failure::new("cannot reach the replica").caused_by(error).no_response();
     match error {
-        DialError::TimedOut { reason, .. } if reason == dial::CLOSED_PLAINTEXT => {
-            failure.hint("use grpcs:// in the address if the server requires TLS")
-        }
+        DialError::TimedOut { reason, .. } if reason == dial::CLOSED_PLAINTEXT => failure.hint(
+            "use grpcs:// in the address if the server requires TLS; if the address is that \
+                 of a load balancer, also check that the replicas run",
+        ),
         DialError::TimedOut { .. } => {
             failure.hint("check the address, or name other replicas with --address A,B,C")
         }
