@@ -4,6 +4,7 @@
 # Nothing else should write to the disk of target/ (or of BENCH_DIR=path).
 #
 # Usage: tests/bench/fleet.sh [CLUSTERS [SECONDS]]
+# SECONDS should be a multiple of the heartbeat interval: a minute, or a second for each 50 clusters if that is longer.
 # Needs curl; builds the profile `dist` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
@@ -70,8 +71,10 @@ echo "each replica writes $((($(written_bytes) - written_before) * 86400 / secon
 echo "the replicas send each other $((($(sent_bytes) - sent_before) / seconds)) bytes a second"
 echo "the log grows by $((($(metric 0 muster_raft_applied_index) - entries_before) * 60 / seconds)) entries a minute"
 
+result=0
 for load in "${loads[@]}"; do
-  wait "${pids[$load]}"
+  wait "${pids[$load]}" || result=$?
   unset "pids[$load]"
   cat "$work/$load.log"
 done
+exit "$result"
