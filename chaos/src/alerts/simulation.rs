@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use muster_log::FleetEventKind;
+use muster_log::{FleetEventKind, Severity};
 use muster_notifications::message::{Message, Notice, PageAction, SendError};
 
 use super::group::{Group, INTERVAL, second_of};
@@ -257,10 +257,8 @@ impl Simulation<'_> {
                 }
 
                 outcome.messages += 1;
-                let shares_disruption = matches!(message, Message::Page { key, .. }
-                    if disruption_pages.iter().any(|page| key.starts_with(page)));
                 if let Some(id) = inbox.unheard(message)
-                    && !shares_disruption
+                    && !is_page_of_disruption(message, &disruption_pages)
                 {
                     outcome.violate(Invariant::Paged, now, format_args!("{name}: incident {id}"));
                 }
@@ -331,6 +329,16 @@ impl Simulation<'_> {
         self.outcome.violations.extend(self.group.rejection.map(|it| (Invariant::Accepted, it)));
         self.outcome
     }
+}
+
+/// Whether the message is for a page that the clusters of a disruption share on purpose. The warnings about
+/// an absent majority have such a page before their disruption opens, but no critical incident may join it.
+fn is_page_of_disruption(message: &Message, disruption_pages: &[String]) -> bool {
+    let Message::Page { key, notices, .. } = message else { return false };
+    if key.starts_with("absent-") {
+        return notices.iter().all(|notice| notice.event().severity() == Severity::Warning);
+    }
+    disruption_pages.iter().any(|page| key.starts_with(page))
 }
 
 /// Describes the notice if it reports a cluster as missing or lost that had sent all heartbeats.
