@@ -11,8 +11,10 @@ set -euo pipefail
 source "$(dirname "$0")/common.sh"
 
 clusters=${1:-300} seconds=${2:-600}
-# The agents start one after the other within a minute.
-warm_up=70
+# The agents start one after the other within one heartbeat interval, so that their heartbeats are spread evenly.
+warm_up=$((clusters / 50 > 60 ? clusters / 50 : 60))
+# The last agents need this long for their first reports.
+settling=10
 # Each agent needs an open file, and a process has a limit on those.
 agents_per_process=10000
 # The processes finish their enrollments some seconds apart, and all must run until the measurement ends.
@@ -46,8 +48,8 @@ loads=()
 for ((remaining = clusters; remaining > 0; remaining -= agents_per_process)); do
   count=$((remaining < agents_per_process ? remaining : agents_per_process))
   load=load${#loads[@]}
-  "${agents[@]}" --clients "$count" --connections "$count" --warm-up "$warm_up" --seconds "$((seconds + overlap))" \
-    >"$work/$load.log" 2>&1 &
+  "${agents[@]}" --clients "$count" --connections "$count" --warm-up "$warm_up" \
+    --seconds "$((settling + seconds + overlap))" >"$work/$load.log" 2>&1 &
   pids[$load]=$!
   loads+=("$load")
 done
@@ -55,7 +57,7 @@ for load in "${loads[@]}"; do
   wait_for "$load" grep -qs '^enrolled' "$work/$load.log"
 done
 
-sleep "$warm_up"
+sleep "$((warm_up + settling))"
 for n in 0 1 2; do before[n]=$(cpu_ticks "$n"); done
 written_before=$(written_bytes)
 sent_before=$(sent_bytes)

@@ -1,10 +1,12 @@
 //! The everyday load of a managed fleet, for measuring what its replicas need.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use muster_base::net::dial::DIAL_TIMEOUT;
+use muster_base::net::address::Address;
+use muster_base::net::dial::{self, DIAL_TIMEOUT, TrustedCertificates};
 use muster_base::net::failover::{ServerChannel, Servers};
 use muster_cli::output;
 use muster_cli::output::Failure;
@@ -12,14 +14,15 @@ use muster_pachyderm::license_v2::HeartbeatRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient;
 use muster_types::heartbeat_metadata;
 use muster_types::v1::{AgentReport, ProbeOutcome, ProbeResult};
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use super::load::{Load, Measurement};
 use super::session::read_token;
-use super::simulated_agent::{ERROR_PAUSE, SimulatedAgent};
+use super::simulated_agent::SimulatedAgent;
 
 /// The time between heartbeats until the server has recommended one.
 const FIRST_INTERVAL: Duration = Duration::from_mins(1);
@@ -32,7 +35,8 @@ type Results = mpsc::Sender<Result<Duration, Code>>;
 
 /// Generate the everyday load of a managed fleet, and measure its heartbeats. Each client is the agent
 /// of a new cluster, which is not deleted. It polls for changes, and sends a heartbeat over a new
-/// connection at the interval that the server recommends. The servers need auth.
+/// connection at the interval that the server recommends. The agents start one after the other during
+/// the warm-up, or during a minute if that is longer. The servers need auth.
 #[derive(Debug, Args)]
 pub(crate) struct Agents {
     #[command(flatten)]
@@ -46,27 +50,24 @@ impl Agents {
     pub(super) async fn measure(&self) -> Result<Measurement, Failure> {
         let token = read_token(&self.token_file)?;
         let count = self.load.clients;
-        let agents = SimulatedAgent::enroll(count, &self.load.connect().await?, &token).await?;
+        let channels = self.load.targets.channels(self.load.targets.addresses.len()).await?;
+        let agents = SimulatedAgent::enroll(count, &channels, &token).await?;
         output::write_stderr_line(&format!("enrolled {count} clusters"));
 
-        let addresses = self.load.targets.resolve().await;
-        let roots = self.load.targets.roots()?;
+        let links = self.links().await?;
+        let warm_up = Duration::from_secs(self.load.warm_up.into());
+        let start_period = warm_up.max(FIRST_INTERVAL);
         let (sender, mut results) = mpsc::channel(RESULTS_MAX);
         let mut running = JoinSet::new();
-        for ((number, agent), address) in (0..count).zip(agents).zip(addresses.iter().cycle()) {
-            let servers = Servers {
-                given: vec![address.clone()],
-                roots: roots.clone(),
-                ..Servers::default()
-            };
+        for ((number, agent), link) in (0..count).zip(agents).zip(links.iter().cycle()) {
             // Agents in step would share log entries, which real ones rarely do.
-            let delay = (FIRST_INTERVAL * number / count).mul_f64(rand::random_range(0.99..1.0));
-            running.spawn(run_agent(agent, servers, delay, sender.clone()));
+            let delay = (start_period * number / count).mul_f64(rand::random_range(0.99..1.0));
+            running.spawn(run_agent(agent, Arc::clone(link), delay, sender.clone()));
         }
 
         let mut measured = Measurement::empty();
         measured.window = Duration::from_secs(self.load.seconds.into());
-        let start = Instant::now() + Duration::from_secs(self.load.warm_up.into());
+        let start = Instant::now() + warm_up;
         while let Ok(Some(result)) = timeout_at(start + measured.window, results.recv()).await {
             match result {
                 _ if Instant::now() < start => (),
@@ -79,9 +80,39 @@ impl Agents {
         }
         Ok(measured)
     }
+
+    /// One for each of `--connections`, to the targets in turn.
+    async fn links(&self) -> Result<Vec<Arc<Link>>, Failure> {
+        let addresses = self.load.targets.resolve().await;
+        let roots = self.load.targets.roots()?;
+
+        let mut links = Vec::new();
+        for address in addresses.into_iter().cycle().take(self.load.connection_count()) {
+            links.push(Arc::new(Link { address, roots: roots.clone(), channel: OnceCell::new() }));
+        }
+        Ok(links)
+    }
 }
 
-async fn run_agent(agent: SimulatedAgent, servers: Servers, delay: Duration, results: Results) {
+/// A server, and a connection to it for polls. The first poll opens the connection, because the
+/// server would end connections together that were opened together.
+struct Link {
+    address: Address,
+    roots: TrustedCertificates,
+    channel: OnceCell<Channel>,
+}
+
+impl Link {
+    async fn poll(&self, agent: &mut SimulatedAgent) -> Result<(), Status> {
+        let connect = || Box::pin(dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| ()));
+        let connected = self.channel.get_or_try_init(connect).await;
+        let channel = connected.map_err(|error| Status::unavailable(error.to_string()))?;
+        agent.sync(channel.clone()).await?;
+        Ok(())
+    }
+}
+
+async fn run_agent(agent: SimulatedAgent, link: Arc<Link>, delay: Duration, results: Results) {
     let heartbeat = HeartbeatRequest {
         id: agent.cluster_id().to_owned(),
         secret: agent.secret().to_owned(),
@@ -89,17 +120,26 @@ async fn run_agent(agent: SimulatedAgent, servers: Servers, delay: Duration, res
         auth_enabled: true,
         client_id: String::new(),
     };
+    let servers = Servers {
+        given: vec![link.address.clone()],
+        roots: link.roots.clone(),
+        ..Servers::default()
+    };
+
     sleep(delay).await;
-    tokio::join!(poll_changes(agent, &results), send_heartbeats(heartbeat, servers, &results));
+    tokio::join!(
+        poll_changes(agent, &link, &results),
+        send_heartbeats(heartbeat, servers, &results)
+    );
 }
 
-async fn poll_changes(mut agent: SimulatedAgent, results: &Results) {
+async fn poll_changes(mut agent: SimulatedAgent, link: &Link, results: &Results) {
     loop {
-        let Err(status) = agent.sync().await else { continue };
+        let Err(status) = link.poll(&mut agent).await else { continue };
         if results.send(Err(status.code())).await.is_err() {
             return;
         }
-        sleep(ERROR_PAUSE).await;
+        agent.pause_after_failure().await;
     }
 }
 

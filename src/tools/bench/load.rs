@@ -92,7 +92,7 @@ impl Load {
     }
 
     /// At least one for each target.
-    fn connection_count(&self) -> usize {
+    pub(super) fn connection_count(&self) -> usize {
         let wanted = usize::try_from(self.connections.min(self.clients)).unwrap_or(usize::MAX);
         wanted.max(self.targets.addresses.len())
     }

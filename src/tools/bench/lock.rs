@@ -10,12 +10,13 @@ use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::{LockUserRequest, UnlockUserRequest};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::load::{Load, Measurement};
 use super::session::{read_token, request_failure, signed};
-use super::simulated_agent::{ERROR_PAUSE, SimulatedAgent};
+use super::simulated_agent::SimulatedAgent;
 
 /// Confirmations that wait to be counted. Further agents wait for room.
 const CONFIRMATIONS_MAX: usize = 64;
@@ -43,8 +44,9 @@ impl Lock {
         let (user, _) = watch::channel(String::new());
         let (confirmations, mut confirmed) = mpsc::channel(CONFIRMATIONS_MAX);
         let mut agents = JoinSet::new();
-        for agent in SimulatedAgent::enroll(count, &channels, &token).await? {
-            agents.spawn(run_agent(agent, user.subscribe(), confirmations.clone()));
+        let enrolled = SimulatedAgent::enroll(count, &channels, &token).await?;
+        for (agent, channel) in enrolled.into_iter().zip(channels.iter().cloned().cycle()) {
+            agents.spawn(run_agent(agent, channel, user.subscribe(), confirmations.clone()));
         }
 
         let channel = channels.first().ok_or_else(|| Failure::new("there is no connection"))?;
@@ -101,18 +103,19 @@ async fn wait_for_agents(
 /// Sends a confirmation once the server has stored that the lock of `user` is applied.
 async fn run_agent(
     mut agent: SimulatedAgent,
+    channel: Channel,
     user: watch::Receiver<String>,
     confirmations: mpsc::Sender<Result<(), Code>>,
 ) {
     let mut has_lock = false;
     loop {
-        let response = agent.sync().await;
+        let response = agent.sync(channel.clone()).await;
         let outcome = response.as_ref().map(|_| ()).map_err(Status::code);
         if (has_lock || outcome.is_err()) && confirmations.send(outcome).await.is_err() {
             return;
         }
         let Ok(response) = response else {
-            sleep(ERROR_PAUSE).await;
+            agent.pause_after_failure().await;
             continue;
         };
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster_base::runtime::backoff::Backoff;
 use muster_base::secrets::entropy;
 use muster_cli::output::Failure;
 use muster_proto::v1::agent_client::AgentClient;
@@ -19,17 +20,17 @@ const ENROLLMENTS_IN_FLIGHT: usize = 64;
 /// How long the server may keep a call while it has nothing new.
 const SYNC_WAIT: Duration = Duration::from_secs(12);
 
-/// The pause of an agent after a failed request.
-pub(super) const ERROR_PAUSE: Duration = Duration::from_millis(200);
+/// As in a real agent. Without them, an overloaded server would get ever more requests.
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(3));
 
 pub(super) struct SimulatedAgent {
-    client: AgentClient<Channel>,
     /// The next request.
     request: SyncRequest,
+    retry_delays: Backoff,
 }
 
 impl SimulatedAgent {
-    /// Enrolls new clusters, whose agents use the channels in turn.
+    /// Enrolls new clusters, and returns their agents.
     pub(super) async fn enroll(
         count: u32,
         channels: &[Channel],
@@ -54,10 +55,10 @@ impl SimulatedAgent {
             .map_err(|status| request_failure("enroll a cluster", &status))?;
 
         let mut agents = Vec::new();
-        for (number, channel) in (0..count.into()).zip(channels.iter().cycle()) {
+        for number in 0..count.into() {
             let request =
                 SyncRequest { id: id(number), secret: secret.clone(), ..SyncRequest::default() };
-            agents.push(SimulatedAgent { client: AgentClient::new(channel.clone()), request });
+            agents.push(SimulatedAgent { request, retry_delays: RETRY_DELAYS });
         }
         Ok(agents)
     }
@@ -71,8 +72,9 @@ impl SimulatedAgent {
     }
 
     /// Fetches changes. The next call reports them as applied.
-    pub(super) async fn sync(&mut self) -> Result<SyncResponse, Status> {
-        let response = self.client.sync(self.request.clone()).await?.into_inner();
+    pub(super) async fn sync(&mut self, channel: Channel) -> Result<SyncResponse, Status> {
+        let response = AgentClient::new(channel).sync(self.request.clone()).await?.into_inner();
+        self.retry_delays = RETRY_DELAYS;
 
         let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
         let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });
@@ -81,5 +83,10 @@ impl SimulatedAgent {
         self.request.received = response.revisions;
         self.request.report = report;
         Ok(response)
+    }
+
+    pub(super) async fn pause_after_failure(&mut self) {
+        let delay = self.retry_delays.next_delay().mul_f64(rand::random_range(0.5..1.0));
+        tokio::time::sleep(delay).await;
     }
 }
