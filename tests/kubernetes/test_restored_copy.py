@@ -95,6 +95,10 @@ def test_a_restored_copy_leaves_production_alone(cluster, release, receiver):
 
         with restored_copy(cluster, release, "copy") as copy:
             until("a notification of the copy", lambda: sent_by(copy, receiver))
+            wait_for_two_pings(receiver)
+            assert not other_groups(release), "a copy without changes writes no backup"
+
+            copy.run(*copy.command_in("muster-0", "cluster", "label", "member-1", "changed=in-the-copy"))
             until("doctor's finding", lambda: other_groups(release))
             until("a change that the copy lacks", lambda: members.add_cluster("after-the-copy"))
             release.run(*release.command("backup", "create"))
