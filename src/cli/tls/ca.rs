@@ -3,7 +3,7 @@
 use muster_text::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use time::{Duration, OffsetDateTime};
 use x509_parser::parse_x509_certificate;
@@ -37,7 +37,7 @@ impl CertificateAuthority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = now - CLOCK_SKEW;
         params.not_after = now + CA_VALIDITY;
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = params.self_signed(&key)?.pem();
         Ok(CertificateAuthority {
             certificate,
@@ -87,6 +87,12 @@ impl CertificateAuthority {
     }
 }
 
+/// The key of a CA or a certificate. The library's default, P-384, makes each handshake more
+/// expensive for both sides, and clusters connect again for each heartbeat.
+pub(super) fn generate_key() -> Result<KeyPair, Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
+
 fn end_of(certificate: &str) -> Option<OffsetDateTime> {
     let certificates = pem::certificates(certificate).ok()?;
     let (_, parsed) = parse_x509_certificate(certificates.first()?).ok()?;
@@ -107,7 +113,7 @@ mod tests {
     fn certificates_are_valid_for_at_most_825_days_and_end_with_their_ca() {
         let start = OffsetDateTime::UNIX_EPOCH + Duration::days(20_000);
         let authority = CertificateAuthority::new("CA", start).unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = generate_key().unwrap();
         let end_if_issued = |now| {
             let issued =
                 authority.issue("a", vec!["a".to_owned()], CertificateUse::Server, &key, now);

@@ -12,12 +12,11 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use ca::{CertificateAuthority, CertificateUse};
+use ca::{CertificateAuthority, CertificateUse, generate_key};
 use clap::{Args, Subcommand};
 use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_cluster::types::is_valid_replica_name;
 use muster_text::pem::{self, PemError};
-use rcgen::KeyPair;
 use rustls::pki_types::ServerName;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
@@ -132,7 +131,7 @@ impl Authorities {
 
     /// Creates a folder with only a certificate for clients, which gives no access to the group.
     pub(crate) fn add_proxy(&self, folder: &Path, host: &str) -> Result<(), CreateError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate =
             self.api.issue("proxy", vec![host.to_owned()], CertificateUse::Server, &key, now())?;
         fs::create_dir(folder)?;
@@ -257,7 +256,7 @@ impl CertificateArgs {
             ("peer", peer_names, CertificateUse::Peer, peers),
             ("api", self.api_names(replica), CertificateUse::Server, api),
         ] {
-            let key = KeyPair::generate()?;
+            let key = generate_key()?;
             let certificate = authority.issue(&replica.name, names, of, &key, now)?;
             write_public(&folder.join(format!("{kind}.crt")), &certificate)?;
             write_secret(&folder.join(format!("{kind}.key")), &key.serialize_pem())?;
@@ -394,6 +393,20 @@ mod tests {
 
     fn add(to: &Path, replicas: &[&str]) -> Add {
         Add { to: to.to_owned(), certificates: wanted(replicas) }
+    }
+
+    #[test]
+    fn all_keys_use_the_curve_p256() {
+        let folder = tempfile::tempdir().unwrap();
+        let out = folder.path().join("tls");
+        init(&out, &["a"]).run().unwrap();
+        Authorities::load(&out).unwrap().add_proxy(&out.join("proxy"), "muster.example").unwrap();
+
+        for file in ["peer-ca.key", "api-ca.key", "a/peer.key", "a/api.key", "proxy/api.key"] {
+            let text = fs::read_to_string(out.join(file)).unwrap();
+            let key = rcgen::KeyPair::from_pem(&text).unwrap();
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256, "{file}");
+        }
     }
 
     #[test]
