@@ -148,7 +148,7 @@ async fn send(server: &Server, request: EndSilenceRequest) -> Result<SilenceResu
             .into_iter()
             .fold(unknown_silence(server, &request.name).await, Failure::cause))
     } else if status.code() == Code::InvalidArgument {
-        Err(failure.hint("add --delete to delete its schedule"))
+        Err(failure.hint("to skip one occurrence, repeat this command after its start; to delete the schedule, add --delete"))
     } else {
         Err(failure)
     }

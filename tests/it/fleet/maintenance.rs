@@ -156,6 +156,7 @@ async fn maintenance_is_planned_listed_and_ended_and_mistakes_are_named() {
     assert!(ok(&cli, "cluster describe web").contains("disk: new disk"));
     let refused = cli.run(&["silence", "end", "leap"]);
     assert!(refused.code == 2 && refused.err.contains("--delete"), "{refused:?}");
+    assert!(refused.err.contains("repeat this command after its start"), "{refused:?}");
     check_schedule_stays(&cli);
     check_end_by_cluster(&client, &cli).await;
     for (arguments, text) in [
