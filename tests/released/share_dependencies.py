@@ -36,6 +36,8 @@ member.mkdir(exist_ok=True)
 (member / "lib.rs").touch()
 manifest = source / "Cargo.toml"
 text = manifest.read_text().replace("members = [", 'members = ["features", ', 1)
+# Releases up to 0.9.0 exclude the current version of this crate, although they compile with it.
+text = text.replace('openidconnect = { version = "~4.0"', 'openidconnect = { version = "4"')
 profile = re.compile(r"^\[profile\.dev\.package\..*\]\n(?:.+\n)*", re.MULTILINE)
 current_profiles = profile.findall(Path("Cargo.toml").read_text())
 manifest.write_text("\n".join([profile.sub("", text), *current_profiles]))

@@ -58,10 +58,16 @@ const SEVENTH: Release = Release {
     refusal: "but this release supports only up to 7",
 };
 /// Version 0.8.0.
-pub(crate) const PREVIOUS: Release = Release {
+const EIGHTH: Release = Release {
     commit: "7bfdda9b",
     feature_level: 8,
     refusal: "but this release supports only up to 8",
+};
+/// Version 0.9.0.
+pub(crate) const PREVIOUS: Release = Release {
+    commit: "5606850f",
+    feature_level: 9,
+    refusal: "but this release supports only up to 9",
 };
 
 impl Release {
@@ -262,7 +268,7 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 
 mod older_releases {
     use super::{
-        FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, upgrade_by_hand,
+        EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, upgrade_by_hand,
         upgrade_with_upgrade_run,
     };
 
@@ -299,6 +305,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_seventh_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&SEVENTH).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_eighth_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&EIGHTH).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
