@@ -129,8 +129,13 @@ pub fn parse_header(line: &str) -> Result<(String, String), &'static str> {
         return Err("Muster sets this header itself");
     }
     let value = value.trim();
-    HeaderValue::from_str(value).map_err(|_| "its value has control characters")?;
+    header_value(value).ok_or("its value has control characters")?;
     Ok((name.as_str().to_owned(), value.to_owned()))
+}
+
+/// Text outside ASCII is sent as UTF-8, which `HeaderValue::from_str` would refuse.
+pub(crate) fn header_value(text: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes()).ok()
 }
 
 /// Returns the stored form, which is empty without credentials. The encryption is deterministic, so

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
-use super::credentials::{self, Credentials};
+use super::credentials::{self, Credentials, header_value};
 use super::links::{ConsoleSettings, Links};
 use super::message::{Message, SendError};
 use super::origin::Origin;
@@ -292,7 +292,8 @@ impl NotificationSender {
     ) -> Result<(), SendError> {
         let text = Text::of(message, DETAILS_MAX, &target.origin).ok_or_else(no_format)?;
         let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
-        let email = email::compose(&text, settings)?;
+        let recipients = email::Addresses::parse(&settings.email_to);
+        let email = email::compose(&text, &settings.email_from, &recipients)?;
         let send = |required| {
             self.smtp.send(&target.url, &target.credentials, &email, required, is_still_leader)
         };
@@ -301,7 +302,8 @@ impl NotificationSender {
         }
         // A person waits for the result, which must show each refused recipient.
         let sent = tokio::time::timeout(TEST_MAIL_TIMEOUT, send(Recipients::All)).await;
-        sent.map_err(|_| SendError::unavailable(HttpError::Timeout))?
+        sent.map_err(|_| SendError::unavailable(HttpError::Timeout))??;
+        recipients.check_all_valid()
     }
 
     async fn post(
@@ -343,7 +345,7 @@ fn headers(credentials: &Credentials) -> Result<HeaderMap, SendError> {
     let Credentials { username, password, token, .. } = credentials;
     let invalid = || SendError::Rejected("a header or token is invalid: set it again".to_owned());
     let secret = |text: &str| {
-        let mut value = HeaderValue::from_str(text).map_err(|_| invalid())?;
+        let mut value = header_value(text).ok_or_else(invalid)?;
         value.set_sensitive(true);
         Ok::<_, SendError>(value)
     };

@@ -39,7 +39,7 @@ async fn stored_credentials_do_not_follow_a_receiver_to_another_server() {
     };
     let [first, second] = [(); 2].map(|()| WebhookServer::start(|_| Some(200)));
     let token = format!("--bearer-token-file {}", file("token", "hush"));
-    let headers = format!("--header-file {}", file("headers", "X-Key: hush"));
+    let headers = format!("--header-file {}", file("headers", "X-Key: hush\nX-Team: München"));
     let replace = "add alertmanager am --replace";
     ok(&format!("add alertmanager am {} {token} {headers}", first.url));
 
@@ -54,6 +54,7 @@ async fn stored_credentials_do_not_follow_a_receiver_to_another_server() {
     refused(&format!("{replace} {} {token}", second.url), "headers");
     ok(&format!("{replace} {}/another/path", first.url));
     assert_eq!(sent_token(&first).unwrap(), "Bearer hush");
+    assert_eq!(first.requests(Some(200))[0].headers["x-team"], "München");
     assert!(second.requests(Some(200)).is_empty());
 
     ok(&format!("{replace} {} {token} {headers}", second.url));

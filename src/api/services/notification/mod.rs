@@ -179,6 +179,7 @@ pub(super) fn command(
         ));
     }
 
+    settings::check_new_addresses(&settings, state)?;
     settings.urls = settings::stored_urls(&settings, state, key)?;
     let stored = if replace && !reset_credentials {
         StoredCredentials::Keep

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use muster_base::secrets::data_key::DataKey;
 use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings, Severity};
 use muster_notifications::credentials::Credentials;
-use muster_notifications::{check_receiver_url, credentials};
+use muster_notifications::{check_receiver_url, credentials, is_email_address};
 use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, ReceiverCredentials};
 use muster_replica::status::required;
 use muster_replica::{CallError, receiver_url};
@@ -144,6 +144,30 @@ pub(super) fn stored_urls(
         }
     };
     given.urls.iter().map(stored_url).collect()
+}
+
+/// Refuses new addresses that the sender of e-mail would refuse. Those that the receiver already has
+/// pass, so that its other settings can be changed, and an export can be applied.
+pub(super) fn check_new_addresses(given: &ReceiverSettings, state: &State) -> Result<(), Status> {
+    if given.kind() != ReceiverKind::Email {
+        return Ok(());
+    }
+    let stored = state.receivers().get(&given.name).and_then(|it| it.settings.as_ref());
+    let is_stored = |address: &String| {
+        stored.is_some_and(|it| it.email_from == *address || it.email_to.contains(address))
+    };
+
+    let recipients = given.email_to.iter().map(|address| ("to", address));
+    for (field, address) in recipients.chain([("from", &given.email_from)]) {
+        // The state has its own message for a missing address.
+        if address.is_empty() || is_stored(address) || is_email_address(address) {
+            continue;
+        }
+        return Err(Status::invalid_argument(format!(
+            "invalid {field}: it must be an address like ops@example.com, without a name"
+        )));
+    }
+    Ok(())
 }
 
 /// The credentials of a request; only their headers are checked.

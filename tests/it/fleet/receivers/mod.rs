@@ -231,6 +231,8 @@ async fn unusable_settings_are_explained() {
         ("watchdog", format!("{url} --region eu"), "receives no incidents"),
         ("email", format!("{url} --from m@x.example --to a@x.example"), "smtp"),
         ("email", format!("{smtp} --from m@x.example --to a"), "ops@example.com"),
+        ("email", format!("{smtp} --from m@x.example --to a@corp-.example"), "invalid to"),
+        ("email", format!("{smtp} --from m@-x.example --to a@x.example"), "invalid from"),
     ] {
         let line = format!("receiver create {kind} ops {rest}");
         let printed = group.fails(&line);
