@@ -1,4 +1,4 @@
-# Packages the files that `build` has prepared. It defines muster_version, muster_release and muster_files.
+# Packages the files that `build` has prepared. It defines the macros that start with muster_.
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
@@ -8,6 +8,8 @@ Version: %{muster_version}
 Release: %{muster_release}
 Summary: Highly available enterprise server for Pachyderm clusters
 License: Apache-2.0
+Group: System Environment/Daemons
+Packager: %{muster_maintainer}
 Requires: util-linux
 Requires(post): /usr/bin/systemd-sysusers
 Recommends: ca-certificates
@@ -51,6 +53,15 @@ fi
 /usr/share/bash-completion/completions/muster
 /usr/share/fish/vendor_completions.d/muster.fish
 /usr/share/zsh/site-functions/_muster
-%doc /usr/share/doc/muster
+%dir /usr/share/doc/muster
+%doc /usr/share/doc/muster/changelog.gz
+%doc /usr/share/doc/muster/examples
+%doc /usr/share/doc/muster/sbom.cdx.json
+# Unlike documents, licenses are also installed with --nodocs.
+%license /usr/share/doc/muster/third-party-licenses.gz
 %doc /usr/share/man/man1/muster*.1.gz
 %license /usr/share/licenses/muster
+
+%changelog
+* %{muster_date} %{muster_maintainer} - %{muster_version}-%{muster_release}
+- See /usr/share/doc/muster/changelog.gz.

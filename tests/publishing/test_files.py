@@ -1,5 +1,6 @@
 """The files of a release, as the tools of their users read them."""
 
+import gzip
 import hashlib
 import json
 import os
@@ -52,7 +53,13 @@ def test_all_formats_have_the_same_binary(release, tmp_path, name, machine):
     run("umoci", "unpack", *([] if as_root else ["--rootless"]), "--image", layout, tmp_path / "bundle")
     root = tmp_path / "bundle/rootfs"
     files = {str(file.relative_to(root)): file.stat().st_mode & 0o777 for file in root.rglob("*") if file.is_file()}
-    assert files == {"usr/bin/muster": 0o755, "etc/ssl/certs/ca-certificates.crt": 0o644}
+    licenses = "usr/share/doc/muster/third-party-licenses.gz"
+    readable = ["etc/ssl/certs/ca-certificates.crt", "usr/share/doc/muster/LICENSE", licenses]
+    assert files == {"usr/bin/muster": 0o755} | dict.fromkeys(readable, 0o644)
+    copies = [root / licenses, tmp_path / "deb" / licenses, folder / "third-party-licenses.gz"]
+    [texts] = {gzip.decompress(file.read_bytes()) for file in copies}
+    assert b"GNU LESSER GENERAL PUBLIC LICENSE" in texts
+    assert f"/{licenses}" in run(*query[:-1], "--licensefiles")
     assert (root / "usr/bin/muster").read_bytes() == binary
     if as_root:
         assert [(root / path).stat().st_uid for path in ["usr/bin/muster", "var/lib", "var/lib/muster"]] == [
