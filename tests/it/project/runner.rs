@@ -54,3 +54,45 @@ fn the_report_has_the_panic_instead_of_the_logs_after_it() {
         "echo \"thread 'a' panicked at a.rs:1\"; echo why; echo ---- log of r0; seq 99; false";
     assert_eq!(run(&[], script), "1 failed: example\n    thread 'a' panicked at a.rs:1\n    why\n");
 }
+
+/// Runs `tests/changed` in a repository in which these files are new.
+fn suites_for(paths: &[&str]) -> Vec<String> {
+    let folder = tempfile::tempdir().unwrap();
+    let script = r#"git init -q && git -c user.name=a -c user.email=a@b.example commit -qm a --allow-empty
+        for path; do mkdir -p "$(dirname "$path")" && touch "$path"; done
+        "$0""#;
+    let ran = Command::new("sh")
+        .args(["-ec", script, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/changed")])
+        .args(paths)
+        .env("GIT_CONFIG_GLOBAL", "/dev/null")
+        .current_dir(folder.path())
+        .output()
+        .unwrap();
+    assert!(ran.status.success(), "{ran:?}");
+    String::from_utf8(ran.stdout).unwrap().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn changed_paths_select_their_suites() {
+    assert_eq!(suites_for(&[]), [""; 0]);
+    assert_eq!(suites_for(&["tests/manual/a page", "tests/site/run"]), ["manual", "site"]);
+    let suites = ["integration", "servers", "slow", "unit-long"];
+    assert_eq!(suites_for(&["src/backup/new.rs"]), suites);
+}
+
+#[test]
+fn the_rules_for_changed_paths_name_existing_suites_and_paths() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let listed = Command::new(root.join("tests/run")).arg("--list").output().unwrap();
+    let listed = String::from_utf8(listed.stdout).unwrap();
+
+    let rules = include_str!("../../changed.txt").lines().filter(|line| !line.starts_with('#'));
+    for (patterns, suites) in rules.filter_map(|line| line.split_once(": ")) {
+        for suite in suites.split(' ') {
+            assert!(listed.contains(&format!("\n{suite} ")), "there is no suite {suite}");
+        }
+        for path in patterns.split(' ').filter(|pattern| !pattern.contains('*')) {
+            assert!(root.join(path).exists(), "there is no {path}");
+        }
+    }
+}
