@@ -35,8 +35,8 @@ fn build_scripts_and_the_program_share_their_dependencies() {
             compiled_twice.push(package.split(' ').next().unwrap());
         }
     }
-    // Nothing large depends on the second copies of these two.
-    let accepted = ["lazy_static", "winnow"];
+    // Nothing large depends on the second copy of this one.
+    let accepted = ["winnow"];
     assert_eq!(
         compiled_twice, accepted,
         "give both the same features in tests/workspace-hack/Cargo.toml"
