@@ -30,6 +30,7 @@ enum PermanentFault {
 impl Simulation {
     pub(crate) fn check_liveness(&mut self) -> Result<(), Violation> {
         self.end_all_faults()?;
+        self.await_replaced_connections()?;
         if self.plan.membership.interval.is_some() {
             self.await_membership_changes()?;
             self.break_tolerated_voters();

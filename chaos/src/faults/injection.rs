@@ -32,6 +32,8 @@ pub(crate) enum Fault {
     /// Writes hang for longer than the limits of production.
     DiskHang,
     Snapshot,
+    /// The relay in front of a replica loses some or all of its connections without closing them.
+    SilentRelay,
 }
 
 #[derive(Debug)]
@@ -43,7 +45,7 @@ pub(crate) enum FaultEnd {
     DiskFull(NodeIndex),
 }
 
-const FAULTS: [Fault; 17] = [
+const FAULTS: [Fault; 18] = [
     Fault::Partition,
     Fault::OneWay,
     Fault::Isolate,
@@ -61,6 +63,7 @@ const FAULTS: [Fault; 17] = [
     Fault::DiskFull,
     Fault::DiskHang,
     Fault::Snapshot,
+    Fault::SilentRelay,
 ];
 
 /// In microseconds.
@@ -93,6 +96,7 @@ impl Simulation {
             Fault::DiskFull => faults.disk_full,
             Fault::DiskHang => faults.disk_hang,
             Fault::Snapshot => faults.snapshot,
+            Fault::SilentRelay => faults.silent_relay,
         }
     }
 
@@ -144,6 +148,7 @@ impl Simulation {
                 }
             }
             Fault::Isolate => self.isolate(),
+            Fault::SilentRelay => self.silence_relay(),
             Fault::Flap => {
                 if let Some((a, b)) = self.two_random_nodes() {
                     let turns = self.rng.faults.between(1, 6) * 2 - 1;
@@ -268,6 +273,20 @@ impl Simulation {
             }
         }
         self.cut_temporarily(cuts);
+    }
+
+    fn silence_relay(&mut self) {
+        let node = self.random_node();
+        let loses_all = self.rng.faults.coin();
+        for peer in self.nodes().filter(|peer| *peer != node) {
+            if loses_all || self.rng.faults.coin() {
+                self.silence(peer, node);
+            }
+        }
+        // A replica whose host has died returns on another one.
+        if loses_all && self.rng.faults.coin() {
+            self.crash(node);
+        }
     }
 
     fn cut_temporarily(&mut self, cuts: Vec<(NodeIndex, NodeIndex)>) {

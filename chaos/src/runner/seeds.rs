@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn simulations_are_deterministic() {
         let effort = RunOptions {
-            overrides: PlanOverrides { seconds: Some(2), max_rate: None },
+            overrides: PlanOverrides { seconds: Some(2), ..PlanOverrides::default() },
             check_determinism: true,
             quiet: false,
             stop_at_failure: false,

@@ -10,7 +10,7 @@ use crate::simulation::regions::RegionPlan;
 type Simplify = fn(&mut Plan);
 
 /// Each removes or reduces one part of a plan.
-const SIMPLIFICATIONS: [Simplify; 32] = [
+const SIMPLIFICATIONS: [Simplify; 33] = [
     |plan| plan.fault_duration = plan.fault_duration / 2 / SECONDS * SECONDS,
     |plan| plan.fault_duration = plan.fault_duration * 3 / 4,
     |plan| plan.membership.interval = None,
@@ -32,6 +32,7 @@ const SIMPLIFICATIONS: [Simplify; 32] = [
     |plan| plan.faults.disk_full = None,
     |plan| plan.faults.disk_hang = None,
     |plan| plan.faults.snapshot = None,
+    |plan| plan.faults.silent_relay = None,
     |plan| plan.clocks.drift_max = 0,
     |plan| plan.network.bytes_per_second = 0,
     |plan| plan.network.late_permille = 0,

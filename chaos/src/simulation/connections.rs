@@ -42,7 +42,7 @@ impl Simulation {
 
     pub(super) fn close_cut_connection(&mut self, from: NodeIndex, to: NodeIndex, connection: u64) {
         let same = self.network.connection_number(from, to) == connection;
-        if same && !self.network.can_connect(from, to) {
+        if same && !self.network.can_connect(from, to) && !self.network.is_silent(from, to) {
             self.disconnect(from, to);
         }
     }

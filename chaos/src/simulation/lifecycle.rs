@@ -169,7 +169,9 @@ impl Simulation {
         self.finish_operations_of(node);
         for peer in self.nodes().filter(|peer| *peer != node) {
             self.disconnect(node, peer);
-            self.disconnect(peer, node);
+            if !self.network.is_silent(peer, node) {
+                self.disconnect(peer, node);
+            }
         }
     }
 

@@ -17,6 +17,7 @@ mod membership;
 pub(crate) mod network;
 pub(crate) mod plan;
 pub(crate) mod regions;
+mod relays;
 pub(crate) mod replica;
 pub(crate) mod simulator;
 mod snapshot_folder;

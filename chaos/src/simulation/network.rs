@@ -1,6 +1,6 @@
 //! Connections between replicas with the guarantees of TCP: ordered, no duplicates. A broken
 //! connection loses the messages in flight; a cut one holds them until the cut is healed or the
-//! connection times out.
+//! connection times out. A silent one loses all further messages, and its ends are not told.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -92,7 +92,7 @@ pub(crate) struct NetworkMessage {
 #[derive(Debug)]
 pub(crate) enum SendResult {
     Arrives(Micros, NetworkMessage),
-    /// Dropped, because there is no connection.
+    /// Dropped, because there is no connection that works.
     NotConnected,
     /// Dropped, because the queue is full. Only the first of several is reported to the core.
     QueueFull {
@@ -107,6 +107,8 @@ pub(crate) enum SendResult {
 struct Link {
     is_connected: bool,
     connection: u64,
+    /// A relay accepts the messages of this connection, and passes none on.
+    is_silent: bool,
     /// Number of active faults that cut this direction.
     cuts: u32,
     last_arrival: [Micros; LANES],
@@ -170,9 +172,25 @@ impl Network {
     pub(crate) fn disconnect(&mut self, from: NodeIndex, to: NodeIndex) -> bool {
         let way = self.link(from, to);
         way.connection += 1;
+        way.is_silent = false;
         way.held_messages.clear();
         way.queues = Default::default();
         std::mem::take(&mut way.is_connected)
+    }
+
+    /// Makes the current connection silent; false if there is none, or it is silent already.
+    pub(super) fn silence(&mut self, from: NodeIndex, to: NodeIndex) -> bool {
+        let way = self.link(from, to);
+        if !way.is_connected || way.is_silent {
+            return false;
+        }
+        way.is_silent = true;
+        way.held_messages.clear();
+        true
+    }
+
+    pub(crate) fn is_silent(&self, from: NodeIndex, to: NodeIndex) -> bool {
+        self.links.get(&(from, to)).is_some_and(|way| way.is_silent)
     }
 
     /// Sends a message; it is dropped if there is no connection.
@@ -184,7 +202,7 @@ impl Network {
         lane: usize,
         payload: Bytes,
     ) -> SendResult {
-        if !self.is_connected(from, to) {
+        if !self.is_connected(from, to) || self.is_silent(from, to) {
             return SendResult::NotConnected;
         }
 
@@ -211,6 +229,7 @@ impl Network {
     /// Returns a message that is due if it can be delivered now. A cut holds it back.
     pub(super) fn take_due(&mut self, parcel: NetworkMessage) -> Option<NetworkMessage> {
         if !self.is_connected(parcel.from, parcel.to)
+            || self.is_silent(parcel.from, parcel.to)
             || parcel.connection != self.connection_number(parcel.from, parcel.to)
         {
             return None;

@@ -42,6 +42,9 @@ pub(crate) struct PlanOverrides {
     /// same, and more seeds run in the same time.
     #[arg(long, value_name = "OPERATIONS")]
     pub(crate) max_rate: Option<NonZeroU64>,
+    /// Let relays between the replicas go silent in every simulation, instead of in one of eight.
+    #[arg(long)]
+    pub(crate) silent_relays: bool,
 }
 
 impl PlanOverrides {
@@ -51,6 +54,9 @@ impl PlanOverrides {
             // The mean pause is half of the maximum.
             plan.clients.limited_pause_max = 2 * plan.clients.count as u64 * SECONDS / rate;
         }
+        if self.silent_relays {
+            plan.add_silent_relays();
+        }
         plan
     }
 
@@ -58,7 +64,8 @@ impl PlanOverrides {
     pub(crate) fn arguments(self) -> String {
         let seconds = self.seconds.map(|seconds| format!(" --seconds {seconds}"));
         let rate = self.max_rate.map(|rate| format!(" --max-rate {rate}"));
-        seconds.into_iter().chain(rate).collect()
+        let relays = self.silent_relays.then(|| " --silent-relays".to_owned());
+        seconds.into_iter().chain(rate).chain(relays).collect()
     }
 }
 
@@ -143,6 +150,7 @@ pub(crate) struct FaultPlan {
     /// Writes hang until the leader has to step down or the process has to exit.
     pub(crate) disk_hang: Option<Micros>,
     pub(crate) snapshot: Option<Micros>,
+    pub(crate) silent_relay: Option<Micros>,
     /// Maximum duration of a fault, microseconds.
     pub(crate) duration_max: Micros,
 }
@@ -174,7 +182,15 @@ impl Plan {
         if seed >= 10_000 && seed % 8 == 5 {
             plan.network.queue = QueuePlan::SMALL;
         }
+        if seed >= 10_000 && matches!(seed % 16, 2 | 7) {
+            plan.add_silent_relays();
+        }
         plan
+    }
+
+    fn add_silent_relays(&mut self) {
+        let mut rng = SeededRng::stream(self.seed, "plan of relays");
+        self.faults.silent_relay = Some(rng.between(2 * SECONDS, 6 * SECONDS));
     }
 
     fn draw(seed: u64, seconds: Option<u64>) -> Self {
@@ -280,6 +296,7 @@ fn fault_plan(rng: &mut SeededRng, disks: &mut SeededRng) -> FaultPlan {
         disk_full: disk_fault_interval(disks, calm, 2_000, 10_000),
         disk_hang: disk_fault_interval(disks, calm, 4_000, 20_000),
         snapshot: disk_fault_interval(disks, calm, 1_000, 8_000),
+        silent_relay: None,
         duration_max: rng.pick(&[500, 3_000, 6_000]).unwrap_or(3_000) * MILLIS,
     }
 }

@@ -22,6 +22,7 @@ use crate::simulation::event_queue::{EventQueue, MILLIS, Micros, SECONDS};
 use crate::simulation::membership::Machines;
 use crate::simulation::network::{Network, NetworkMessage, NodeIndex};
 use crate::simulation::plan::Plan;
+use crate::simulation::relays::SilentConnection;
 use crate::simulation::replica::Replica;
 use crate::simulation::trace::Trace;
 
@@ -37,6 +38,8 @@ pub(crate) enum Event {
     Dial(NodeIndex, NodeIndex),
     /// The timeout of a cut connection, by connection number.
     ConnectionTimeout(NodeIndex, NodeIndex, u64),
+    /// The dialler of a silent connection tries a new one.
+    Probe(SilentConnection),
     Start(NodeIndex),
     NextOperation(usize),
     Deadline(u64),
@@ -266,6 +269,10 @@ impl Simulation {
             }
             Event::ConnectionTimeout(from, to, connection) => {
                 self.close_cut_connection(from, to, connection);
+                Ok(())
+            }
+            Event::Probe(connection) => {
+                self.probe(connection);
                 Ok(())
             }
             Event::Start(node) => self.start(node),

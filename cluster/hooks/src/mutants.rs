@@ -76,6 +76,8 @@ mutants! {
     NoPreVote,
     /// Each tick counts as a whole election timeout.
     TicksBurst,
+    /// A connection that has gone silent is never replaced.
+    SilenceIgnored,
     /// A configuration change is applied twice.
     StepTwice,
     /// Observers are promoted before they have caught up.

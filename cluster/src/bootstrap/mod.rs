@@ -233,6 +233,7 @@ async fn query_peers(
             report: false,
             member: None,
             process: None,
+            dialled: String::new(),
         };
         requests.spawn(async move {
             let response = connection::request_info(

@@ -348,6 +348,7 @@ impl Core {
             out.push(Output::CloseSessions { at: index, replicas });
         }
         self.last_contacts.retain(|id, _| group.members.contains_key(id));
+        self.contacts.retain(|id| group.members.contains_key(id));
         out.push(self.membership.to_output());
     }
 }

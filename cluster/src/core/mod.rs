@@ -20,6 +20,7 @@ mod append_probes;
 mod append_window;
 mod clock;
 mod config;
+mod contacts;
 mod formats;
 mod io;
 mod leadership_transfer;
@@ -54,6 +55,8 @@ use append_window::AppendWindows;
 use bytes::Bytes;
 use clock::GroupClock;
 pub use config::{CoreConfig, MembershipPolicy, SnapshotPolicy};
+pub use contacts::Contact;
+use contacts::Contacts;
 pub use io::{Input, Leadership, Output, Proposal, RaftRole};
 use longer_log::LongerLog;
 use membership::MembershipState;
@@ -168,6 +171,7 @@ pub struct Core {
     snapshots: SnapshotState,
     leadership: Leadership,
     last_contacts: BTreeMap<ReplicaId, u64>,
+    contacts: Contacts,
     suspected_leader: Option<ReplicaId>,
     disk: DiskHealth,
     impairment: Impairment,
@@ -223,6 +227,7 @@ impl Core {
             snapshots: SnapshotState::new(applied),
             leadership: Leadership { term: node.raft.term, ..Leadership::default() },
             last_contacts: BTreeMap::new(),
+            contacts: Contacts::default(),
             suspected_leader: None,
             disk: DiskHealth::Healthy,
             impairment: Impairment::NONE,
@@ -336,6 +341,7 @@ impl Core {
     fn handle_peer_down(&mut self, peer: ReplicaId) {
         self.node.report_unreachable(peer.0);
         self.round_trips.remove(peer);
+        self.contacts.note_disconnected(peer);
         self.suspect_leader(peer);
         if self.transfers.abort_sending(peer) && !mutant!(ReportForgotten) {
             self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
@@ -422,6 +428,7 @@ impl Core {
         }
 
         let kind = PeerMessage::from_payload(payload).ok().and_then(|message| message.kind);
+        self.contacts.note_message(from, self.ticks);
         // A replica whose timers are stopped still responds to pings.
         if !matches!(kind, Some(Kind::Ping(_) | Kind::Pong(_))) {
             self.last_contacts.insert(from, self.ticks);
@@ -495,6 +502,13 @@ impl Core {
     }
 
     fn step_raft(&mut self, from: ReplicaId, message: Message) -> Result<(), CoreError> {
+        if matches!(
+            message.get_msg_type(),
+            MessageType::MsgHeartbeatResponse | MessageType::MsgAppendResponse
+        ) {
+            self.contacts.note_response(from, self.ticks);
+        }
+
         let context = FilterContext {
             is_writing: self.writes.has_data(),
             cannot_campaign: self.cannot_campaign() || self.is_only_voter(),

@@ -82,6 +82,8 @@ impl Core {
     pub(super) fn handle_pong(&mut self, from: ReplicaId, pong: Pong) {
         // A ping with a time in the future was sent by a previous process.
         let Some(sample) = self.now.monotonic.checked_sub(pong.sent_us) else { return };
+        self.contacts.note_response(from, self.ticks);
+
         let peer = self.round_trips.peers.entry(from).or_default();
         // After a pause, a peer responds to several pings at once: that is one sample.
         let is_burst = self.ticks - peer.last_tick < u64::from(self.config.probe_ticks / 2);

@@ -2,7 +2,7 @@ use raft::StateRole;
 
 use super::io::Leadership;
 use super::promotion::PromotionBlocker;
-use super::{Core, TimeoutTicks};
+use super::{Contact, Core, TimeoutTicks};
 use crate::copies::LogExtent;
 use crate::disk::DiskHealth;
 use crate::members::Formats;
@@ -53,6 +53,8 @@ pub struct MemberStatus {
     pub matched: Option<u64>,
     /// Ticks since its last message; `None` if never, 0 for this replica itself.
     pub last_contact: Option<u64>,
+    /// `None` shortly after the start of this replica, until the member responds.
+    pub contact: Option<Contact>,
     /// Why an observer does not vote yet; known to the leader only.
     pub promotion_blocker: Option<PromotionBlocker>,
     /// From this replica, in microseconds; `None` if it does not respond.
@@ -83,6 +85,7 @@ impl Core {
                 is_voter: conf.votes(id),
                 matched: leads.then(|| raft.prs().get(id.0).map_or(0, |peer| peer.matched)),
                 last_contact: self.ticks_since_contact(id),
+                contact: self.contact_with(id),
                 promotion_blocker: self.promotion_blocker(member),
                 round_trip_us: self.round_trips.to(id),
             })

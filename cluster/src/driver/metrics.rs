@@ -19,7 +19,6 @@ pub(crate) struct Gauges {
     last: Gauge,
     log_bytes: Gauge,
     election_timeout: Gauge,
-    failure_tolerance: Gauge,
     alive: Gauge,
     unreachable: Gauge,
     observers_alive: Gauge,
@@ -74,7 +73,6 @@ impl Gauges {
             last: gauge!("muster_raft_last_log_index"),
             log_bytes: gauge!("muster_raft_log_size_bytes"),
             election_timeout: gauge!("muster_raft_election_timeout_seconds"),
-            failure_tolerance: gauge!("muster_raft_failure_tolerance"),
             alive: members("voter", "alive"),
             unreachable: members("voter", "silent"),
             observers_alive: members("observer", "alive"),
@@ -108,18 +106,11 @@ impl Gauges {
         let (voters, observers): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
             core.members.iter().partition(|member| member.is_voter);
         let alive = voters.iter().copied().filter(is_alive).count();
-        let quorum = voters.len() / 2 + 1;
         self.alive.set(alive as f64);
         self.unreachable.set((voters.len() - alive) as f64);
         let alive_observers = observers.iter().copied().filter(is_alive).count();
         self.observers_alive.set(alive_observers as f64);
         self.observers_unreachable.set((observers.len() - alive_observers) as f64);
-        // Only the leader is in contact with all members.
-        self.failure_tolerance.set(if leads {
-            alive.saturating_sub(quorum) as f64
-        } else {
-            f64::NAN
-        });
 
         for member in &core.members {
             let Some(PeerGauges { lag, contact, round_trip }) = self.peers.get(&member.id) else {

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client_sessions::{AppliedResponse, Envelope};
-use crate::core::{Input, Proposal};
+use crate::core::{Contact, Input, Proposal};
 use crate::disk::DiskHealth;
 use crate::driver::ReplicaShared;
 use crate::folder::DataFolder;
@@ -169,6 +169,8 @@ pub struct GroupMemberStatus {
     pub matched: Option<u64>,
     /// Time since the last contact; `None` if there was none.
     pub contact_age: Option<Duration>,
+    /// `None` shortly after the start of this replica, until the member responds.
+    pub contact: Option<Contact>,
     /// Why it is still an observer; known to the leader.
     pub promotion_blocker: Option<PromotionBlocker>,
 }
@@ -406,6 +408,7 @@ impl<M: StateMachine> Group<M> {
                 is_voter: record.role == MemberRole::Voter,
                 matched: seen.and_then(|seen| seen.matched),
                 contact_age: seen.and_then(|seen| seen.last_contact).map(age),
+                contact: seen.and_then(|seen| seen.contact),
                 promotion_blocker: seen.and_then(|seen| seen.promotion_blocker),
             });
         }

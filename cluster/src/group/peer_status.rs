@@ -49,6 +49,11 @@ impl<M: StateMachine> Group<M> {
         Admission::Admitted
     }
 
+    /// Whether peers have connected to this replica at the address in its settings.
+    pub async fn is_own_address_confirmed(&self) -> bool {
+        self.inner.peers.is_announced_address_confirmed().await
+    }
+
     /// Requests the status of all other members; each request times out after `limit`.
     pub async fn request_peer_status(&self, limit: Duration) -> Vec<PeerStatus> {
         let me = self.inner.shared.me;

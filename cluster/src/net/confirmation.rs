@@ -25,6 +25,7 @@ impl PeerConnections {
             report: false,
             member: Some(hello.replica),
             process: None,
+            dialled: String::new(),
         };
         let request = &request;
         let tls = self.local.tls.as_ref();

@@ -1,8 +1,9 @@
 //! A connection to a peer, with or without TLS, and its handshake.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{SinkExt, StreamExt};
+use futures::{SinkExt, Stream, StreamExt};
 use prost::Message;
 use rustls::pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
@@ -12,6 +13,7 @@ use tokio_util::codec::Framed;
 
 use super::frame::{Frame, FrameCodec, FrameError, FrameKind};
 use super::hello::{HANDSHAKE_FRAME_BYTES_MAX, HelloRejection, InfoRequest, InfoResponse, Reason};
+use super::liveness::ObservedStream;
 use super::remedies;
 use super::tls::{self, PeerTls};
 use muster_system::tcp::{CachingResolver, ResolvedAddress};
@@ -43,6 +45,10 @@ pub(crate) enum ConnectionError {
     Closed,
     #[error("timed out")]
     TimedOut,
+    #[error(
+        "the connection carries no data, although new ones work: a balancer or proxy may have lost it"
+    )]
+    Silent,
 }
 
 /// With TLS 1.3 a client learns only with the first frame that its certificate was rejected.
@@ -68,7 +74,8 @@ impl ConnectionError {
             | ConnectionError::Tls(_)
             | ConnectionError::Rejected(_)
             | ConnectionError::Closed
-            | ConnectionError::TimedOut => false,
+            | ConnectionError::TimedOut
+            | ConnectionError::Silent => false,
         }
     }
 }
@@ -93,7 +100,14 @@ pub(crate) async fn accept(
     stream: TcpStream,
     tls: Option<&PeerTls>,
 ) -> Result<(Channel, Option<CertificateDer<'static>>), ConnectionError> {
-    set_tcp_options(&stream).map_err(ConnectionError::Connect)?;
+    accept_observed(ObservedStream { stream, arrivals: Arc::default() }, tls).await
+}
+
+pub(super) async fn accept_observed(
+    stream: ObservedStream,
+    tls: Option<&PeerTls>,
+) -> Result<(Channel, Option<CertificateDer<'static>>), ConnectionError> {
+    set_tcp_options(&stream.stream).map_err(ConnectionError::Connect)?;
     let (link, certificate): (Box<dyn ByteStream>, _) = match tls {
         Some(tls) => {
             let stream = tls.accept(stream).await.map_err(ConnectionError::Tls)?;
@@ -106,7 +120,9 @@ pub(crate) async fn accept(
 }
 
 /// Reads the next frame; the end of the stream is an error.
-pub(crate) async fn receive(channel: &mut Channel) -> Result<Frame, ConnectionError> {
+pub(crate) async fn receive(
+    channel: &mut (impl Stream<Item = Result<Frame, FrameError>> + Unpin),
+) -> Result<Frame, ConnectionError> {
     Ok(channel.next().await.ok_or(ConnectionError::Closed)??)
 }
 
@@ -154,7 +170,7 @@ pub(crate) async fn request_info(
     tokio::time::timeout(limit, exchange).await.unwrap_or(Err(ConnectionError::TimedOut))
 }
 
-/// Disables Nagle's algorithm, and detects an unreachable peer within seconds.
+/// Disables Nagle's algorithm, and detects an unreachable peer within seconds if no proxy is in between.
 fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {
     const SILENCE: Duration = Duration::from_secs(5);
     stream.set_nodelay(true)?;

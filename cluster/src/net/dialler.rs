@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
+use tokio::io::{AsyncWriteExt, ReadHalf};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ use super::hello::{PROTOCOL, Reason, Welcome};
 use super::peer_addresses::PeerAddresses;
 use super::peer_connections::PeerConnections;
 use super::send_queue::{ConnectionWriter, SendQueue};
-use super::{Lane, progress};
+use super::{Lane, liveness, progress};
 use crate::types::GroupMember;
 use muster_system::tcp::ResolvedAddress;
 
@@ -138,46 +138,52 @@ impl Dialler {
     ) -> Result<(), ConnectionError> {
         self.connected(writer);
         let events = self.connections.local.events.as_ref();
-        let sends_progress = welcome.reads_progress && self.lane == Lane::Control;
         let end = tokio::select! {
-            end = self.write_until_closed(from_peer) => end,
+            error = self.write_until_broken() => Err(ConnectionError::Frame(error.into())),
+            error = self.read_until_broken(from_peer, welcome) => Err(error),
             () = self.flush_timeout() => Ok(()),
-            never = progress::send_regularly(&self.queue, events), if sends_progress => never,
+            never = progress::send_regularly(&self.queue, self.lane, events), if welcome.reads_progress => never,
         };
         self.disconnected();
         end
     }
 
-    /// Writes the messages that senders could not write. Returns an error when the connection
-    /// breaks, and `Ok` when the replica shuts down and the queue is empty.
-    async fn write_until_closed(
-        &self,
-        mut from_peer: ReadHalf<Box<dyn ByteStream>>,
-    ) -> Result<(), ConnectionError> {
-        let failed = |error: std::io::Error| ConnectionError::Frame(error.into());
-        let mut byte = [0; 1];
-
+    /// Writes the messages that senders could not write. When the replica shuts down and the queue is
+    /// empty, it ends the stream, and the peer closes the connection.
+    async fn write_until_broken(&self) -> std::io::Error {
         loop {
             tokio::select! {
                 biased;
-                () = self.queue.blocked() => self.queue.write_blocked().await.map_err(failed)?,
-                () = self.stop.cancelled() => {
-                    let writer = self.queue.close();
-                    return match writer {
-                        Some(writer) => writer.into_stream().shutdown().await.map_err(failed),
-                        None => Ok(()),
-                    };
+                () = self.queue.blocked() => {
+                    if let Err(error) = self.queue.write_blocked().await {
+                        return error;
+                    }
                 }
-                // The peer sends on its own connection; here it can only close.
-                read = from_peer.read(&mut byte) => {
-                    return Err(match read {
-                        Ok(0) => ConnectionError::Closed,
-                        Ok(_) => ConnectionError::UnexpectedFrame,
-                        Err(error) => failed(error),
-                    });
-                }
+                () = self.stop.cancelled() => break,
             }
         }
+
+        if let Some(writer) = self.queue.close()
+            && let Err(error) = writer.into_stream().shutdown().await
+        {
+            return error;
+        }
+        // Closing the socket before the last acknowledgement would reset the connection, and discard the
+        // messages that are still on their way.
+        std::future::pending().await
+    }
+
+    /// The peer sends its messages on its own connection.
+    async fn read_until_broken(
+        &self,
+        from_peer: ReadHalf<Box<dyn ByteStream>>,
+        welcome: &Welcome,
+    ) -> ConnectionError {
+        if !welcome.acknowledges {
+            return liveness::read_until_closed(from_peer).await;
+        }
+        let probe = || self.connections.probe(&self.peer);
+        liveness::read_acknowledgements(from_peer, &self.peer.name, probe).await
     }
 
     /// Returns when the replica shuts down and the time for the last writes has passed.

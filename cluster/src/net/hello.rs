@@ -46,6 +46,12 @@ pub(crate) struct Hello {
     /// The address of the dialler's socket. Unlike `address`, it tells a copy from its original.
     #[prost(string, tag = "13")]
     pub(crate) listener: String,
+    /// The dialler reads the acknowledgements of `liveness.rs`. Not set by releases before 0.10.0.
+    #[prost(bool, tag = "14")]
+    pub(crate) reads_acknowledgements: bool,
+    /// The dialler takes part in `address_checks.rs`. Not set by releases before 0.10.0.
+    #[prost(bool, tag = "15")]
+    pub(crate) checks_addresses: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -62,6 +68,9 @@ pub(crate) struct Welcome {
     /// The sender reads the messages of `progress.rs`. Not set by older releases.
     #[prost(bool, tag = "5")]
     pub(crate) reads_progress: bool,
+    /// The sender writes the acknowledgements of `liveness.rs`, for which the hello has asked.
+    #[prost(bool, tag = "6")]
+    pub(crate) acknowledges: bool,
 }
 
 /// Rejects a [`Hello`]; the connection is closed after it.
@@ -149,6 +158,9 @@ pub(crate) struct InfoRequest {
     /// Present if the requester is in its start check, or has failed it.
     #[prost(message, optional, tag = "4")]
     pub(crate) process: Option<ProcessInfo>,
+    /// The address at which a running member has dialled the receiver. Not set by releases before 0.10.0.
+    #[prost(string, tag = "5")]
+    pub(crate) dialled: String,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -8,12 +8,15 @@ use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 
 use super::connection::{self, ConnectionError};
-use super::hello::{InfoRequest, InfoResponse, NO_REPLICA};
+use super::hello::{InfoRequest, InfoResponse, NO_REPLICA, Reason};
+use super::peer_connections::PeerConnections;
 use super::{ExcludedProcess, Exclusion, Peers};
 use crate::copies::{Admission, Phase, Responder};
 use crate::types::GroupMember;
 
 const RESPONDER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Four round trips to another continent, with a margin.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a member has not reported its status.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -44,6 +47,61 @@ pub struct Newcomer<'a> {
     pub source: &'a str,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    Identity,
+    Report,
+}
+
+impl PeerConnections {
+    /// Succeeds if the member answers on a new connection, at any of its addresses.
+    pub(super) async fn probe(&self, member: &GroupMember) -> Result<(), ConnectionError> {
+        let probe = |address: String| async move { self.probe_at(member, &address).await };
+        let mut results: FuturesUnordered<_> =
+            self.addresses(member).into_iter().map(probe).collect();
+
+        let mut first_failure = None;
+        while let Some(result) = results.next().await {
+            let Err(error) = result else { return Ok(()) };
+            first_failure.get_or_insert(error);
+        }
+        Err(first_failure.unwrap_or(ConnectionError::NoAddress))
+    }
+
+    pub(super) async fn probe_at(
+        &self,
+        member: &GroupMember,
+        address: &str,
+    ) -> Result<(), ConnectionError> {
+        let response = self.request_info(member, address, Wanted::Identity, PROBE_TIMEOUT).await?;
+        if response.name != member.name {
+            return Err(ConnectionError::Rejected(Reason::WrongReplica));
+        }
+        Ok(())
+    }
+
+    async fn request_info(
+        &self,
+        member: &GroupMember,
+        address: &str,
+        wanted: Wanted,
+        limit: Duration,
+    ) -> Result<InfoResponse, ConnectionError> {
+        let local = &self.local;
+        let request = InfoRequest {
+            requester: local.name.clone(),
+            report: wanted == Wanted::Report,
+            member: Some(NO_REPLICA),
+            process: Some(self.process_info()),
+            dialled: address.to_owned(),
+        };
+        let tls = local.tls.as_ref();
+        let asked =
+            connection::request_info(address, &local.resolver, &member.name, tls, &request, limit);
+        timeout(limit, asked).await.unwrap_or(Err(ConnectionError::TimedOut))
+    }
+}
+
 impl Peers {
     /// Asks at all addresses at once, because a former address may be silent.
     pub(crate) async fn request_status(
@@ -52,24 +110,8 @@ impl Peers {
         limit: Duration,
     ) -> Result<Bytes, NoStatus> {
         let connections = &self.shared.connections;
-        let local = &connections.local;
-        let request = &InfoRequest {
-            requester: local.name.clone(),
-            report: true,
-            member: Some(NO_REPLICA),
-            process: Some(connections.process_info()),
-        };
         let ask = |address: String| async move {
-            let tls = local.tls.as_ref();
-            let asked = connection::request_info(
-                &address,
-                &local.resolver,
-                &member.name,
-                tls,
-                request,
-                limit,
-            );
-            timeout(limit, asked).await.unwrap_or(Err(ConnectionError::TimedOut))
+            connections.request_info(member, &address, Wanted::Report, limit).await
         };
         let mut responses: FuturesUnordered<_> =
             connections.addresses(member).into_iter().map(ask).collect();

@@ -10,17 +10,20 @@ use futures::FutureExt;
 use metrics::Gauge;
 use prost::Message;
 use rustls::pki_types::CertificateDer;
+use tokio::io::AsyncRead;
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::codec::FramedRead;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::connection::{self, Channel, ConnectionError};
-use super::frame::{Frame, FrameKind};
+use super::frame::{Frame, FrameCodec, FrameKind};
 use super::hello::{
     Hello, HelloRejection, InfoRequest, InfoResponse, PROTOCOL, PeerRecordInfo, ProcessInfo,
     Reason, Welcome,
 };
 use super::inbound::{self, ExcludedProcess, Exclusion, InboundConnections};
+use super::liveness::{self, Arrivals, ObservedStream};
 use super::peer_connections::PeerConnections;
 use super::{Lane, MAX_PAYLOAD, progress, tls};
 use crate::copies::{Caller, Phase, ProcessId, RejectionReason};
@@ -86,6 +89,7 @@ struct InboundConnection {
     all: Arc<InboundConnections>,
     process: Caller,
     lane: Lane,
+    reads_acknowledgements: bool,
     replaced: CancellationToken,
 }
 
@@ -153,6 +157,8 @@ impl PeerListener {
     async fn serve(&self, stream: TcpStream, replaced: CancellationToken) {
         let _open = OpenConnection::new();
         let address = stream.peer_addr().map_or_else(|_| String::new(), |a| a.to_string());
+        let arrivals = Arc::<Arrivals>::default();
+        let stream = ObservedStream { stream, arrivals: Arc::clone(&arrivals) };
         let handshake = tokio::select! {
             () = replaced.cancelled() => Err(ConnectionError::TimedOut),
             handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)) => {
@@ -163,10 +169,7 @@ impl PeerListener {
 
         let end = match handshake {
             Ok(Some((caller, channel))) => {
-                let end = tokio::select! {
-                    () = caller.replaced.cancelled() => ConnectionError::Closed,
-                    end = self.read(&caller, channel) => end,
-                };
+                let end = self.use_connection(&caller, channel, &arrivals).await;
                 tracing::debug!(
                     peer = %caller.process.replica,
                     lane = caller.lane.label(),
@@ -177,6 +180,8 @@ impl PeerListener {
             }
             // Peers call at every start, before the start check has ended.
             Ok(None) | Err(ConnectionError::Rejected(Reason::NotBootstrapped)) => return,
+            // That is how balancers check the health of a port.
+            Err(_) if !arrivals.has_any() => return,
             Err(error) => {
                 if self.log_throttle.should_log(&error.to_string(), Instant::now()) {
                     tracing::warn!(address, %error, "connection to the peer port failed");
@@ -196,16 +201,19 @@ impl PeerListener {
     /// Performs the handshake; `None` after an information request.
     async fn handshake(
         &self,
-        stream: TcpStream,
+        stream: ObservedStream,
     ) -> Result<Option<(InboundConnection, Channel)>, ConnectionError> {
-        let source = stream.peer_addr().ok().map(|address| address.ip());
+        let source = stream.stream.peer_addr().ok().map(|address| address.ip());
         let (mut channel, certificate) =
-            connection::accept(stream, self.connections.local.tls.as_ref()).await?;
+            connection::accept_observed(stream, self.connections.local.tls.as_ref()).await?;
 
         let first = connection::receive(&mut channel).await?;
         let authorized = match first.kind {
             FrameKind::InfoRequest => {
                 let request = InfoRequest::decode(first.payload)?;
+                if let Some(peer) = self.requesting_peer(&request, certificate.as_ref()) {
+                    self.connections.note_dialled_address(peer, &request);
+                }
                 let response = self.info_response(&request, source);
                 connection::send(&mut channel, FrameKind::InfoResponse, &response).await?;
                 return Ok(None);
@@ -231,6 +239,7 @@ impl PeerListener {
                     incarnation: self.connections.local.incarnation,
                     decompresses: true,
                     reads_progress: true,
+                    acknowledges: caller.reads_acknowledgements,
                 };
                 connection::send(&mut channel, FrameKind::Welcome, &welcome).await?;
                 Ok(Some((caller, channel)))
@@ -241,6 +250,27 @@ impl PeerListener {
                 Err(ConnectionError::Rejected(reason))
             }
         }
+    }
+
+    /// `None` unless the request provably comes from another member of this group.
+    fn requesting_peer(
+        &self,
+        request: &InfoRequest,
+        certificate: Option<&CertificateDer<'_>>,
+    ) -> Option<ReplicaId> {
+        let local = &self.connections.local;
+        let process = request.process.as_ref()?;
+        let id = ReplicaId(process.replica);
+        let is_peer = process.group == local.group.0.to_be_bytes()
+            && id != local.me
+            && self.connections.is_member(id);
+        (is_peer && self.proves_name(certificate, &self.connections.name_of(id))).then_some(id)
+    }
+
+    /// Without TLS, every name is believed.
+    fn proves_name(&self, certificate: Option<&CertificateDer<'_>>, name: &str) -> bool {
+        self.connections.local.tls.is_none()
+            || certificate.is_some_and(|der| tls::has_name(der, name))
     }
 
     fn info_response(&self, request: &InfoRequest, source: Option<IpAddr>) -> InfoResponse {
@@ -304,9 +334,7 @@ impl PeerListener {
 
         let id = ReplicaId(hello.replica);
         let name = self.connections.expected_name(hello)?;
-        if self.connections.local.tls.is_some()
-            && !certificate.is_some_and(|der| tls::has_name(der, &name))
-        {
+        if !self.proves_name(certificate, &name) {
             return Err(Reason::Certificate);
         }
         let lane = Lane::from_number(hello.lane).ok_or(Reason::BadHello)?;
@@ -334,7 +362,14 @@ impl PeerListener {
         let (reason, exclusion) = match self.inbound.register(process, lane) {
             Ok(replaced) => {
                 let all = Arc::clone(&self.inbound);
-                return Ok(InboundConnection { all, process, lane, replaced });
+                let reads_acknowledgements = hello.reads_acknowledgements;
+                return Ok(InboundConnection {
+                    all,
+                    process,
+                    lane,
+                    reads_acknowledgements,
+                    replaced,
+                });
             }
             Err(RejectionReason::OldData) => (Reason::OldData, Exclusion::OldData),
             Err(RejectionReason::OldIncarnation) => (Reason::OldIncarnation, Exclusion::Copy),
@@ -350,9 +385,31 @@ impl PeerListener {
         Err(reason)
     }
 
-    async fn read(&self, caller: &InboundConnection, mut channel: Channel) -> ConnectionError {
+    /// Reads the messages of a peer and acknowledges them, until the connection breaks or is replaced.
+    async fn use_connection(
+        &self,
+        caller: &InboundConnection,
+        channel: Channel,
+        arrivals: &Arrivals,
+    ) -> ConnectionError {
+        let parts = channel.into_parts();
+        let (from_peer, to_peer) = tokio::io::split(parts.io);
+        let mut frames = FramedRead::new(from_peer, FrameCodec::new(MAX_PAYLOAD));
+        *frames.read_buffer_mut() = parts.read_buf;
+
+        tokio::select! {
+            () = caller.replaced.cancelled() => ConnectionError::Closed,
+            end = self.read(caller, frames) => end,
+            never = liveness::write_acknowledgements(to_peer, arrivals), if caller.reads_acknowledgements => never,
+        }
+    }
+
+    async fn read(
+        &self,
+        caller: &InboundConnection,
+        mut channel: FramedRead<impl AsyncRead + Unpin, FrameCodec>,
+    ) -> ConnectionError {
         let events = &self.connections.local.events;
-        channel.codec_mut().set_limit(MAX_PAYLOAD);
         let process = caller.process;
         let mut noted = Instant::now();
         loop {

@@ -2,7 +2,8 @@
 //!
 //! Each replica sends on the connections that it dialled and receives on those that it accepted, so
 //! connections need no negotiation. Two replicas have two connections in each direction, one per
-//! [`Lane`], so that a snapshot transfer does not delay votes.
+//! [`Lane`], so that a snapshot transfer does not delay votes. [`liveness`] finds connections that
+//! are open, but dead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::copies::{LogExtent, Phase, ProcessId};
 use crate::types::{GroupId, GroupMember, ReplicaId};
 use muster_system::tcp::CachingResolver;
 
+mod address_checks;
 mod compression;
 mod confirmation;
 pub(crate) mod connection;
@@ -30,6 +32,7 @@ pub(crate) mod hello;
 mod inbound;
 mod inquiry;
 mod listener;
+pub mod liveness;
 mod peer_addresses;
 mod peer_connections;
 mod progress;
@@ -235,6 +238,7 @@ impl Peers {
     pub fn set_members(&self, member_list: MemberList) {
         for removed in self.shared.connections.set_members(member_list) {
             self.shared.inbound.disconnect(removed);
+            self.shared.connections.address_checks.forget(removed);
         }
     }
 

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::address_checks::AddressChecks;
 use super::dialler::Dialler;
 use super::hello::{Hello, PROTOCOL, ProcessInfo, Reason};
 use super::peer_addresses::PeerAddresses;
@@ -36,6 +37,7 @@ pub struct MemberList {
 
 pub(super) struct PeerConnections {
     pub(super) local: Arc<LocalReplica>,
+    pub(super) address_checks: AddressChecks,
     peers: RwLock<PeerTable>,
     tasks: TaskTracker,
     /// The member list is set by a thread without a runtime.
@@ -109,6 +111,7 @@ impl PeerConnections {
         let peers_added = Notify::new();
         Arc::new(PeerConnections {
             local,
+            address_checks: AddressChecks::default(),
             peers: table,
             tasks,
             runtime,
@@ -214,6 +217,13 @@ impl PeerConnections {
         self.read().peers.is_empty()
     }
 
+    /// The number of peers to which this replica can send at the moment.
+    pub(super) fn connected_count(&self) -> usize {
+        let table = self.read();
+        let lanes = table.peers.values().filter_map(|peer| peer.lanes.get(&Lane::Control));
+        lanes.filter(|lane| lane.queue.is_open()).count()
+    }
+
     pub(super) fn listed_members(&self) -> Vec<GroupMember> {
         let table = self.read();
         let known = table.peers.values().filter(|peer| peer.unlisted_revision.is_none());
@@ -250,6 +260,9 @@ impl PeerConnections {
             };
             self.spawn("peer-dialler", dialler.run());
         }
+
+        let checks = Arc::clone(self).check_announced_addresses(member.clone());
+        self.spawn("peer-dialler", stop.clone().run_until_cancelled_owned(checks).map(drop));
 
         Peer { member, unlisted_revision, addresses, lanes, stop }
     }
@@ -296,12 +309,19 @@ impl PeerConnections {
         targets
     }
 
+    /// This replica with the address that it tells its peers, which may not be recorded yet.
+    pub(super) fn announced_member(&self) -> GroupMember {
+        let mut me = self.read().me.clone();
+        let configured = self.configured_addresses.get(&self.local.name);
+        if let Some(address) = configured.and_then(|addresses| addresses.first()) {
+            me.address.clone_from(address);
+        }
+        me
+    }
+
     pub(super) fn hello(&self, peer: ReplicaId, lane: Lane) -> Hello {
-        let table = self.read();
-        let configured = self
-            .configured_addresses
-            .get(&self.local.name)
-            .and_then(|configured| configured.first());
+        let me = self.announced_member();
+        let revision = self.read().revision;
         Hello {
             protocol_min: *PROTOCOL.start(),
             protocol_max: *PROTOCOL.end(),
@@ -310,12 +330,14 @@ impl PeerConnections {
             incarnation: self.local.incarnation,
             expects: peer.0,
             lane: lane.number(),
-            name: table.me.name.clone(),
-            address: configured.unwrap_or(&table.me.address).clone(),
-            revision: table.revision,
+            name: me.name,
+            address: me.address,
+            revision,
             process: self.local.process.0,
             log_end: Some(self.local.events.log_extent().end),
             listener: self.local.listener.clone(),
+            reads_acknowledgements: true,
+            checks_addresses: true,
         }
     }
 
@@ -353,6 +375,8 @@ impl PeerConnections {
         hello: &Hello,
         source: Option<IpAddr>,
     ) {
+        self.address_checks.note_hello(hello);
+
         let id = ReplicaId(hello.replica);
         let known = self.read().peers.get(&id).map(|peer| {
             // The group may need this peer to commit its new address.

@@ -1,5 +1,5 @@
 //! The message in which a process tells each peer that it runs, and how much of the log it has stored.
-//! See [`crate::copies`].
+//! See [`crate::copies`]. It also keeps idle connections busy, for balancers and for [`super::liveness`].
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::PeerEvents;
 use super::send_queue::SendQueue;
+use super::{Lane, PeerEvents};
 
 /// Peers notice a disk that has gone back by more than this.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(200);
@@ -31,7 +31,12 @@ pub(super) fn decode(payload: &Bytes) -> Option<u64> {
     Progress::decode(&**payload).ok()?.stored
 }
 
-pub(super) async fn send_regularly(queue: &SendQueue, events: &dyn PeerEvents) -> ! {
+pub(super) async fn send_regularly(queue: &SendQueue, lane: Lane, events: &dyn PeerEvents) -> ! {
+    // One lane suffices to report changes early.
+    let interval = match lane {
+        Lane::Control => CHANGE_INTERVAL,
+        Lane::Bulk => REPEAT_INTERVAL,
+    };
     let mut last: Option<(u64, Instant)> = None;
     loop {
         let stored = events.log_extent().stored;
@@ -42,6 +47,6 @@ pub(super) async fn send_regularly(queue: &SendQueue, events: &dyn PeerEvents) -
                 last = Some((stored, Instant::now()));
             }
         }
-        tokio::time::sleep(CHANGE_INTERVAL).await;
+        tokio::time::sleep(interval).await;
     }
 }

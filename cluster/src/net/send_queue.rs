@@ -118,6 +118,10 @@ impl SendQueue {
         self.lock().open = true;
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        self.lock().open
+    }
+
     pub(super) fn set_route(&self, route: Route) {
         *self.route.lock().unwrap_or_else(PoisonError::into_inner) = Some(route);
     }

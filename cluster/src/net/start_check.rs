@@ -196,6 +196,7 @@ impl PeerConnections {
             report: false,
             member: Some(local.me.0),
             process: Some(self.process_info()),
+            dialled: String::new(),
         };
         let response = connection::request_info(
             &target.address,

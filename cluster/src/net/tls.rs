@@ -21,6 +21,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::remedies;
 
+use super::liveness::ObservedStream;
+
 #[derive(Debug, thiserror::Error)]
 pub enum PeerTlsError {
     /// A file is missing, unreadable, or does not contain the expected data.
@@ -111,10 +113,10 @@ impl PeerTls {
 
     /// Performs the server handshake with any client whose certificate was issued by the CA. The
     /// caller must check the name in it.
-    pub(crate) async fn accept(
+    pub(super) async fn accept(
         &self,
-        stream: TcpStream,
-    ) -> std::io::Result<server::TlsStream<TcpStream>> {
+        stream: ObservedStream,
+    ) -> std::io::Result<server::TlsStream<ObservedStream>> {
         let accept = self.shared.config.load().acceptor.clone();
         accept.accept(stream).await
     }
@@ -157,7 +159,7 @@ impl TlsConfig {
 
 /// The client certificate; the handshake has verified its issuer.
 pub(crate) fn client_certificate(
-    stream: &server::TlsStream<TcpStream>,
+    stream: &server::TlsStream<ObservedStream>,
 ) -> Option<CertificateDer<'static>> {
     let (_, connection) = stream.get_ref();
     connection.peer_certificates()?.first().map(|der| der.clone().into_owned())

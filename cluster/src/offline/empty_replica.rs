@@ -134,8 +134,13 @@ impl EmptyReplica {
 
     async fn query(&self, name: &str, address: &str) -> Result<(), BootstrapBlocker> {
         let requester = self.plan.me.clone();
-        let request =
-            InfoRequest { requester, report: false, member: Some(NO_REPLICA), process: None };
+        let request = InfoRequest {
+            requester,
+            report: false,
+            member: Some(NO_REPLICA),
+            process: None,
+            dialled: String::new(),
+        };
         let tls = self.tls.as_ref();
         let response =
             connection::request_info(address, &self.resolver, name, tls, &request, REQUEST_TIMEOUT)
@@ -170,6 +175,7 @@ impl EmptyReplica {
             report: true,
             member: None,
             process: None,
+            dialled: String::new(),
         };
         let response = connection::request_info(
             address,

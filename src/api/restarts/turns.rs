@@ -5,7 +5,7 @@ use std::time::Duration;
 use muster_log::RestartLease;
 use muster_proto::v1::{GroupStatus, Report};
 use muster_state::LogTime;
-use muster_views::group_health::is_available;
+use muster_views::group_health::Redundancy;
 
 /// After this time, the replicas of the holder count as failed, not as restarting.
 const LEASE_TIME_MAX: Duration = Duration::from_mins(10);
@@ -18,7 +18,8 @@ pub(crate) fn is_held(lease: &RestartLease, group: &GroupStatus, now: LogTime) -
     if age >= LEASE_TIME_MAX {
         return false;
     }
-    if !covered(lease, group).all(serves) {
+    let redundancy = Redundancy::of(group);
+    if !covered(lease, group).all(|replica| serves(replica, &redundancy)) {
         return true;
     }
 
@@ -33,8 +34,10 @@ pub(super) fn rest_of(
     group: &GroupStatus,
     now: LogTime,
 ) -> RestartLease {
-    let is_done =
-        |it: &Report| it.name != next && serves(it) && uptime(it) < now - rollout.granted();
+    let redundancy = Redundancy::of(group);
+    let is_done = |it: &Report| {
+        it.name != next && serves(it, &redundancy) && uptime(it) < now - rollout.granted()
+    };
     let replicas = covered(rollout, group).filter(|it| !is_done(it)).map(|it| it.name.clone());
     RestartLease { replicas: replicas.collect(), ..rollout.clone() }
 }
@@ -45,6 +48,9 @@ pub(super) fn obstacle_to_stop(
     held: Option<&RestartLease>,
     group: &GroupStatus,
 ) -> Option<String> {
+    let redundancy = Redundancy::of(group);
+    let votes = |replica: &Report| redundancy.counts(replica);
+
     // Once a single holder has visibly stopped, the count below takes it into account.
     if let Some(lease) = held
         && !lease.replicas.iter().any(|covered| covered == name)
@@ -72,14 +78,9 @@ fn covered<'a>(lease: &RestartLease, group: &'a GroupStatus) -> impl Iterator<It
     group.replicas.iter().filter(|replica| lease.replicas.contains(&replica.name))
 }
 
-/// Whether a replica follows a leader, and is going to stay.
-fn votes(replica: &Report) -> bool {
-    is_available(replica)
-        && replica.status.as_ref().is_some_and(|it| !it.draining && !it.leader.is_empty())
-}
-
-fn serves(replica: &Report) -> bool {
-    votes(replica) && replica.status.as_ref().is_some_and(|status| !status.unready)
+fn serves(replica: &Report, redundancy: &Redundancy<'_>) -> bool {
+    let is_ready = replica.status.as_ref().is_some_and(|status| !status.unready);
+    is_ready && redundancy.shortfall(replica).is_none()
 }
 
 fn uptime(replica: &Report) -> Duration {
@@ -100,6 +101,7 @@ mod tests {
     fn group(uptimes: [Option<u64>; 5]) -> GroupStatus {
         let names = ["eu-0", "eu-1", "us-0", "us-1", "ap-0"];
         let replicas = names.into_iter().zip(uptimes).map(|(name, seconds)| Report {
+            id: name.to_owned(),
             name: name.to_owned(),
             voter: true,
             status: seconds.map(|seconds| ReplicaStatus {
@@ -109,7 +111,11 @@ mod tests {
             }),
             ..Report::default()
         });
-        GroupStatus { replicas: replicas.collect(), ..GroupStatus::default() }
+        GroupStatus {
+            replicas: replicas.collect(),
+            confirmed_leader: Some("leader".to_owned()),
+            ..GroupStatus::default()
+        }
     }
 
     fn lease(holder: &str, replicas: &[&str]) -> RestartLease {

@@ -15,13 +15,14 @@ use muster_cluster::net::NoStatus;
 use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::ReplicaId;
 use muster_proto::v1::{
-    DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
-    LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets, ReplicaStatus, Report, Role,
-    SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StateDigest,
-    StatusRequest, TakeRestartLeaseRequest, TakeRestartLeaseResponse, TransferLeaderRequest,
-    TransferLeaderResponse, replica_server,
+    Contact, DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus,
+    GroupStatusRequest, LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets,
+    ReplicaStatus, Report, Role, SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft,
+    SnapshotChunk, StateDigest, StatusRequest, TakeRestartLeaseRequest, TakeRestartLeaseResponse,
+    TransferLeaderRequest, TransferLeaderResponse, replica_server,
 };
 use muster_proto::v1::{DoctorRequest, DoctorResponse};
+use muster_replica::health::redundancy;
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
 use muster_state::{LogTime, level};
 use muster_views::group_health;
@@ -493,6 +494,16 @@ fn member(it: GroupMemberStatus) -> MemberStatus {
         voter: it.is_voter,
         waits: it.promotion_blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
         round_trip_us: it.round_trip.and_then(|time| u64::try_from(time.as_micros()).ok()),
+        contact: contact(it.contact).into(),
+    }
+}
+
+fn contact(contact: Option<redundancy::Contact>) -> Contact {
+    match contact {
+        None => Contact::Unspecified,
+        Some(redundancy::Contact::BothWays) => Contact::BothWays,
+        Some(redundancy::Contact::OnlyInbound) => Contact::OnlyInbound,
+        Some(redundancy::Contact::Silent) => Contact::Silent,
     }
 }
 

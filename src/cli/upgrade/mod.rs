@@ -11,6 +11,8 @@ use muster_proto::v1::{GroupStatus, Report};
 
 use super::output::{Exit, Failure};
 use super::replica::health::health_of;
+use muster_views::group_health::Redundancy;
+
 use crate::client::connect::Invocation;
 
 /// Upgrade or restart the replicas without an outage.
@@ -36,14 +38,15 @@ fn obstacles(group: &GroupStatus, except: Option<&str>) -> Vec<String> {
         return vec!["the group has no leader".to_owned()];
     };
     let others = group.replicas.iter().filter(|it| Some(it.name.as_str()) != except);
-    let mut found: Vec<String> = others.filter_map(|it| unavailability(it, &leader)).collect();
+    let mut found: Vec<String> =
+        others.filter_map(|it| unavailability(it, group, &leader)).collect();
     if !group.change.is_empty() {
         found.push(format!("a membership change is in progress: {}", group.change));
     }
     found
 }
 
-fn unavailability(replica: &Report, leader: &str) -> Option<String> {
+fn unavailability(replica: &Report, group: &GroupStatus, leader: &str) -> Option<String> {
     let name = &replica.name;
     match &replica.status {
         None => Some(format!("{name} does not respond: {}", replica.silence)),
@@ -53,7 +56,7 @@ fn unavailability(replica: &Report, leader: &str) -> Option<String> {
         Some(status) if status.leader != leader => {
             Some(format!("{name} does not follow the leader"))
         }
-        Some(_) => None,
+        Some(_) => Redundancy::of(group).shortfall(replica),
     }
 }
 

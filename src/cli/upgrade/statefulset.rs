@@ -193,7 +193,7 @@ impl Prepare {
         if is_correction {
             let Some(leader) = health_of(group).leader else { return Vec::new() };
             let later = self.pods(group).filter(|pod| Some(pod.name.as_str()) != first);
-            return later.filter_map(|pod| unavailability(pod, &leader)).collect();
+            return later.filter_map(|pod| unavailability(pod, group, &leader)).collect();
         }
 
         let mut found = obstacles(group, first);

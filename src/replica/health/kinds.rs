@@ -96,6 +96,14 @@ kinds! {
         remedy: "Check the CPU load, or restart the replica.",
         concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
     }
+    /// The replica still votes while peers reach it in another way. It is unready so that a rollout of a wrong
+    /// address stops.
+    AddressUnconfirmed = "address_unconfirmed" {
+        scope: Replica, alarm: Warning, readiness: UnreadyIfAnyServes, impairment: NONE,
+        title: "Peers cannot connect to the new address of REPLICA",
+        remedy: "Correct the peer address or publish its name, and restart no other replica until then.",
+        concern: Replica, command: "muster replica describe", runbook: "MusterReplicaProblem",
+    }
     NoLeader = "no_leader" {
         scope: Summarized, alarm: Status, readiness: Unready, impairment: NONE,
         title: "The leader cannot be reached from REPLICA",

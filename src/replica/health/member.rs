@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use muster_cluster::types::ReplicaId;
 use prost::Message as _;
 
 use super::certificates::ExpiringCertificate;
@@ -39,6 +40,8 @@ pub struct MemberHealth {
     pub(super) settings: SharedSettings,
     pub(super) digest: Option<StateDigest>,
     pub(super) api_port: u16,
+    /// The members that do not respond to its messages.
+    pub(super) unresponsive_peers: Vec<ReplicaId>,
     /// `None` for a release that reports none.
     pub(super) observations: Option<Observations>,
 }
@@ -73,6 +76,8 @@ struct HealthUpdate {
     api_port: u32,
     #[prost(message, optional, tag = "5")]
     observations: Option<Observations>,
+    #[prost(fixed64, repeated, tag = "6")]
+    unresponsive_peers: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -98,6 +103,7 @@ impl MemberHealth {
             digest: self.digest.clone(),
             api_port: self.api_port.into(),
             observations: self.observations.clone(),
+            unresponsive_peers: self.unresponsive_peers.iter().map(|id| id.0).collect(),
         };
         health_update.encode_to_vec().into()
     }
@@ -109,6 +115,8 @@ impl MemberHealth {
         self.settings = health_update.settings;
         self.digest = health_update.digest;
         self.observations = health_update.observations;
+        self.unresponsive_peers =
+            health_update.unresponsive_peers.into_iter().map(ReplicaId).collect();
         self.api_port = health_update.api_port.try_into().unwrap_or_default();
         for ReportedProblem { label, object, text } in health_update.problems {
             if let Some(kind) = ProblemKind::with_label(&label) {

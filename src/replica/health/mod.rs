@@ -25,6 +25,7 @@ mod problem;
 mod public_address;
 mod reachability;
 mod readiness;
+pub mod redundancy;
 mod rule;
 mod settings;
 mod states;
@@ -55,6 +56,7 @@ pub use self::member::{MemberHealth, SharedSettings, StateDigest};
 pub use self::problem::{HealthProblem, RecordedProblem};
 pub use self::public_address::{FailingRoute, PublicAddress};
 pub use self::reachability::{EndpointStatus, Reachability};
+use self::redundancy::{Contact, Voter};
 use self::rule::Alarm;
 pub use self::rule::{Concern, Scope, Wording};
 pub use self::settings::lacks_majority;
@@ -82,6 +84,7 @@ pub enum Check {
     Directories,
     Drill,
     Log,
+    PeerAddress,
     PublicAddress,
     Receivers,
     Secrets,
@@ -189,7 +192,11 @@ impl Replica {
     /// takes its readiness as the signal to stop the next one.
     pub fn readiness_failure(&self) -> Option<String> {
         if let Some(problem) = self.unready_reason() {
-            return Some(problem.to_string());
+            // A replica that its peers cannot find neither starts nor has a leader.
+            let is_symptom = matches!(problem.kind, ProblemKind::Starting | ProblemKind::NoLeader);
+            let address = self.flags.health.problems.lock().get(&Check::PeerAddress).cloned();
+            let cause = address.into_iter().flatten().find(|_| is_symptom);
+            return Some(cause.unwrap_or(problem).to_string());
         }
         let group = self.group();
         if group.record().is_replacing_voter(group.status().me) {
@@ -290,6 +297,45 @@ impl Replica {
             peers.push(peer);
         }
         peers
+    }
+
+    /// How many further voters can fail without a loss of the quorum. Only the leader knows that without
+    /// asking its peers.
+    pub fn failure_tolerance(&self) -> Option<usize> {
+        let status = self.group.status();
+        if status.leader != Some(status.me) {
+            return None;
+        }
+
+        let leader = status.me.to_string();
+        let mut voters = Vec::new();
+        for member in status.members.iter().filter(|member| member.is_voter) {
+            let mut health = MemberHealth::default();
+            if let Some(health_update) = self.group.health_update_of(member.member.id) {
+                health.read_health_update(health_update);
+            }
+            // Health updates do not tell which direction fails, and that does not matter for a count.
+            let unresponsive =
+                health.unresponsive_peers.iter().map(|id| (id.to_string(), Contact::Silent));
+            let mut contacts = unresponsive.collect();
+            if member.member.id == status.me {
+                health.problems = self.known_problems();
+                let members = status.members.iter();
+                contacts = members
+                    .filter_map(|it| Some((it.member.id.to_string(), it.contact?)))
+                    .collect();
+            }
+            voters.push(Voter {
+                id: member.member.id.to_string(),
+                responds: member.contact == Some(Contact::BothWays),
+                leader: Some(leader.clone()),
+                problems: health.problems.iter().map(|problem| problem.kind).collect(),
+                contacts,
+            });
+        }
+
+        let counted = voters.len() - redundancy::shortfalls(&voters, Some(&leader)).len();
+        Some(counted.saturating_sub(voters.len() / 2 + 1))
     }
 
     /// Tells the peers that this replica stops on purpose. Its timers send no further health update.

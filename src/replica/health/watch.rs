@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_cluster::core::Contact;
 use muster_cluster::group::{GroupStatus, RaftRole};
 use muster_cluster::impairment::Impairment;
 use tokio::time::Instant;
@@ -61,6 +62,8 @@ impl HealthWatch {
 
         let mut members = replica.peers();
         let me = status.members.iter().find(|own| own.member.id == status.me);
+        let unresponsive =
+            status.members.iter().filter(|it| it.contact.is_some_and(|it| it != Contact::BothWays));
         let own = MemberHealth {
             name: replica.name().to_owned(),
             region: me.map(|me| me.placement.region.clone()).unwrap_or_default(),
@@ -71,6 +74,7 @@ impl HealthWatch {
             settings,
             digest: replica.state_digest(),
             api_port: replica.identity.api_port,
+            unresponsive_peers: unresponsive.map(|it| it.member.id).collect(),
             observations: Some(self.observations(replica, &members, delays, now)),
         };
         members.push(own.clone());

@@ -8,6 +8,8 @@ use muster_replica::health::{ProblemKind, Scope};
 pub const NO_QUORUM: &str = "no_quorum";
 /// A replica does not respond, or does not keep up with the leader.
 pub const REPLICA_ABSENT: &str = "replica_absent";
+/// The messages of a voter do not reach another one, although both run.
+pub const BROKEN_LINK: &str = "broken_link";
 pub const LICENSE_EXPIRY: &str = "license_expiry";
 pub const CERTIFICATE_EXPIRY: &str = "certificate_expiry";
 pub const PUBLIC_CERTIFICATE_EXPIRY: &str = "public_certificate_expiry";

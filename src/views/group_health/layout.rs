@@ -7,7 +7,7 @@ use muster_proto::v1::{FailureDomain, GroupStatus, HealthFinding, Report};
 use muster_text::escape::escape;
 
 use super::findings::{self, notice};
-use super::{count, is_available, voters};
+use super::{Redundancy, count, voters};
 use crate::shell::quote;
 
 /// A kind of failure domain.
@@ -70,6 +70,7 @@ impl Kind {
 
 pub(super) fn failure_domains(
     group: &GroupStatus,
+    redundancy: &Redundancy<'_>,
     tolerated_failures: Option<u32>,
 ) -> Vec<FailureDomain> {
     let mut domains = Vec::new();
@@ -79,7 +80,7 @@ pub(super) fn failure_domains(
             if kind.name == NODE.name && sharing.len() == 1 {
                 continue;
             }
-            let available = count(sharing.iter().filter(|voter| is_available(voter)));
+            let available = count(sharing.iter().filter(|voter| redundancy.counts(voter)));
             domains.push(FailureDomain {
                 kind: kind.name.to_owned(),
                 name: name.to_owned(),

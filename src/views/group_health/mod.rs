@@ -2,6 +2,7 @@
 
 pub mod findings;
 mod layout;
+mod redundancy;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ use muster_replica::health::{ProblemKind, Scope};
 use muster_text::format_duration;
 
 use self::findings::{notice, problem};
+pub use self::redundancy::Redundancy;
 use crate::shell::quote;
 
 /// The number of entries that a replica may be behind the leader.
@@ -30,10 +32,10 @@ const PUBLIC_CERTIFICATE: &str = muster_replica::Expiry::PUBLIC_CERTIFICATE;
 pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let total = count(voters(group));
     let responding = count(voter_statuses(group));
-    let quorum = total / 2 + 1;
-    let leader = leader_with_quorum(group, quorum);
-    let leader_id =
-        leader.map(|leader| leader.id.clone()).or_else(|| group.confirmed_leader.clone());
+    let quorum = quorum(group);
+    let leader = leader_with_quorum(group);
+    let leader_id = leader_id(group);
+    let redundancy = Redundancy::of(group);
 
     let mut findings = Vec::new();
     if leader_id.is_none() {
@@ -47,6 +49,7 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     }
     let absent = group.replicas.iter().filter_map(|report| replica_problem(report, leader));
     findings.extend(absent.map(|text| problem(findings::REPLICA_ABSENT, text)));
+    findings.extend(redundancy.broken_links().map(|text| problem(findings::BROKEN_LINK, text)));
     findings.extend(with_replica_names(group, own_problems, problem));
     let closed = license_key_problems(group).into_iter();
     findings.extend(closed.map(|text| problem(findings::DATA_KEY, text)));
@@ -73,7 +76,7 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
         findings.iter().partition(|finding| finding.effect() == HealthEffect::Notice);
     let texts = |findings: Vec<&HealthFinding>| findings.iter().map(|it| it.text.clone()).collect();
 
-    let available = count(voters(group).filter(|voter| is_available(voter)));
+    let available = count(voters(group).filter(|voter| redundancy.counts(voter)));
     let available =
         if group.confirmed_leader.is_some() { available.max(quorum) } else { available };
     let tolerated_failures = available.checked_sub(quorum);
@@ -88,7 +91,7 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
         responding,
         available,
         tolerated_failures,
-        failure_domains: layout::failure_domains(group, tolerated_failures),
+        failure_domains: layout::failure_domains(group, &redundancy, tolerated_failures),
         license_seconds_left: license_seconds_left(group),
     }
 }
@@ -102,13 +105,22 @@ fn voter_statuses(group: &GroupStatus) -> impl Iterator<Item = &ReplicaStatus> {
     voters(group).filter_map(|report| report.status.as_ref())
 }
 
+fn quorum(group: &GroupStatus) -> u32 {
+    count(voters(group)) / 2 + 1
+}
+
+fn leader_id(group: &GroupStatus) -> Option<String> {
+    let leader = leader_with_quorum(group).map(|leader| leader.id.clone());
+    leader.or_else(|| group.confirmed_leader.clone())
+}
+
 /// The leader with the highest term, if a quorum follows it in that term.
-fn leader_with_quorum(group: &GroupStatus, quorum: u32) -> Option<&ReplicaStatus> {
+fn leader_with_quorum(group: &GroupStatus) -> Option<&ReplicaStatus> {
     let leaders = voter_statuses(group).filter(|status| status.role() == Role::Leader);
     let leader = leaders.max_by_key(|status| status.term)?;
     let followers = voter_statuses(group)
         .filter(|status| status.leader == leader.id && status.term == leader.term);
-    (count(followers) >= quorum).then_some(leader)
+    (count(followers) >= quorum(group)).then_some(leader)
 }
 
 /// If outdated voters prevent a quorum for good: the replica from which to recover the group.
@@ -142,18 +154,6 @@ fn copy_seen_by_follower(group: &GroupStatus, leader: &ReplicaStatus) -> Option<
 
 fn count(items: impl Iterator) -> u32 {
     u32::try_from(items.count()).unwrap_or(u32::MAX)
-}
-
-/// Whether a replica responds to clients, and can also acknowledge entries.
-pub fn is_available(report: &Report) -> bool {
-    let is_cut_off = |label: &String| {
-        use ProblemKind::{LogStuck, StateDiffers, Superseded, Unheard};
-        matches!(
-            ProblemKind::with_label(label),
-            Some(Superseded | Unheard | LogStuck | StateDiffers)
-        )
-    };
-    report.status.as_ref().is_some_and(|status| !status.problem_labels.iter().any(is_cut_off))
 }
 
 fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {

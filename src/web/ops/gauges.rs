@@ -1,4 +1,4 @@
-//! Gauges computed from the state for each scrape. The `muster-cluster` crate sets the Raft gauges.
+//! Gauges computed from the state for each scrape. The `muster-cluster` crate sets most Raft gauges.
 
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
@@ -32,6 +32,11 @@ pub(super) fn set_problems(problems: &[HealthProblem]) {
         gauge!("muster_replica_problem", "problem" => kind.label())
             .set(f64::from(u8::from(exists)));
     }
+}
+
+pub(super) fn set_failure_tolerance(voters: Option<usize>) {
+    let voters = voters.and_then(|count| u32::try_from(count).ok());
+    gauge!("muster_raft_failure_tolerance").set(voters.map_or(f64::NAN, f64::from));
 }
 
 fn update_license_gauges(state: &State) {

@@ -67,6 +67,7 @@ impl Ops {
         if let Some((replica, reader)) = self.joined_group.get() {
             gauges::update_gauges(reader, &self.fleet);
             gauges::set_problems(&replica.problems());
+            gauges::set_failure_tolerance(replica.failure_tolerance());
         }
         (self.metrics)()
     }

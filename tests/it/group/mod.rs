@@ -9,6 +9,7 @@ mod health;
 mod membership;
 mod outages;
 mod pages;
+mod reachability;
 mod regions;
 mod restart_settings;
 mod restart_turns;

@@ -15,7 +15,7 @@ use crate::real::environment::Environment;
 use crate::real::subprocess::run_ignoring_errors;
 
 const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
+pub(super) const PEER_PORT: u16 = 2380;
 /// About the size of a heartbeat in Muster's log.
 const VALUE_BYTES: usize = 128;
 

@@ -3,6 +3,7 @@
 mod etcd;
 mod groups;
 mod network;
+mod relays;
 mod report;
 mod scenarios;
 mod store;
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::{Args, ValueEnum as _};
 use groups::Groups;
 use network::{Layout, Network};
+use relays::Relays;
 use scenarios::Scenario;
 
 use super::RealArgs;
@@ -40,9 +42,13 @@ pub(super) struct RegionArgs {
     /// With --regions: do not run etcd.
     #[arg(long, requires = "regions")]
     no_etcd: bool,
+    /// With --regions: connect the peers through relays that terminate TCP instead of with delays, and
+    /// let these go silent.
+    #[arg(long, requires = "regions", conflicts_with = "round_trips")]
+    relays: bool,
 }
 
-/// Returns the report, and whether no write was lost and no read was stale.
+/// Returns the report, and whether Muster has kept its guarantees.
 pub(super) async fn run(
     stage: Environment,
     binary: &Path,
@@ -50,12 +56,16 @@ pub(super) async fn run(
     stop: &AtomicBool,
 ) -> Result<(String, TestResult), String> {
     let options = &args.regions;
-    let layout = Layout::new(stage.initial_replicas, &options.round_trips)?;
-    let network = Network::start(&stage, layout, args.seed)?;
+    let round_trips = if options.relays { &[1; 3][..] } else { &options.round_trips };
+    let layout = Layout::new(stage.initial_replicas, round_trips)?;
+    let mut network = Network::start(&stage, layout, args.seed)?;
+    if options.relays {
+        network.relays = Some(Relays::start(&stage, layout.replicas)?);
+    }
     let mut groups = Groups::start(stage, binary, network, options).await?;
 
     let is_wanted = |it: &&Scenario| {
-        options.scenarios.is_empty()
+        (options.scenarios.is_empty() && it.needs_relays() == options.relays)
             || options.scenarios.contains(it)
             || (**it == Scenario::Upgrade && options.previous.is_some())
     };
@@ -73,5 +83,10 @@ pub(super) async fn run(
         return Err(panic);
     }
     let is_correct = results.iter().all(scenarios::ScenarioResult::is_correct);
-    Ok((report::render(&layout, &results), is_correct.into()))
+    let page = if options.relays {
+        report::render_relays(&results)
+    } else {
+        report::render(&layout, &results)
+    };
+    Ok((page, is_correct.into()))
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::relays::Relays;
 use crate::random::SeededRng;
 use crate::real::environment::{Environment, FIRST_HOST, NETWORK_PREFIX};
 use crate::real::packet_delay::process_queue;
@@ -72,6 +73,8 @@ pub(super) enum Condition {
 
 pub(super) struct Network {
     pub(super) layout: Layout,
+    /// With them, packets between replicas are not routed, and so neither delayed nor cut.
+    pub(super) relays: Option<Relays>,
     condition: Arc<Mutex<Condition>>,
 }
 
@@ -112,7 +115,7 @@ impl Network {
                 print_line(format_args!("cannot delay packets: {error}"));
             }
         });
-        Ok(Network { layout, condition })
+        Ok(Network { layout, relays: None, condition })
     }
 
     pub(super) fn set(&self, condition: Condition) {

@@ -13,6 +13,34 @@ pub(super) fn render(layout: &Layout, results: &[ScenarioResult]) -> String {
     page
 }
 
+/// Without delays between the regions, latencies say nothing.
+pub(super) fn render_relays(results: &[ScenarioResult]) -> String {
+    let mut lines = vec![
+        format!(
+            "| fault | system | without service in {}, s | elections | lost writes | stale reads |",
+            REGIONS.join(" / ")
+        ),
+        format!("|{}", " --- |".repeat(6)),
+    ];
+    for result in results {
+        for system in &result.systems {
+            let regions = &system.regions;
+            let times: Vec<_> =
+                regions.iter().map(|it| format!("{:.1}", it.unavailable.as_secs_f64())).collect();
+            lines.push(format!(
+                "| {} | {} | {} | {} | {} | {} |",
+                result.scenario.description(),
+                system.name,
+                times.join(" / "),
+                system.elections,
+                regions.iter().map(|it| it.lost_writes).sum::<usize>(),
+                regions.iter().map(|it| it.stale_reads).sum::<usize>(),
+            ));
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
 fn write_report(
     page: &mut String,
     layout: &Layout,

@@ -17,6 +17,8 @@ use super::workload::{RegionResult, Workload};
 const MARGIN: Duration = Duration::from_secs(1);
 const FAULT: Duration = Duration::from_secs(8);
 const IDLE: Duration = Duration::from_secs(5);
+/// The time within which a replica behind a silent relay must serve again.
+const RECONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Scenario {
@@ -27,6 +29,8 @@ pub(super) enum Scenario {
     Partition,
     SlowRegion,
     FailRepeatedly,
+    SilentFollower,
+    SilentLeader,
 }
 
 pub(super) struct ScenarioResult {
@@ -56,7 +60,10 @@ impl ScenarioResult {
     /// Whether Muster has kept its guarantees, and each region has tested them.
     pub(super) fn is_correct(&self) -> bool {
         let mut regions = self.systems.iter().take(1).flat_map(|muster| &muster.regions);
-        regions.all(|it| it.lost_writes + it.stale_reads == 0 && it.writes.min(it.reads) > 0)
+        regions.all(|it| {
+            let is_in_time = !self.scenario.needs_relays() || it.unavailable <= RECONNECT_TIME_MAX;
+            is_in_time && it.lost_writes + it.stale_reads == 0 && it.writes.min(it.reads) > 0
+        })
     }
 }
 
@@ -70,7 +77,13 @@ impl Scenario {
             Scenario::Partition => "region a cut off for 8 s",
             Scenario::SlowRegion => "region b 300 ms slower",
             Scenario::FailRepeatedly => "region a cut off 3 times for 4 s",
+            Scenario::SilentFollower => "the relay of a follower in region b goes silent",
+            Scenario::SilentLeader => "the relay of the leader goes silent",
         }
+    }
+
+    pub(super) fn needs_relays(self) -> bool {
+        matches!(self, Scenario::SilentFollower | Scenario::SilentLeader)
     }
 
     pub(super) async fn play(self, groups: &mut Groups) -> Result<ScenarioResult, String> {
@@ -132,6 +145,11 @@ impl Scenario {
                     during(groups, Condition::Cut(HOME), FAULT / 2).await;
                     sleep(FAULT).await;
                 }
+            }
+            Scenario::SilentFollower | Scenario::SilentLeader => {
+                let relays = groups.network.relays.as_ref().ok_or("it requires --relays")?;
+                relays.silence(if self == Scenario::SilentLeader { leader } else { 1 });
+                sleep(FAULT).await;
             }
         }
         Ok(())

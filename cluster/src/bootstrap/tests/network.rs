@@ -141,6 +141,7 @@ async fn no_group_is_created_while_a_member_is_missing() {
                 report: false,
                 member: None,
                 process: None,
+                dialled: String::new(),
             };
             let (name, address) = &list[n];
             let response = connection::request_info(

@@ -1,5 +1,8 @@
 //! Tests with real sockets and certificates.
 
+mod addresses;
+mod relays;
+
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
@@ -415,6 +418,7 @@ async fn invalid_hellos_are_rejected_with_a_reason() {
         incarnation: 1,
         decompresses: true,
         reads_progress: true,
+        acknowledges: false,
     };
     assert_eq!(welcome, expected);
     let older = Hello { incarnation: 4, ..sound };
@@ -570,8 +574,13 @@ async fn members_report_their_group_to_bootstrapping_replicas() {
         ReplicaOptions::new(2, Some(authority.tls("b"))),
     )
     .await;
-    let question =
-        InfoRequest { requester: "c".into(), report: false, member: None, process: None };
+    let question = InfoRequest {
+        requester: "c".into(),
+        report: false,
+        member: None,
+        process: None,
+        dialled: String::new(),
+    };
     let tls = authority.tls("c");
     let address = &members[1].address;
     let resolver = CachingResolver::default();

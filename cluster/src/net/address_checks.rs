@@ -1,0 +1,134 @@
+//! Proves that peers can connect to a replica at a new address, before the group records it.
+//!
+//! Working connections are no such proof: peers also use the previous address and the source of the
+//! replica's own connections, and forget both when they restart. So a peer that reads an unrecorded
+//! address in a hello sends an information request there, which names that address.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::Peers;
+use super::connection::ConnectionError;
+use super::hello::{Hello, InfoRequest};
+use super::peer_connections::PeerConnections;
+use crate::types::{GroupMember, ReplicaId};
+
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
+/// A name may be published minutes later.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct AddressChecks {
+    /// The address in the last hello of each peer.
+    announced: watch::Sender<BTreeMap<ReplicaId, String>>,
+    witnesses: Mutex<BTreeMap<ReplicaId, Witness>>,
+}
+
+/// What a peer has shown about the address that this replica announces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Witness {
+    HasConnected,
+    /// A release before 0.10.0 does not tell which address it has used.
+    CannotTell,
+}
+
+impl AddressChecks {
+    pub(super) fn note_hello(&self, hello: &Hello) {
+        let peer = ReplicaId(hello.replica);
+        if hello.checks_addresses {
+            self.announced.send_modify(|announced| {
+                announced.insert(peer, hello.address.clone());
+            });
+        } else {
+            self.witnesses().insert(peer, Witness::CannotTell);
+        }
+    }
+
+    pub(super) fn forget(&self, peer: ReplicaId) {
+        self.announced.send_if_modified(|announced| announced.remove(&peer).is_some());
+        self.witnesses().remove(&peer);
+    }
+
+    fn count(&self, kind: Witness) -> usize {
+        self.witnesses().values().filter(|witness| **witness == kind).count()
+    }
+
+    fn witnesses(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Witness>> {
+        self.witnesses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl PeerConnections {
+    /// Connects to each address that the peer announces in place of its recorded one.
+    pub(super) async fn check_announced_addresses(self: Arc<Self>, peer: GroupMember) {
+        let mut announcements = self.address_checks.announced.subscribe();
+        loop {
+            let announced = announcements.borrow_and_update().get(&peer.id).cloned();
+            let check = async {
+                if let Some(address) = announced.filter(|address| *address != peer.address) {
+                    self.probe_until_answered(&peer, &address).await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = check => {}
+                // The sender lives as long as `self`, so this cannot fail.
+                _ = announcements.changed() => {}
+            }
+        }
+    }
+
+    async fn probe_until_answered(&self, peer: &GroupMember, address: &str) {
+        let mut pause = RETRY_DELAY_MIN;
+        let mut has_warned = false;
+        while let Err(error) = self.probe_at(peer, address).await {
+            // Only this side knows why the address does not work.
+            if pause == RETRY_DELAY_MAX && !has_warned {
+                tracing::warn!(
+                    peer = peer.name,
+                    address,
+                    %error,
+                    "cannot connect to the new address of a peer, retrying"
+                );
+                has_warned = true;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
+        }
+    }
+
+    /// The caller has verified that `peer` has sent the request.
+    pub(super) fn note_dialled_address(&self, peer: ReplicaId, request: &InfoRequest) {
+        if request.dialled == self.announced_member().address {
+            self.address_checks.witnesses().insert(peer, Witness::HasConnected);
+        }
+    }
+}
+
+impl Peers {
+    /// Whether peers have connected to this replica at the address that it announces. It takes half of
+    /// the connected peers, because a name may work only within its own region.
+    pub(crate) async fn is_announced_address_confirmed(&self) -> bool {
+        let connections = &self.shared.connections;
+        let needed = connections.connected_count().div_ceil(2).max(1);
+        let confirmations = connections.address_checks.count(Witness::HasConnected);
+        if confirmations >= needed {
+            return true;
+        }
+        if confirmations + connections.address_checks.count(Witness::CannotTell) < needed {
+            return false;
+        }
+
+        // This replica checks in place of its older peers. Many balancers drop the packets of a backend
+        // that connects to itself, so a timeout does not count against the address.
+        let me = connections.announced_member();
+        matches!(
+            connections.probe_at(&me, &me.address).await,
+            Ok(()) | Err(ConnectionError::TimedOut)
+        )
+    }
+}
