@@ -78,6 +78,7 @@ impl HttpConnector for Connector {
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(self.tls.clone())
             .redirect(Policy::none())
+            .pool_idle_timeout(muster_base::net::http_client::POOL_IDLE_TIMEOUT)
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")));
         let builder = if is_metadata {
             builder.no_proxy().connect_timeout(METADATA_CONNECT_TIMEOUT)

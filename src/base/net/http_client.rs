@@ -17,6 +17,9 @@ use super::proxy;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the whole request with its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A balancer can lose all idle connections without closing them, and each would then fail one request. With
+/// this limit, the others are gone when the first request has timed out.
+pub const POOL_IDLE_TIMEOUT: Duration = REQUEST_TIMEOUT;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum HttpError {
@@ -70,6 +73,7 @@ impl HttpClient {
             .referer(false)
             .dns_resolver(resolver.clone())
             .connect_timeout(CONNECT_TIMEOUT)
+            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| error.to_string())?;
@@ -165,5 +169,37 @@ mod tests {
         for host in ["127.0.0.1", "[::1]", "id.example"] {
             assert!(check(host).is_ok(), "{host}");
         }
+    }
+
+    /// Answers each request after a pause, so that simultaneous ones need separate connections.
+    async fn serve(listener: tokio::net::TcpListener) {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        while let Ok((mut stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                while let Ok(1..) = stream.read(&mut [0; 1024]).await {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    drop(stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await);
+                }
+            });
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pool_of_silent_connections_fails_only_one_request() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let relay = muster_test_relay::Relay::start(listener.local_addr().unwrap()).unwrap();
+        tokio::spawn(serve(listener));
+        let roots = crate::net::client_tls::TrustedRoots::from_pem(b"").unwrap();
+        let client = HttpClient::without_proxy(&ClientTlsOptions::with_roots(&roots)).unwrap();
+        let url: Url = format!("http://{}/", relay.address()).parse().unwrap();
+        let get = || client.send(Method::GET, url.clone(), HeaderMap::new(), Vec::new());
+
+        futures::future::try_join_all([get(), get(), get()]).await.unwrap();
+        assert_eq!(relay.accepted(), 3);
+        // The connections return to the pool in tasks of their own.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        relay.silence();
+        assert!(matches!(get().await, Err(HttpError::Timeout)));
+        get().await.unwrap();
     }
 }

@@ -1,6 +1,7 @@
 //! `muster agent`: registration, heartbeats, and the license while the server is unavailable.
 
 mod beside_pachd;
+mod silent_relay;
 
 use std::fs;
 use std::path::PathBuf;
