@@ -128,7 +128,8 @@ impl Planner<'_> {
             || !wanted.identity.is_empty();
         if stores_secrets && self.server.replica.code_cipher().is_undecryptable(self.state) {
             return Some(SetupError::new(
-                "the data key does not match the group's; restart with the previous key",
+                "the data key does not match the group's; restart with the group's key, as the other \
+                 replicas have it",
             ));
         }
         None

@@ -125,7 +125,7 @@ async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
     let is_strict = request.query_string() == "strict";
     match replica.readiness_failure() {
         None if is_strict && is_alone_with_wrong_key(replica) => probe_response(Some(
-            "stored secrets cannot be decrypted: restart with the previous data key",
+            "stored secrets cannot be decrypted: restart with the data key that encrypted them",
         )),
         None if replica.group().with_local(|state| state.quarantine().is_active()) => {
             HttpResponse::Ok()
