@@ -171,7 +171,7 @@ time_fields! {
         lease_ends_us => lease_ends: LogTime
     }
     RestoreToken { expires_us => expires: LogTime }
-    RestartLease { granted_us => granted: LogTime }
+    RestartLease { granted_us => granted: LogTime, pause_max_us => pause_max: Duration }
     RetiredKey { until_us => until: LogTime }
     RevokedUser { revoked_us => revoked: LogTime }
     Rotation { requested_us => requested: LogTime }

@@ -19,7 +19,7 @@ mod times;
 mod transport;
 mod warnings;
 
-pub use restarts::wait_for_turn_to_stop;
+pub use restarts::{Turns, wait_for_turn_to_stop};
 pub use server::serve;
 pub use services::auto_join::AutoJoinKey;
 pub use services::replica::{DiagnosticsSource, report};

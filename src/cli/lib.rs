@@ -35,6 +35,8 @@ mod tls;
 mod upgrade;
 mod user;
 
+pub use upgrade::update_check::{UpdateCheck, Verdict};
+
 use clap::Subcommand;
 
 use self::client::connect::Invocation;

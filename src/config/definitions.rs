@@ -211,6 +211,13 @@ settings! {
         "UID of the Kubernetes pod. With auto-join, a new pod that finds the data of a removed \
          replica renames that directory to `DIR.removed`, and joins again.",
     ),
+    POD_REVISION = single(
+        "pod-revision",
+        "TEXT",
+        "",
+        "Identifies the template of the Kubernetes pod, so that the restart lease of a rollout lasts \
+         until all its pods have the new one. The Helm chart sets it for several regions.",
+    ),
     DEFER_FINALIZATION = switch(
         "defer-finalization",
         "Manual finalization of upgrades. While any replica has this setting, the group keeps its \

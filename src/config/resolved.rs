@@ -37,6 +37,7 @@ pub struct Config {
     /// The replica is a copy for a test, and must have no outside effect.
     pub drill: bool,
     pub pod_uid: Option<String>,
+    pub pod_revision: Option<String>,
     pub node: Option<String>,
     /// The issuer that may replace one that clusters use.
     pub new_issuer: Option<String>,

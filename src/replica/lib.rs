@@ -31,6 +31,7 @@ use muster_cluster::group::{Group, GroupMemberStatus, MembershipError, RaftRole}
 use muster_cluster::impairment::Impairment;
 use muster_cluster::members::MembershipCommand;
 use muster_cluster::types::{GroupId, ReplicaId, Timestamp};
+use muster_state::LogTime;
 use muster_state::restore::TIME_MARGIN;
 use muster_state::{State, license};
 use parking_lot::Mutex;
@@ -73,6 +74,7 @@ struct ReplicaFlags {
     api_watchdog: OnceLock<RuntimeWatchdog>,
     health: HealthResults,
     node: OnceLock<Node>,
+    stop_deadline: OnceLock<LogTime>,
     supervisor: Supervisor,
 }
 
@@ -83,6 +85,8 @@ pub struct Node {
     pub name: String,
     /// Whether the replica is a pod, which Kubernetes can move to another node.
     pub is_pod: bool,
+    /// Identifies the template of the pod; empty if it is not configured.
+    pub pod_revision: String,
 }
 
 /// The expiry of a certificate or the license.
@@ -165,6 +169,10 @@ pub struct ReplicaInfo {
     /// Problems with which the group counts as healthy.
     pub notices: Vec<HealthProblem>,
     pub unready_reason: Option<HealthProblem>,
+    /// The time since the replica was last unready.
+    pub ready_time: Duration,
+    /// When a replica that waits for its turn stops without one.
+    pub stop_deadline: Option<LogTime>,
     pub state_digest: Option<StateDigest>,
     /// The time of the voters' clocks, in microseconds since the Unix epoch, if the group's time
     /// may only jump there after an operator has accepted it.
@@ -239,6 +247,8 @@ impl Replica {
             problems,
             notices,
             unready_reason: self.unready_reason(),
+            ready_time: self.ready_time(),
+            stop_deadline: self.flags.stop_deadline.get().copied(),
             state_digest: self.state_digest(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
@@ -255,6 +265,11 @@ impl Replica {
     /// Only the first call has an effect.
     pub fn set_node(&self, node: Node) {
         self.flags.node.get_or_init(|| node);
+    }
+
+    /// Tells other stopping voters how long this one can wait for its turn. Only the first call has an effect.
+    pub fn set_stop_deadline(&self, deadline: LogTime) {
+        self.flags.stop_deadline.get_or_init(|| deadline);
     }
 
     /// Includes the API's runtime in the problems. Only the first call has an effect.

@@ -226,6 +226,7 @@ async fn start(
     replica.set_node(Node {
         name: config.node.clone().unwrap_or_default(),
         is_pod: config.pod_uid.is_some(),
+        pod_revision: config.pod_revision.clone().unwrap_or_default(),
     });
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());

@@ -141,6 +141,8 @@ pub enum Feature {
     IndependentSilences,
     /// A connector can require a one-time code after the password.
     OneTimeCodes,
+    /// The restart lease of a rollout has the revision of its pods, and allows longer pauses.
+    RolloutRevisions,
 }
 
 impl Feature {
@@ -200,6 +202,7 @@ impl Feature {
             | Self::AuditClasses
             | Self::IndependentSilences
             | Self::OneTimeCodes => 9,
+            Self::RolloutRevisions => 10,
         }
     }
 }

@@ -35,6 +35,10 @@ impl ReplicatedCommand for GrantRestartLease {
         let lease = self.lease.clone().unwrap_or_default();
         limits::check_text("holder", &lease.holder, limits::TEXT_BYTES_MAX)?;
         limits::check_text("replicas", &lease.replicas.join(","), limits::TEXT_BYTES_MAX)?;
+        if !lease.revision.is_empty() || !lease.pause_max().is_zero() {
+            state.require(Feature::RolloutRevisions)?;
+            limits::check_text("revision", &lease.revision, limits::TEXT_BYTES_MAX)?;
+        }
         if lease.number != state.next_restart_lease_number() {
             return Err(rejection::with_subject(RejectionKind::VersionDiffers, "restart lease"));
         }

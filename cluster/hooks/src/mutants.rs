@@ -24,6 +24,8 @@ macro_rules! mutants {
         $($(#[doc = $management_doc:literal])+ $management:ident,)+
         ;
         $($(#[doc = $volume_doc:literal])+ $volume:ident,)+
+        ;
+        $($(#[doc = $restart_doc:literal])+ $restart:ident,)+
     ) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,7 @@ macro_rules! mutants {
             $($(#[doc = $alert_doc])+ $alert,)+
             $($(#[doc = $management_doc])+ $management,)+
             $($(#[doc = $volume_doc])+ $volume,)+
+            $($(#[doc = $restart_doc])+ $restart,)+
         }
 
         impl Mutant {
@@ -44,6 +47,8 @@ macro_rules! mutants {
             pub const MANAGEMENT: &[Mutant] = &[$(Mutant::$management,)+];
             /// Those that the simulation of copied volumes must detect.
             pub const VOLUMES: &[Mutant] = &[$(Mutant::$volume,)+];
+            /// Those that the model of rollouts and evictions must detect.
+            pub const RESTARTS: &[Mutant] = &[$(Mutant::$restart,)+];
         }
     };
 }
@@ -185,4 +190,14 @@ mutants! {
     RollbackUnnoticed,
     /// An empty disk joins although the member of its name responds.
     NewcomerAlwaysAdmitted,
+    ;
+    // Taking turns to restart.
+    /// The lease of a rollout blocks the voters of other releases, whatever the count says.
+    RolloutBlocksVoters,
+    /// Only a release whose highest pod is broken may correct itself.
+    OnlyHighestPodCorrected,
+    /// The lease of a rollout ends after 30 seconds in which no pod has started.
+    LeaseLapsesEarly,
+    /// Stopping voters ignore how long the others have waited.
+    WaitingVotersOvertaken,
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use muster_actors::context::ServerContext;
 use muster_log::{GrantRestartLease, Internal, RejectionKind, RestartLease};
+use muster_proto::v1::TakeRestartLeaseRequest;
 use muster_replica::status::require_feature;
 use muster_replica::{Call, CallError};
 use muster_state::State;
@@ -16,7 +17,7 @@ use muster_state::level::Feature;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-pub(crate) use self::turns::is_held;
+pub use self::turns::Turns;
 use crate::services::replica::group_status;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -33,24 +34,19 @@ type Obstacle = Option<String>;
 pub(crate) async fn take_for_rollout(
     server: &'static ServerContext,
     state: &State,
-    holder: String,
-    replicas: Vec<String>,
+    rollout: &TakeRestartLeaseRequest,
 ) -> Result<Obstacle, Status> {
     require_feature(state, Feature::RestartLease, "the restart lease")?;
-    if holder.is_empty() || replicas.is_empty() {
+    if rollout.holder.is_empty() || rollout.replicas.is_empty() {
         return Err(Status::invalid_argument("holder and replicas must not be empty"));
     }
 
     let now = server.now();
     let group = group_status(server).await;
-    if let Some(lease) = state.restart_lease()
-        && !lease.replicas.iter().any(|name| replicas.contains(name))
-        && is_held(lease, &group, now)
-    {
-        return Ok(Some(turns::held_by(lease)));
+    match Turns::new(state.restart_lease(), &group, now).lease_for_rollout(rollout) {
+        Ok(lease) => Ok(grant(server, state, lease).await?),
+        Err(obstacle) => Ok(Some(obstacle)),
     }
-    let lease = RestartLease { holder, replicas, is_rollout: true, ..RestartLease::default() };
-    Ok(grant(server, state, lease).await?)
 }
 
 /// Returns when the group can do without this replica, or has no quorum anyway.
@@ -61,6 +57,7 @@ pub async fn wait_for_turn_to_stop(server: &'static ServerContext) {
         return;
     }
 
+    server.replica.set_stop_deadline(server.now() + server.config.shutdown_wait);
     let mut quorum_seen = Instant::now();
     let mut logged = String::new();
     loop {
@@ -87,32 +84,26 @@ async fn take_to_stop(server: &'static ServerContext, name: &str) -> Result<Obst
     let state = server.reader.read_linearizable(Instant::now() + REQUEST_TIMEOUT).await?;
     let now = server.now();
     let group = group_status(server).await;
-    let held = state.restart_lease().filter(|lease| is_held(lease, &group, now));
-    let obstacle = turns::obstacle_to_stop(name, held, &group);
-    if obstacle.is_some() || !state.has(Feature::RestartLease) {
-        return Ok(obstacle);
+    match Turns::new(state.restart_lease(), &group, now).lease_for_stop(name) {
+        Ok(lease) if state.has(Feature::RestartLease) => grant(server, &state, lease).await,
+        Ok(_) => Ok(None),
+        Err(obstacle) => Ok(Some(obstacle)),
     }
-
-    let lease = match held {
-        // The rollout keeps its lease for the pods that have yet to restart.
-        Some(rollout) if rollout.is_rollout => turns::rest_of(rollout, name, &group, now),
-        Some(_) | None => RestartLease {
-            holder: name.to_owned(),
-            replicas: vec![name.to_owned()],
-            ..RestartLease::default()
-        },
-    };
-    grant(server, &state, lease).await
 }
 
 async fn grant(
     server: &'static ServerContext,
     state: &State,
-    lease: RestartLease,
+    mut lease: RestartLease,
 ) -> Result<Obstacle, CallError> {
-    let lease = Some(RestartLease { number: state.next_restart_lease_number(), ..lease });
+    lease.number = state.next_restart_lease_number();
+    if !state.has(Feature::RolloutRevisions) {
+        lease.revision.clear();
+        lease.pause_max_us = 0;
+    }
+
     let call = Call::internal(Internal::LicenseServer, Instant::now() + REQUEST_TIMEOUT);
-    match server.monitor.send(call, GrantRestartLease { lease }).await {
+    match server.monitor.send(call, GrantRestartLease { lease: Some(lease) }).await {
         Ok(()) => Ok(None),
         Err(CallError::Rejected(rejection))
             if rejection.kind() == RejectionKind::VersionDiffers =>

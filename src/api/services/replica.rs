@@ -33,6 +33,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::middleware::admission::RequestAdmission;
+use crate::restarts::Turns;
 use crate::stream::{ResponseStream, StreamAdmission, StreamSender};
 use crate::{doctor, restarts};
 
@@ -170,11 +171,9 @@ pub(crate) async fn group_status(server: &ServerContext) -> GroupStatus {
     if group_health::evaluate(&report).leader.is_none() {
         report.confirmed_leader = confirm_leader(server, &report, &local.id).await;
     }
-    if let Some(lease) = server.reader.local().restart_lease()
-        && restarts::is_held(lease, &report, asked)
-    {
-        report.restart_lease_holder.clone_from(&lease.holder);
-    }
+    let state = server.reader.local();
+    let holder = Turns::new(state.restart_lease(), &report, asked).holder();
+    report.restart_lease_holder = holder.unwrap_or_default();
     GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
 }
 
@@ -316,6 +315,9 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         node: info.node.name,
         is_pod: info.node.is_pod,
         uptime_ms: info.uptime.as_millis().try_into().ok(),
+        ready_ms: Some(millis(info.ready_time)),
+        pod_revision: info.node.pod_revision,
+        stop_deadline: info.stop_deadline.and_then(LogTime::to_proto),
         timeouts: Some(RaftTimeouts {
             election_ms: millis(info.election_timeout),
             heartbeat_ms: millis(info.heartbeat_interval),
@@ -412,11 +414,11 @@ impl replica_server::Replica for ReplicaService {
         request: Request<TakeRestartLeaseRequest>,
     ) -> Result<Response<TakeRestartLeaseResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let TakeRestartLeaseRequest { holder, replicas } = request.into_inner();
-        call.origin.set_action(holder.clone());
+        let request = request.into_inner();
+        call.origin.set_action(request.holder.clone());
         let (state, _) = self.admission.current_state(&call).await?;
 
-        let obstacle = restarts::take_for_rollout(self.server, &state, holder, replicas).await?;
+        let obstacle = restarts::take_for_rollout(self.server, &state, &request).await?;
         Ok(Response::new(TakeRestartLeaseResponse { obstacle: obstacle.unwrap_or_default() }))
     }
 

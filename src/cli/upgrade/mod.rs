@@ -5,14 +5,14 @@ mod finalize;
 mod presence;
 mod rolling;
 mod statefulset;
+pub(crate) mod update_check;
 
 use clap::Subcommand;
 use muster_proto::v1::{GroupStatus, Report};
+use muster_views::group_health::Redundancy;
 
 use super::output::{Exit, Failure};
 use super::replica::health::health_of;
-use muster_views::group_health::Redundancy;
-
 use crate::client::connect::Invocation;
 
 /// Upgrade or restart the replicas without an outage.
@@ -37,16 +37,17 @@ fn obstacles(group: &GroupStatus, except: Option<&str>) -> Vec<String> {
     let Some(leader) = health_of(group).leader else {
         return vec!["the group has no leader".to_owned()];
     };
+    let redundancy = Redundancy::of(group);
     let others = group.replicas.iter().filter(|it| Some(it.name.as_str()) != except);
     let mut found: Vec<String> =
-        others.filter_map(|it| unavailability(it, group, &leader)).collect();
+        others.filter_map(|it| unavailability(it, &redundancy, &leader)).collect();
     if !group.change.is_empty() {
         found.push(format!("a membership change is in progress: {}", group.change));
     }
     found
 }
 
-fn unavailability(replica: &Report, group: &GroupStatus, leader: &str) -> Option<String> {
+fn unavailability(replica: &Report, redundancy: &Redundancy<'_>, leader: &str) -> Option<String> {
     let name = &replica.name;
     match &replica.status {
         None => Some(format!("{name} does not respond: {}", replica.silence)),
@@ -56,7 +57,7 @@ fn unavailability(replica: &Report, group: &GroupStatus, leader: &str) -> Option
         Some(status) if status.leader != leader => {
             Some(format!("{name} does not follow the leader"))
         }
-        Some(_) => Redundancy::of(group).shortfall(replica),
+        Some(_) => redundancy.shortfall(replica),
     }
 }
 

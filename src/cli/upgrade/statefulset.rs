@@ -1,18 +1,18 @@
-//! `muster upgrade prepare`: what Kubernetes cannot check before it updates a `StatefulSet`. It
-//! replaces the pods from the highest ordinal to 0, and starts even if other pods are down.
+//! `muster upgrade prepare`: what Kubernetes cannot check before it updates a `StatefulSet`.
 
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::v1::{GroupStatus, Report, TakeRestartLeaseRequest, TransferLeaderRequest};
+use muster_proto::v1::{GroupStatus, TakeRestartLeaseRequest, TransferLeaderRequest};
 use muster_state::level::NEWEST;
 use muster_text::escape::escape;
 use muster_text::go_duration;
 use tokio::time::Instant;
 use tonic::Code;
 
+use super::not_healthy;
 use super::presence::{self, Presence};
-use super::{not_healthy, obstacles, unavailability};
+use super::update_check::{UpdateCheck, Verdict};
 use crate::client::connect::{Invocation, Server};
 use crate::client::group_wait::{observe_group, wait_for_any_replica};
 use crate::client::remote::{Connection, request_failure};
@@ -58,6 +58,13 @@ pub(crate) struct Prepare {
     /// to load a new certificate or root token.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration::parse)]
     timeout: Duration,
+    /// The pod-revision of the replicas after the update. With it, the restart lease lasts exactly until all
+    /// pods are updated.
+    #[arg(long, env = "MUSTER_POD_REVISION", value_name = "TEXT")]
+    pod_revision: Option<String>,
+    /// The lowest ordinal that the update replaces.
+    #[arg(long, env = "MUSTER_UPGRADE_PARTITION", value_name = "ORDINAL", default_value_t = 0)]
+    partition: u32,
     #[command(flatten)]
     connection: Connection,
 }
@@ -73,34 +80,42 @@ impl Prepare {
         output::data(&format!("checking the group of {}\n", escape(&self.statefulset)))?;
         let Some(group) = self.find_group(invocation).await? else { return Ok(()) };
         check_feature_level(&group)?;
-        self.check_scale_down(&group)?;
+        let mut check = UpdateCheck::new(&self.statefulset);
+        self.check_scale_down(&check, &group)?;
 
         let deadline = Instant::now() + self.timeout;
-        if let Some(holder) = self.other_holder(&group) {
+        if let Some(holder) = check.other_holder(&group) {
             output::data(&format!("{} holds the restart lease\n", escape(holder)))?;
         }
         let (server, group) = loop {
-            let accept = |group: &GroupStatus| self.obstacles(group).is_empty();
+            let accept =
+                |group: &GroupStatus| !matches!(check.judge(group, false), Verdict::Wait(_));
             let time_left = deadline.saturating_duration_since(Instant::now());
             let (server, group) =
                 wait_for_any_replica(&self.connection, invocation, time_left, accept).await?;
 
-            let mut found = self.obstacles(&group);
-            if found.is_empty() {
-                found.extend(self.take_lease(&server, &group).await?);
-            }
+            let now = Instant::now();
+            let is_time_over = now >= deadline || invocation.deadline.is_some_and(|end| end <= now);
+            let found = match check.judge(&group, is_time_over) {
+                Verdict::Wait(obstacles) => obstacles,
+                Verdict::MayStart => {
+                    self.take_lease(&check, &server, &group).await?.into_iter().collect()
+                }
+                Verdict::MayStartWithoutLease => {
+                    self.take_lease(&check, &server, &group).await?;
+                    Vec::new()
+                }
+            };
             if found.is_empty() {
                 break (server, group);
             }
-            if Instant::now() >= deadline
-                || invocation.deadline.is_some_and(|end| end <= Instant::now())
-            {
-                return Err(self.refusal(&group, found));
+            if is_time_over {
+                return Err(refusal(&check, &group, found));
             }
             output::data(&format!("waiting: {}\n", escape(&found.join("; "))))?;
             tokio::time::sleep(RETRY_DELAY).await;
         };
-        self.lead_with_last_pod(&server, &group).await?;
+        lead_with_last_pod(&check, &server, &group).await?;
         output::data("the group is ready for the update\n")
     }
 
@@ -153,73 +168,29 @@ impl Prepare {
         }
     }
 
-    fn ordinal(&self, name: &str) -> Option<u32> {
-        name.strip_prefix(&self.statefulset)?.strip_prefix('-')?.parse().ok()
-    }
-
-    fn pods<'a>(&self, group: &'a GroupStatus) -> impl Iterator<Item = &'a Report> {
-        group.replicas.iter().filter(|replica| self.ordinal(&replica.name).is_some())
-    }
-
-    fn first_replaced<'a>(&self, group: &'a GroupStatus) -> Option<&'a Report> {
-        self.pods(group).max_by_key(|pod| self.ordinal(&pod.name))
-    }
-
-    fn shares_group(&self, group: &GroupStatus) -> bool {
-        (1..group.replicas.len()).contains(&self.pods(group).count())
-    }
-
-    /// Whether the update begins with a broken pod, and so cannot increase the number of those.
-    fn is_correction(&self, group: &GroupStatus) -> bool {
-        self.first_replaced(group).is_some_and(|pod| match &pod.status {
-            Some(status) => status.unready && !status.draining && !status.leader.is_empty(),
-            None => true,
-        })
-    }
-
-    /// The holder of the restart lease, if that belongs to another release.
-    fn other_holder<'a>(&self, group: &'a GroupStatus) -> Option<&'a str> {
-        let holder = group.restart_lease_holder.as_str();
-        let is_own = holder == self.statefulset || self.ordinal(holder).is_some();
-        if holder.is_empty() || is_own { None } else { Some(holder) }
-    }
-
-    /// The pod that is replaced first may be down, as after an update that failed. Other releases
-    /// never prevent its correction, because they may be waiting for just that.
-    fn obstacles(&self, group: &GroupStatus) -> Vec<String> {
-        let first = self.first_replaced(group).map(|pod| pod.name.as_str());
-        let is_correction = self.is_correction(group) && self.shares_group(group);
-        let group = &with_refusals_ignored(group, |name| self.ordinal(name).is_some());
-        if is_correction {
-            let Some(leader) = health_of(group).leader else { return Vec::new() };
-            let later = self.pods(group).filter(|pod| Some(pod.name.as_str()) != first);
-            return later.filter_map(|pod| unavailability(pod, group, &leader)).collect();
-        }
-
-        let mut found = obstacles(group, first);
-        found.extend(
-            self.other_holder(group).map(|holder| format!("{holder} holds the restart lease")),
-        );
-        found
-    }
-
     /// Returns why this release must wait for its turn.
     async fn take_lease(
         &self,
+        check: &UpdateCheck,
         server: &Server,
         group: &GroupStatus,
     ) -> Result<Option<String>, Failure> {
-        if !self.shares_group(group) || health_of(group).leader.is_none() {
+        let replaced =
+            check.pods(group).filter(|pod| check.ordinal(&pod.name) >= Some(self.partition));
+        let replicas: Vec<String> = replaced.map(|pod| pod.name.clone()).collect();
+        if replicas.is_empty() || !check.shares_group(group) || health_of(group).leader.is_none() {
             return Ok(None);
         }
 
-        let replicas = self.pods(group).map(|pod| pod.name.clone()).collect();
-        let request = TakeRestartLeaseRequest { holder: self.statefulset.clone(), replicas };
+        let request = TakeRestartLeaseRequest {
+            holder: self.statefulset.clone(),
+            replicas,
+            pod_revision: self.pod_revision.clone().unwrap_or_default(),
+        };
         match server.call(server.replica().take_restart_lease(request)).await {
             Ok(response) if response.obstacle.is_empty() => {
                 output::data("took the restart lease\n")?;
             }
-            _ if self.is_correction(group) => {}
             Ok(response) => return Ok(Some(response.obstacle)),
             Err(status)
                 if [Code::Unimplemented, Code::FailedPrecondition].contains(&status.code()) =>
@@ -235,19 +206,11 @@ impl Prepare {
         Ok(None)
     }
 
-    fn refusal(&self, group: &GroupStatus, obstacles: Vec<String>) -> Failure {
-        let mut failure = not_healthy(obstacles);
-        if let Some(holder) = self.other_holder(group) {
-            failure = failure.hint(format!("repeat this update when {} has restarted; if a value has broken its pod, correct that release first", escape(holder)));
-        }
-        failure.hint(REPAIR_FIRST).hint(COST_OF_SKIPPING)
-    }
-
     /// A deleted pod remains a member, and counts as a failed one.
-    fn check_scale_down(&self, group: &GroupStatus) -> Result<(), Failure> {
+    fn check_scale_down(&self, check: &UpdateCheck, group: &GroupStatus) -> Result<(), Failure> {
         let names = group.replicas.iter().map(|it| it.name.as_str());
         let surplus: Vec<&str> =
-            names.filter(|name| self.ordinal(name) >= Some(self.replicas)).collect();
+            names.filter(|name| check.ordinal(name) >= Some(self.replicas)).collect();
         if surplus.is_empty() {
             return Ok(());
         }
@@ -256,38 +219,33 @@ impl Prepare {
         let commands: Vec<String> = surplus.chunks(2).map(remove).collect();
         Err(Failure::new(what).hint(commands.join("; ")))
     }
-
-    async fn lead_with_last_pod(
-        &self,
-        server: &Server,
-        group: &GroupStatus,
-    ) -> Result<(), Failure> {
-        let Some(leader) = health_of(group).leader else { return Ok(()) };
-        let pods = || group.replicas.iter().filter_map(|it| Some((self.ordinal(&it.name)?, it)));
-        // A leader in another StatefulSet is not replaced at all.
-        let is_replaced_early = pods().any(|(ordinal, it)| ordinal > 0 && it.id == leader);
-        let last = pods().find(|(ordinal, it)| *ordinal == 0 && it.voter && is_replaced_early);
-        let Some((_, last)) = last else { return Ok(()) };
-        let request = TransferLeaderRequest { to: last.id.clone() };
-        server.call(server.replica().transfer_leader(request)).await.map_err(|status| {
-            request_failure(server, "cannot transfer the leadership of", &status)
-        })?;
-        output::data(&format!("transferred leadership to {}\n", escape(&last.name)))
-    }
 }
 
-/// A pod that has only refused its configuration still votes, and the update is what repairs it.
-/// The refusal by a pod of another release counts, because this update may bring the same values.
-fn with_refusals_ignored(group: &GroupStatus, is_own: impl Fn(&str) -> bool) -> GroupStatus {
-    let mut group = group.clone();
-    let pods = group.replicas.iter_mut().filter(|replica| is_own(&replica.name));
-    for status in pods.flat_map(|replica| &mut replica.status) {
-        // The most important problem comes first.
-        if status.problem_labels.first().is_some_and(|label| label == "configuration_refused") {
-            status.unready = false;
-        }
+fn refusal(check: &UpdateCheck, group: &GroupStatus, obstacles: Vec<String>) -> Failure {
+    let mut failure = not_healthy(obstacles);
+    if let Some(holder) = check.other_holder(group) {
+        failure = failure.hint(format!("repeat this update when {} has restarted; if a value has broken its pod, correct that release first", escape(holder)));
     }
-    group
+    failure.hint(REPAIR_FIRST).hint(COST_OF_SKIPPING)
+}
+
+async fn lead_with_last_pod(
+    check: &UpdateCheck,
+    server: &Server,
+    group: &GroupStatus,
+) -> Result<(), Failure> {
+    let Some(leader) = health_of(group).leader else { return Ok(()) };
+    let pods = || group.replicas.iter().filter_map(|it| Some((check.ordinal(&it.name)?, it)));
+    // A leader in another StatefulSet is not replaced at all.
+    let is_replaced_early = pods().any(|(ordinal, it)| ordinal > 0 && it.id == leader);
+    let last = pods().find(|(ordinal, it)| *ordinal == 0 && it.voter && is_replaced_early);
+    let Some((_, last)) = last else { return Ok(()) };
+    let request = TransferLeaderRequest { to: last.id.clone() };
+    server
+        .call(server.replica().transfer_leader(request))
+        .await
+        .map_err(|status| request_failure(server, "cannot transfer the leadership of", &status))?;
+    output::data(&format!("transferred leadership to {}\n", escape(&last.name)))
 }
 
 fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
@@ -307,21 +265,6 @@ fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::replica::health::tests::{group, report};
-
-    #[test]
-    fn a_refused_configuration_does_not_prevent_its_rollback() {
-        for (label, expected) in [("configuration_refused", 0), ("disk_hangs", 1)] {
-            let mut unready = report("b", Some("a"));
-            let status = unready.status.as_mut().unwrap();
-            status.unready = true;
-            status.problem_labels.push(label.to_owned());
-
-            let group = group(vec![report("a", Some("a")), unready, report("c", Some("a"))]);
-            let found = |is_own| obstacles(&with_refusals_ignored(&group, |_| is_own), None).len();
-            assert_eq!(found(true), expected, "{label}");
-            assert_eq!(found(false), 1, "{label} in another release");
-        }
-    }
 
     #[test]
     fn a_downgrade_below_the_feature_level_is_refused() {

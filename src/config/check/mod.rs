@@ -182,6 +182,7 @@ impl Check<'_> {
             notify_root_token: self.switch(setting::NOTIFY_ROOT_TOKEN),
             drill: self.switch(setting::DRILL),
             pod_uid: self.text(setting::POD_UID),
+            pod_revision: self.text(setting::POD_REVISION),
             node: self.text(setting::NODE),
             new_issuer: self.text(setting::NEW_ISSUER),
             connector_check_interval: connector_check_interval?,

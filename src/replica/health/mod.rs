@@ -34,6 +34,7 @@ mod watch;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cluster::group::Group;
@@ -100,6 +101,7 @@ pub(crate) struct HealthResults {
     /// Other replicas do better, which makes this one unready if that lasts.
     has_better_peers: AtomicBool,
     is_outdone: AtomicBool,
+    last_unready: Mutex<Option<Instant>>,
     is_clock_outlier: AtomicBool,
     public_address: Mutex<PublicAddress>,
     bundle: Mutex<String>,
@@ -185,7 +187,17 @@ impl Replica {
     pub fn unready_reason(&self) -> Option<HealthProblem> {
         let peers = self.peers();
         let is_outdone = self.flags.health.is_outdone.load(Ordering::Relaxed);
-        readiness::unready_reason(&self.known_problems(), &peers, is_outdone)
+        let reason = readiness::unready_reason(&self.known_problems(), &peers, is_outdone);
+        if reason.is_some() {
+            *self.flags.health.last_unready.lock() = Some(Instant::now());
+        }
+        reason
+    }
+
+    /// The time since the replica was last unready, which the gRPC health service checks regularly.
+    pub(crate) fn ready_time(&self) -> Duration {
+        let last_unready = *self.flags.health.last_unready.lock();
+        last_unready.map_or_else(|| self.identity.started.elapsed(), |at| at.elapsed())
     }
 
     /// Why `/readyz` fails. A replacement serves clients early, but whoever rebuilds hosts in turn

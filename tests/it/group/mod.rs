@@ -11,6 +11,7 @@ mod outages;
 mod pages;
 mod reachability;
 mod regions;
+mod restart_model;
 mod restart_settings;
 mod restart_turns;
 mod sick_replica;

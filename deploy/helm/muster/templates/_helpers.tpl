@@ -230,8 +230,9 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
-{{/* The spec of a pod that runs one command against the group. Takes a list: the context and the arguments. */}}
+{{/* The spec of a pod that runs one command against the group. Takes a list: the context, further variables and the arguments. */}}
 {{- define "muster.commandPod" -}}
+{{- $variables := index . 1 -}}
 {{- $arguments := last . -}}
 {{- with first . -}}
 restartPolicy: Never
@@ -247,6 +248,9 @@ containers:
       {{- include "muster.namespaceVariable" . | nindent 6 }}
       - {name: MUSTER_ADDRESS, value: {{ include "muster.addressInPod" . | quote }}}
       - {name: MUSTER_TOKEN_FILE, value: /etc/muster/token/root-token}
+      {{- range $name, $value := $variables }}
+      - {name: {{ $name }}, value: {{ quote $value }}}
+      {{- end }}
       {{- if .Values.tls.enabled }}
       - {name: MUSTER_SERVER_CERT, value: /etc/muster/tls/tls.crt}
       {{- end }}

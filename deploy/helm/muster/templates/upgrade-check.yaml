@@ -2,6 +2,11 @@
 {{- if .Values.upgrade.check -}}
 {{- $name := include "muster.name" . -}}
 {{- $arguments := list "upgrade" "prepare" "--statefulset" $name "--replicas" (toString .Values.replicas) -}}
+{{- /* Variables instead of flags, because the image may have an earlier release. */ -}}
+{{- $variables := dict -}}
+{{- with include "muster.podRevision" . -}}
+  {{- $variables = dict "MUSTER_POD_REVISION" . "MUSTER_UPGRADE_PARTITION" $.Values.upgrade.partition -}}
+{{- end -}}
 {{- /* After a failure, the Job is kept for its log. */ -}}
 {{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-output-log-policy" "hook-failed" -}}
 {{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
@@ -18,5 +23,5 @@ spec:
       {{- $labels := set (include "muster.readyLabels" . | fromYaml) "app.kubernetes.io/component" "upgrade-check" }}
       {{- include "muster.labelsAndAnnotations" (list . (merge $labels .Values.hooks.podLabels) .Values.hooks.podAnnotations) | nindent 6 }}
     spec:
-      {{- include "muster.commandPod" (list . (concat $arguments (list "--timeout" .Values.upgrade.timeout))) | nindent 6 }}
+      {{- include "muster.commandPod" (list . $variables (concat $arguments (list "--timeout" .Values.upgrade.timeout))) | nindent 6 }}
 {{- end }}

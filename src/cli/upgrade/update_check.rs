@@ -1,0 +1,182 @@
+//! When the `StatefulSet` of a Helm release may be updated. Kubernetes replaces its pods from the highest
+//! ordinal to 0, and starts even if other pods are down.
+
+use muster_hooks::mutant;
+use muster_proto::v1::{GroupStatus, Report};
+use muster_views::group_health::Redundancy;
+
+use super::{obstacles, unavailability};
+use crate::replica::health::health_of;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The update may start once it has the restart lease, if the group has further releases.
+    MayStart,
+    /// The update may start even if it cannot get the lease.
+    MayStartWithoutLease,
+    Wait(Vec<String>),
+}
+
+/// One check, which looks at the group repeatedly until its time is over.
+#[derive(Debug)]
+pub struct UpdateCheck {
+    statefulset: String,
+    /// The pod that is replaced first was broken at every look. An evicted pod would have returned.
+    is_first_pod_lost: bool,
+}
+
+impl UpdateCheck {
+    pub fn new(statefulset: &str) -> UpdateCheck {
+        UpdateCheck { statefulset: statefulset.to_owned(), is_first_pod_lost: true }
+    }
+
+    pub fn judge(&mut self, group: &GroupStatus, is_time_over: bool) -> Verdict {
+        let first = self.pods(group).max_by_key(|pod| self.ordinal(&pod.name));
+        let is_first_broken = first.is_some_and(is_broken);
+        self.is_first_pod_lost &= is_first_broken;
+
+        // Such an update cannot increase the number of broken pods. Other releases never prevent it for good,
+        // because they may be waiting for just that.
+        if is_first_broken && self.shares_group(group) {
+            let has_leader = health_of(group).leader.is_some();
+            if !has_leader || (is_time_over && self.is_first_pod_lost) {
+                return Verdict::MayStartWithoutLease;
+            }
+        }
+
+        let first = first.map(|pod| pod.name.as_str());
+        let mut found = obstacles(&with_refusals_ignored(group, |name| self.is_own(name)), first);
+        found.extend(
+            self.other_holder(group).map(|holder| format!("{holder} holds the restart lease")),
+        );
+        if mutant!(OnlyHighestPodCorrected) && !is_first_broken && !found.is_empty() {
+            return Verdict::Wait(found);
+        }
+        if found.is_empty() || self.is_safe_correction(group, first) {
+            return Verdict::MayStart;
+        }
+        Verdict::Wait(found)
+    }
+
+    /// Whether this release has an unavailable pod, no other release needs to go first, and the quorum
+    /// survives the stop of the `first` pod.
+    fn is_safe_correction(&self, group: &GroupStatus, first: Option<&str>) -> bool {
+        let Some(leader) = health_of(group).leader else { return false };
+        let redundancy = Redundancy::of(group);
+        let unavailable =
+            group.replicas.iter().filter(|it| unavailability(it, &redundancy, &leader).is_some());
+        let (own, foreign): (Vec<_>, Vec<_>) = unavailable.partition(|it| self.is_own(&it.name));
+
+        // The pod of another release may be broken by the very values of this update, while this release's
+        // pod is only evicted. That is impossible if the unfinished rollout is its own.
+        let is_own_rollout = group.restart_lease_holder == self.statefulset;
+        let is_only_fault =
+            foreign.is_empty() && self.other_holder(group).is_none() && group.change.is_empty();
+
+        let voters = || group.replicas.iter().filter(|replica| replica.voter);
+        let remaining =
+            voters().filter(|it| Some(it.name.as_str()) != first && redundancy.counts(it));
+        let keeps_quorum = remaining.count() > voters().count() / 2;
+
+        !own.is_empty() && (is_own_rollout || is_only_fault) && keeps_quorum
+    }
+
+    pub(super) fn ordinal(&self, name: &str) -> Option<u32> {
+        name.strip_prefix(&self.statefulset)?.strip_prefix('-')?.parse().ok()
+    }
+
+    fn is_own(&self, name: &str) -> bool {
+        self.ordinal(name).is_some()
+    }
+
+    pub(super) fn pods<'a>(&self, group: &'a GroupStatus) -> impl Iterator<Item = &'a Report> {
+        group.replicas.iter().filter(|replica| self.is_own(&replica.name))
+    }
+
+    pub(super) fn shares_group(&self, group: &GroupStatus) -> bool {
+        (1..group.replicas.len()).contains(&self.pods(group).count())
+    }
+
+    /// The holder of the restart lease, if that belongs to another release.
+    pub(super) fn other_holder<'a>(&self, group: &'a GroupStatus) -> Option<&'a str> {
+        let holder = group.restart_lease_holder.as_str();
+        let is_own = holder == self.statefulset || self.is_own(holder);
+        if holder.is_empty() || is_own { None } else { Some(holder) }
+    }
+}
+
+/// A pod that is only stopping or looking for its leader is not broken.
+fn is_broken(pod: &Report) -> bool {
+    match &pod.status {
+        Some(status) => status.unready && !status.draining && !status.leader.is_empty(),
+        None => true,
+    }
+}
+
+/// A pod that has only refused its configuration still votes, and the update is what repairs it.
+/// The refusal by a pod of another release counts, because this update may bring the same values.
+fn with_refusals_ignored(group: &GroupStatus, is_own: impl Fn(&str) -> bool) -> GroupStatus {
+    let mut group = group.clone();
+    let pods = group.replicas.iter_mut().filter(|replica| is_own(&replica.name));
+    for status in pods.flat_map(|replica| &mut replica.status) {
+        // The most important problem comes first.
+        if status.problem_labels.first().is_some_and(|label| label == "configuration_refused") {
+            status.unready = false;
+        }
+    }
+    group
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::health::tests::{group, report};
+
+    fn five_voters(down: &[&str], holder: &str) -> GroupStatus {
+        let names = ["ap-0", "eu-0", "eu-1", "us-0", "us-1"];
+        let replicas = names.map(|name| report(name, (!down.contains(&name)).then_some("us-0")));
+        GroupStatus { restart_lease_holder: holder.to_owned(), ..group(replicas.into()) }
+    }
+
+    #[test]
+    fn a_release_may_correct_itself_while_the_quorum_survives() {
+        for (down, holder, may_start) in [
+            (&["eu-1"][..], "", true),
+            (&["eu-0"], "", true),
+            (&["eu-0", "eu-1"], "", true),
+            (&["eu-1", "ap-0"], "eu", true),
+            (&["eu-0", "ap-0"], "eu", false),
+            (&["eu-1", "ap-0"], "ap", false),
+            (&["eu-0"], "us", false),
+            (&["ap-0"], "eu", false),
+        ] {
+            let verdict = UpdateCheck::new("eu").judge(&five_voters(down, holder), false);
+            assert_eq!(verdict == Verdict::MayStart, may_start, "{down:?}, {holder}: {verdict:?}");
+        }
+    }
+
+    #[test]
+    fn two_broken_releases_do_not_block_each_other_for_good() {
+        let both_broken = five_voters(&["eu-1", "ap-0"], "ap");
+        assert_eq!(UpdateCheck::new("eu").judge(&both_broken, true), Verdict::MayStartWithoutLease);
+
+        let mut evicted_meanwhile = UpdateCheck::new("eu");
+        evicted_meanwhile.judge(&five_voters(&["ap-0"], "ap"), false);
+        assert!(matches!(evicted_meanwhile.judge(&both_broken, true), Verdict::Wait(_)));
+    }
+
+    #[test]
+    fn a_refused_configuration_does_not_prevent_its_rollback() {
+        for (label, expected) in [("configuration_refused", 0), ("disk_hangs", 1)] {
+            let mut unready = report("b", Some("a"));
+            let status = unready.status.as_mut().unwrap();
+            status.unready = true;
+            status.problem_labels.push(label.to_owned());
+
+            let group = group(vec![report("a", Some("a")), unready, report("c", Some("a"))]);
+            let found = |is_own| obstacles(&with_refusals_ignored(&group, |_| is_own), None).len();
+            assert_eq!(found(true), expected, "{label}");
+            assert_eq!(found(false), 1, "{label} in another release");
+        }
+    }
+}
