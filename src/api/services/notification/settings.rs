@@ -149,6 +149,7 @@ pub(super) fn stored_urls(
 /// Refuses new addresses that the sender of e-mail would refuse. Those that the receiver already has
 /// pass, so that its other settings can be changed, and an export can be applied.
 pub(super) fn check_new_addresses(given: &ReceiverSettings, state: &State) -> Result<(), Status> {
+    const FORMAT: &str = "it must be an address like ops@example.com, without a name";
     if given.kind() != ReceiverKind::Email {
         return Ok(());
     }
@@ -157,14 +158,17 @@ pub(super) fn check_new_addresses(given: &ReceiverSettings, state: &State) -> Re
         stored.is_some_and(|it| it.email_from == *address || it.email_to.contains(address))
     };
 
-    let recipients = given.email_to.iter().map(|address| ("to", address));
-    for (field, address) in recipients.chain([("from", &given.email_from)]) {
-        // The state has its own message for a missing address.
-        if address.is_empty() || is_stored(address) || is_email_address(address) {
-            continue;
-        }
+    // The state has its own message for a missing address.
+    let is_refused =
+        |address: &String| !address.is_empty() && !is_stored(address) && !is_email_address(address);
+
+    if is_refused(&given.email_from) {
+        return Err(Status::invalid_argument(format!("invalid from: {FORMAT}")));
+    }
+    if let Some(index) = given.email_to.iter().position(is_refused) {
         return Err(Status::invalid_argument(format!(
-            "invalid {field}: it must be an address like ops@example.com, without a name"
+            "invalid to: {FORMAT}; check recipient {}",
+            index + 1
         )));
     }
     Ok(())

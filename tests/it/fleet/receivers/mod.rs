@@ -231,7 +231,11 @@ async fn unusable_settings_are_explained() {
         ("watchdog", format!("{url} --region eu"), "receives no incidents"),
         ("email", format!("{url} --from m@x.example --to a@x.example"), "smtp"),
         ("email", format!("{smtp} --from m@x.example --to a"), "ops@example.com"),
-        ("email", format!("{smtp} --from m@x.example --to a@corp-.example"), "invalid to"),
+        (
+            "email",
+            format!("{smtp} --from m@x.example --to a@x --to b@corp-.example"),
+            "recipient 2",
+        ),
         ("email", format!("{smtp} --from m@-x.example --to a@x.example"), "invalid from"),
     ] {
         let line = format!("receiver create {kind} ops {rest}");
