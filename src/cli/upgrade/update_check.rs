@@ -44,8 +44,8 @@ impl UpdateCheck {
             }
         }
 
-        let first = first.map(|pod| pod.name.as_str());
-        let mut found = obstacles(&with_refusals_ignored(group, |name| self.is_own(name)), first);
+        let excused = first.filter(|pod| !is_ready(pod)).map(|pod| pod.name.as_str());
+        let mut found = obstacles(&with_refusals_ignored(group, |name| self.is_own(name)), excused);
         found.extend(
             self.other_holder(group).map(|holder| format!("{holder} holds the restart lease")),
         );
@@ -60,12 +60,14 @@ impl UpdateCheck {
 
     /// Whether this release has an unavailable pod, no other release needs to go first, and the quorum
     /// survives the stop of the `first` pod.
-    fn is_safe_correction(&self, group: &GroupStatus, first: Option<&str>) -> bool {
+    fn is_safe_correction(&self, group: &GroupStatus, first: Option<&Report>) -> bool {
         let Some(leader) = health_of(group).leader else { return false };
         let redundancy = Redundancy::of(group);
         let unavailable =
             group.replicas.iter().filter(|it| unavailability(it, &redundancy, &leader).is_some());
-        let (own, foreign): (Vec<_>, Vec<_>) = unavailable.partition(|it| self.is_own(&it.name));
+        // A rollout does not stop at a ready pod, such as one with a broken link to a peer.
+        let (own, foreign): (Vec<_>, Vec<_>) =
+            unavailable.partition(|it| self.is_own(&it.name) && !is_ready(it));
 
         // The pod of another release may be broken by the very values of this update, while this release's
         // pod is only evicted. That is impossible if the unfinished rollout is its own.
@@ -74,8 +76,8 @@ impl UpdateCheck {
             foreign.is_empty() && self.other_holder(group).is_none() && group.change.is_empty();
 
         let voters = || group.replicas.iter().filter(|replica| replica.voter);
-        let remaining =
-            voters().filter(|it| Some(it.name.as_str()) != first && redundancy.counts(it));
+        let remaining = voters()
+            .filter(|it| first.is_none_or(|first| first.name != it.name) && redundancy.counts(it));
         let keeps_quorum = remaining.count() > voters().count() / 2;
 
         !own.is_empty() && (is_own_rollout || is_only_fault) && keeps_quorum
@@ -105,6 +107,10 @@ impl UpdateCheck {
     }
 }
 
+fn is_ready(pod: &Report) -> bool {
+    pod.status.as_ref().is_some_and(|status| !status.unready && !status.draining)
+}
+
 /// A pod that is only stopping or looking for its leader is not broken.
 fn is_broken(pod: &Report) -> bool {
     match &pod.status {
@@ -129,6 +135,8 @@ fn with_refusals_ignored(group: &GroupStatus, is_own: impl Fn(&str) -> bool) -> 
 
 #[cfg(test)]
 mod tests {
+    use muster_proto::v1::{Contact, MemberStatus};
+
     use super::*;
     use crate::replica::health::tests::{group, report};
 
@@ -153,6 +161,21 @@ mod tests {
             let verdict = UpdateCheck::new("eu").judge(&five_voters(down, holder), false);
             assert_eq!(verdict == Verdict::MayStart, may_start, "{down:?}, {holder}: {verdict:?}");
         }
+    }
+
+    #[test]
+    fn a_broken_link_of_the_highest_pod_prevents_the_update() {
+        let mut replicas = ["m-0", "m-1", "m-2"].map(|name| report(name, Some("m-0")));
+        for (at, peer) in [(1, "m-2"), (2, "m-1")] {
+            let contact = Contact::Silent.into();
+            let member = MemberStatus { id: peer.to_owned(), contact, ..MemberStatus::default() };
+            replicas[at].status.as_mut().unwrap().members = vec![member];
+        }
+        let Verdict::Wait(found) = UpdateCheck::new("m").judge(&group(replicas.into()), true)
+        else {
+            panic!("the update may start");
+        };
+        assert!(found[0].starts_with("no messages pass between"), "{found:?}");
     }
 
     #[test]

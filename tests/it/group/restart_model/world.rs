@@ -144,7 +144,9 @@ impl World {
     /// Of three pods in one release, a lower one is lost, and the correction would first stop the highest.
     fn needs_manual_repair(&self) -> bool {
         let is_lost = |pod: &Pod| pod.breakage == Some(Breakage::NeverStarts) && pod.ordinal < 2;
-        self.scenario.layout == [3] && self.wanted() != Revision::Wrong && self.pods.iter().any(is_lost)
+        self.scenario.layout == [3]
+            && self.wanted() != Revision::Wrong
+            && self.pods.iter().any(is_lost)
     }
 
     fn pods_of(&self, release: usize) -> impl DoubleEndedIterator<Item = (usize, &Pod)> {
