@@ -23,7 +23,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct AddressChecks {
-    /// The address in the last hello of each peer.
+    /// The address in the last hello of each peer, until this replica has connected there.
     announced: watch::Sender<BTreeMap<ReplicaId, String>>,
     witnesses: Mutex<BTreeMap<ReplicaId, Witness>>,
 }
@@ -48,9 +48,19 @@ impl AddressChecks {
         }
     }
 
+    /// The address that a peer announces in place of its recorded one, while nobody answers there.
+    pub(super) fn unreached_address(&self, peer: &GroupMember) -> Option<String> {
+        let announced = self.announced.borrow().get(&peer.id).cloned();
+        announced.filter(|address| *address != peer.address)
+    }
+
     pub(super) fn forget(&self, peer: ReplicaId) {
-        self.announced.send_if_modified(|announced| announced.remove(&peer).is_some());
+        self.forget_announcement(peer);
         self.witnesses().remove(&peer);
+    }
+
+    fn forget_announcement(&self, peer: ReplicaId) {
+        self.announced.send_if_modified(|announced| announced.remove(&peer).is_some());
     }
 
     fn count(&self, kind: Witness) -> usize {
@@ -67,10 +77,11 @@ impl PeerConnections {
     pub(super) async fn check_announced_addresses(self: Arc<Self>, peer: GroupMember) {
         let mut announcements = self.address_checks.announced.subscribe();
         loop {
-            let announced = announcements.borrow_and_update().get(&peer.id).cloned();
+            announcements.mark_unchanged();
             let check = async {
-                if let Some(address) = announced.filter(|address| *address != peer.address) {
+                if let Some(address) = self.address_checks.unreached_address(&peer) {
                     self.probe_until_answered(&peer, &address).await;
+                    self.address_checks.forget_announcement(peer.id);
                 }
                 std::future::pending().await
             };

@@ -80,6 +80,10 @@ impl Dialler {
                 }
                 Err(error) => Err(error),
             };
+            // The path may have changed, and the probes have already taken time.
+            if matches!(end, Err(ConnectionError::Silent)) {
+                timeout = timeout.max(DIAL_TIMEOUT_MAX);
+            }
             match end {
                 Err(error) if !self.stop.is_cancelled() => {
                     self.handle_error(&error, &address, &mut logged);

@@ -23,6 +23,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum NoStatus {
     #[error("{0}")]
     Unreachable(String),
+    #[error("it has announced the new peer address {address}, which does not work: {error}")]
+    NewAddress { address: String, error: String },
     #[error("its address belongs to a replica of another group")]
     OtherGroup,
     #[error("another replica uses its address")]
@@ -111,20 +113,24 @@ impl Peers {
     ) -> Result<Bytes, NoStatus> {
         let connections = &self.shared.connections;
         let ask = |address: String| async move {
-            connections.request_info(member, &address, Wanted::Report, limit).await
+            (connections.request_info(member, &address, Wanted::Report, limit).await, address)
         };
         let mut responses: FuturesUnordered<_> =
             connections.addresses(member).into_iter().map(ask).collect();
 
         let mut failure = NoStatus::Unreachable(ConnectionError::NoAddress.to_string());
-        while let Some(response) = responses.next().await {
+        let new_address = connections.address_checks.unreached_address(member);
+        while let Some((response, address)) = responses.next().await {
             let status = match response {
                 Ok(response) => self.status_in(response, member),
+                Err(error) if new_address.as_ref() == Some(&address) => {
+                    Err(NoStatus::NewAddress { address, error: error.to_string() })
+                }
                 Err(error) => Err(NoStatus::Unreachable(error.to_string())),
             };
             match status {
                 Ok(_) | Err(NoStatus::Starting) => return status,
-                // Any answer says more than a failed connection.
+                // Any answer, and the failure of a new address, say more than a failed connection.
                 Err(other) if matches!(failure, NoStatus::Unreachable(_)) => failure = other,
                 Err(_) => {}
             }

@@ -27,9 +27,10 @@ const ACKNOWLEDGEMENT: u8 = 0x06;
 const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The probes start after this time without an acknowledgement.
 pub const PROBE_AFTER: Duration = Duration::from_secs(3);
-pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// From the start of one probe to that of the next, unless the first takes longer.
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A peer that resumes after a pause may answer a probe just before it acknowledges the waiting data.
-const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
+const CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
 /// What the probes have found since the last acknowledgement.
 #[derive(Clone, Copy, Debug, Default)]
@@ -95,6 +96,7 @@ where
     let mut probes = Probes::default();
     let mut has_warned = false;
     loop {
+        let pause = sleep(PROBE_INTERVAL);
         match probe().await {
             Ok(()) if probes.note_answer(started.elapsed()) => return,
             Err(error) if !has_warned => {
@@ -103,7 +105,7 @@ where
             }
             Ok(()) | Err(_) => {}
         }
-        sleep(PROBE_INTERVAL).await;
+        pause.await;
     }
 }
 

@@ -54,6 +54,13 @@ impl Redundancy<'_> {
                 from.name, to.name, from.peer_address, to.peer_address
             ));
         }
+        // The finding about its missing status has the cause, which may be a new address.
+        if to.status.is_none() {
+            return Some(format!(
+                "messages from {} do not reach {}, but the opposite direction works",
+                from.name, to.name
+            ));
+        }
         Some(format!(
             "messages from {from} do not reach {to}: check the network from {from} to {address}",
             from = from.name,

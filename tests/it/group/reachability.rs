@@ -75,7 +75,20 @@ fn a_new_address_is_recorded_only_after_a_peer_has_connected_there() {
     // Peers also try the source of its connections with the announced port, which must not work either.
     let unpublished = SocketAddr::from(([127, 0, 0, 1], ports::free()));
     restart_at(&mut replicas, 2, unpublished);
-    assert_unconfirmed_until_published(&mut replicas, 2, unpublished);
+    let _published = assert_unconfirmed_until_published(&mut replicas, 2, unpublished);
+
+    // Without its previous port, nobody reaches this replica at all.
+    let misspelled = SocketAddr::from(([127, 0, 0, 1], ports::free()));
+    replicas.change_peer_port(1);
+    restart_at(&mut replicas, 1, misspelled);
+    let cause = format!("new peer address {misspelled}");
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    wait::until("the cause in the status", || {
+        cli.run(&["status"]).out.contains(&cause).then_some(())
+    });
+    wait::until("the cause in the probe", || {
+        http::get(replicas.replica(1).ops, "/readyz")?.body.contains(&cause).then_some(())
+    });
 }
 
 #[tokio::test]
