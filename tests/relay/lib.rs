@@ -1,4 +1,4 @@
-//! A relay that terminates TCP, as HAProxy and the sidecars of a mesh do.
+//! A relay that terminates TCP, as load balancers and the sidecars of a mesh do.
 //!
 //! Its kernel acknowledges all data and answers keep-alive probes, also when nothing is passed on. So
 //! neither end learns from TCP that the other one is gone.
@@ -133,6 +133,10 @@ impl Shared {
         }
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "each direction of a connection has its own thread"
+    )]
     fn delay(&self, bytes: usize) {
         while self.is_frozen.load(SeqCst) {
             thread::sleep(FROZEN_POLL_INTERVAL);

@@ -83,7 +83,7 @@ impl PeerConnections {
                     self.probe_until_answered(&peer, &address).await;
                     self.address_checks.forget_announcement(peer.id);
                 }
-                std::future::pending().await
+                std::future::pending::<()>().await;
             };
             tokio::select! {
                 () = check => {}

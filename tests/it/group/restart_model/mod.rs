@@ -25,6 +25,7 @@ fn play(seed: u64) -> Result<(), Violation> {
 
 #[test]
 fn taking_turns_never_makes_things_worse() {
+    #[expect(clippy::disallowed_methods, reason = "a setting of the test")]
     let seeds = std::env::var("MUSTER_TEST_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
     std::thread::scope(|scope| {
         for half in 0..2 {

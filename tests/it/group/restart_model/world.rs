@@ -20,7 +20,7 @@ const CHECK_INTERVAL: u64 = 10;
 // The defaults of the chart.
 const SHUTDOWN_WAIT: u64 = 120;
 const CHECK_TIMEOUT: u64 = 240;
-/// After a refusal, a person or a GitOps tool tries again.
+/// After a refusal, a person or a tool tries again.
 const RETRY_DELAY: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
