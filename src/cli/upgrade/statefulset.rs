@@ -10,9 +10,9 @@ use muster_text::go_duration;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::not_healthy;
 use super::presence::{self, Presence};
 use super::update_check::{UpdateCheck, Verdict};
+use super::{not_healthy, obstacles};
 use crate::client::connect::{Invocation, Server};
 use crate::client::group_wait::{observe_group, wait_for_any_replica};
 use crate::client::remote::{Connection, request_failure};
@@ -97,7 +97,7 @@ impl Prepare {
             let now = Instant::now();
             let is_time_over = now >= deadline || invocation.deadline.is_some_and(|end| end <= now);
             let found = match check.judge(&group, is_time_over) {
-                Verdict::Wait(obstacles) => obstacles,
+                Verdict::Wait(found) => found,
                 Verdict::MayStart => {
                     self.take_lease(&check, &server, &group).await?.into_iter().collect()
                 }
@@ -221,12 +221,19 @@ impl Prepare {
     }
 }
 
-fn refusal(check: &UpdateCheck, group: &GroupStatus, obstacles: Vec<String>) -> Failure {
-    let mut failure = not_healthy(obstacles);
-    if let Some(holder) = check.other_holder(group) {
-        failure = failure.hint(format!("repeat this update when {} has restarted; if a value has broken its pod, correct that release first", escape(holder)));
+fn refusal(check: &UpdateCheck, group: &GroupStatus, found: Vec<String>) -> Failure {
+    let Some(holder) = check.other_holder(group).map(escape) else {
+        return not_healthy(found).hint(REPAIR_FIRST).hint(COST_OF_SKIPPING);
+    };
+
+    let repeat = format!(
+        "repeat this update when {holder} has restarted; if a value has broken its pod, correct that release first"
+    );
+    if obstacles(group, None).is_empty() {
+        let failure = Failure::new("it is not this release's turn yet").exit(Exit::Degraded);
+        return found.into_iter().fold(failure, Failure::cause).hint(repeat);
     }
-    failure.hint(REPAIR_FIRST).hint(COST_OF_SKIPPING)
+    not_healthy(found).hint(repeat).hint(REPAIR_FIRST).hint(COST_OF_SKIPPING)
 }
 
 async fn lead_with_last_pod(

@@ -35,11 +35,14 @@ impl UpdateCheck {
         let is_first_broken = first.is_some_and(is_broken);
         self.is_first_pod_lost &= is_first_broken;
 
-        // Such an update cannot increase the number of broken pods. Other releases never prevent it for good,
-        // because they may be waiting for just that.
+        // Such an update cannot increase the number of broken pods. Other releases may be waiting for just
+        // that, so they prevent it only while their rollout has the lease, which ends by itself.
         if is_first_broken && self.shares_group(group) {
             let has_leader = health_of(group).leader.is_some();
-            if !has_leader || (is_time_over && self.is_first_pod_lost) {
+            let is_replica = |name| group.replicas.iter().any(|replica| replica.name == name);
+            let has_other_rollout =
+                self.other_holder(group).is_some_and(|holder| !is_replica(holder));
+            if !has_leader || (is_time_over && self.is_first_pod_lost && !has_other_rollout) {
                 return Verdict::MayStartWithoutLease;
             }
         }
@@ -180,11 +183,14 @@ mod tests {
 
     #[test]
     fn two_broken_releases_do_not_block_each_other_for_good() {
-        let both_broken = five_voters(&["eu-1", "ap-0"], "ap");
+        let during_rollout = five_voters(&["eu-1", "ap-0"], "ap");
+        assert!(matches!(UpdateCheck::new("eu").judge(&during_rollout, true), Verdict::Wait(_)));
+
+        let both_broken = five_voters(&["eu-1", "ap-0"], "");
         assert_eq!(UpdateCheck::new("eu").judge(&both_broken, true), Verdict::MayStartWithoutLease);
 
         let mut evicted_meanwhile = UpdateCheck::new("eu");
-        evicted_meanwhile.judge(&five_voters(&["ap-0"], "ap"), false);
+        evicted_meanwhile.judge(&five_voters(&["ap-0"], ""), false);
         assert!(matches!(evicted_meanwhile.judge(&both_broken, true), Verdict::Wait(_)));
     }
 
