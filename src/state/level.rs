@@ -224,42 +224,4 @@ impl State {
         let level = format!("feature level {}", feature.level());
         Err(rejection::with_subject(RejectionKind::CommandIncomplete, &level))
     }
-
-    /// Raises the feature level; it is never lowered.
-    pub fn raise_level(&mut self, level: u32) {
-        // A new group passes all levels in its first second, in which its key has signed nothing.
-        let is_new =
-            level >= Feature::ClusterKeys.level() && self.identity.has_unused_key(self.time);
-        if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() && !is_new {
-            self.identity.keys.note_unrecorded_tokens(self.time);
-        }
-        if !self.has(Feature::Conditions) && level >= Feature::Conditions.level() {
-            self.expect_reports();
-        }
-        if !self.has(Feature::People) && level >= Feature::People.level() {
-            self.complete_accounts();
-            self.complete_locks();
-        }
-
-        if !self.has(Feature::IndependentSilences) && level >= Feature::IndependentSilences.level()
-        {
-            self.fleet.list_silences_of_level_8(self.time);
-        }
-
-        let gets_timelines = !self.has(Feature::Timelines) && level >= Feature::Timelines.level();
-
-        if !self.has(Feature::YearOfHistory) && level >= Feature::YearOfHistory.level() {
-            self.audit.start_keeping_changes();
-            self.fleet.monitoring.start_own_timeline();
-        }
-
-        self.level = self.level.max(level);
-        if self.has(Feature::FleetMonitoring) {
-            self.fleet.monitoring.enable(self.level);
-        }
-        self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
-        if gets_timelines {
-            self.fleet.add_alarms_to_open_incidents(self.time);
-        }
-    }
 }

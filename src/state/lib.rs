@@ -11,6 +11,7 @@ mod clock_reset;
 pub mod command;
 mod comparison;
 pub mod directory;
+mod earlier_levels;
 pub mod enterprise;
 pub mod fleet;
 pub mod idempotency;

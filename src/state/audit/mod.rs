@@ -58,9 +58,9 @@ pub struct AuditLog {
     /// The number of these records by principal, without zeros.
     counts: OrdMap<String, u64>,
     anchor: ChainLink,
-    reserve: Reserve,
+    pub(crate) reserve: Reserve,
     retention: Retention,
-    deleted: Deletions,
+    pub(crate) deleted: Deletions,
     window: AggregationWindow,
 }
 
@@ -149,11 +149,6 @@ impl AuditLog {
     /// Whether each new record displaces one from the chain.
     pub fn is_full(&self) -> bool {
         u64::try_from(self.records.len()).is_ok_and(|len| len >= self.retention.records)
-    }
-
-    pub(crate) fn start_keeping_changes(&mut self) {
-        self.deleted = self.deletions();
-        self.reserve.separate_changes();
     }
 
     pub fn get(&self, sequence: u64) -> Option<&Arc<AuditRecord>> {

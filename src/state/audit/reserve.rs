@@ -13,7 +13,7 @@ use crate::limits;
 use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reserve {
+pub(crate) struct Reserve {
     /// By sequence number.
     records: OrdMap<u64, Arc<AuditRecord>>,
     changes: Shares,
@@ -41,7 +41,7 @@ impl Reserve {
         self.separates_changes
     }
 
-    pub(super) fn separate_changes(&mut self) {
+    pub(crate) fn separate_changes(&mut self) {
         let earlier =
             std::mem::replace(self, Reserve { separates_changes: true, ..Reserve::default() });
         for (_, record) in earlier.records {

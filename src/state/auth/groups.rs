@@ -9,10 +9,10 @@ use imbl::{OrdMap, OrdSet};
 use muster_log::{GroupsClaim, ModifyMembers, Rejection, RejectionKind, SetGroups, reply};
 use muster_pachyderm::auth_v2::Permission;
 
+use super::principal::{self, Principal};
 use crate::access::AccessRule;
-use crate::auth::principal;
-use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::earlier_levels::auth::apply_claim;
 use crate::names::check_group_visible;
 use crate::{LogTime, State, limits, rejection};
 
@@ -25,7 +25,7 @@ pub struct GroupMemberships {
     memberships: usize,
     /// For each principal, the time before which a claim is outdated. From feature level 4, every
     /// applied claim sets this time. At level 3, only a claim that removes a group does.
-    pub(super) claim_times: OrdMap<Arc<str>, LogTime>,
+    pub(crate) claim_times: OrdMap<Arc<str>, LogTime>,
 }
 
 /// Why a principal is in a group. A stored membership has at least one of both sources.
@@ -113,7 +113,7 @@ impl GroupMemberships {
         }
     }
 
-    fn source(&self, principal: &str, group: &str) -> MembershipSource {
+    pub(crate) fn source(&self, principal: &str, group: &str) -> MembershipSource {
         let groups = self.by_principal.get(principal);
         groups.and_then(|groups| groups.get(group)).copied().unwrap_or_default()
     }
@@ -260,39 +260,12 @@ pub(super) fn apply_newest_claim(
     }
 }
 
-/// The rule of feature level 3: an ID token from before the last removal of a group adds no group, so
-/// that it cannot undo the removal.
-pub(super) fn apply_claim_keeping_removals(
+/// Replaces the memberships from the previous claim. Memberships from administrators stay.
+pub(crate) fn replace_claimed(
     groups: &mut GroupMemberships,
     principal: &str,
-    claim: &GroupsClaim,
-    issued: LogTime,
+    claimed: BTreeSet<&str>,
 ) {
-    let mut claimed: BTreeSet<&str> = claim.groups.iter().map(String::as_str).collect();
-    let was_claimed = |group: &str| groups.source(principal, group).by_claim;
-    let last_removal = groups.claim_times.get(principal).copied().unwrap_or(LogTime::NEVER);
-
-    // The time of an ID token has only whole seconds.
-    let is_outdated = issued.as_seconds() < last_removal.as_seconds();
-    if is_outdated {
-        claimed.retain(|group| was_claimed(group));
-    }
-
-    let removes_group =
-        groups.of(principal).any(|group| was_claimed(group) && !claimed.contains(&**group));
-    if removes_group {
-        groups.claim_times.insert(Arc::from(principal), last_removal.max(issued));
-    }
-    replace_claimed(groups, principal, claimed);
-}
-
-/// Applies a claim, however old it is.
-pub(super) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
-    replace_claimed(groups, principal, claim.groups.iter().map(String::as_str).collect());
-}
-
-/// Replaces the memberships from the previous claim. Memberships from administrators stay.
-fn replace_claimed(groups: &mut GroupMemberships, principal: &str, claimed: BTreeSet<&str>) {
     for group in groups.copy_groups_of(principal) {
         let source = groups.source(principal, &group);
         let by_claim = claimed.contains(group.as_ref());

@@ -6,14 +6,14 @@ use std::time::Duration;
 use muster_log::{GroupsClaim, IssueUserToken, Rejection, RejectionKind, TokenIssued, reply};
 
 use super::logins::LoginProgress;
-use super::principal::Principal;
-use super::{AuthState, groups, principal};
+use super::principal::{self, Principal};
+use super::user_name::UserName;
+use super::{AuthState, groups};
 use crate::access::AccessRule;
-use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
 use crate::level::Feature;
-use crate::secret::Digest;
-use crate::{LogTime, State, rejection, secret};
+use crate::secret::{self, Digest};
+use crate::{LogTime, State, earlier_levels, rejection};
 
 /// Issues a token for a user whom the server has authenticated. Each login gives one token.
 impl ReplicatedCommand for IssueUserToken {
@@ -121,9 +121,14 @@ fn update_groups(command: &IssueUserToken, state: &mut State, claim: &GroupsClai
         let claimed_at = if claim.claimed_us > 0 { claim.claimed().min(now) } else { issued };
         groups::apply_newest_claim(&mut state.auth.groups, user, claim, claimed_at);
     } else if state.has(Feature::RevokedGrants) {
-        groups::apply_claim_keeping_removals(&mut state.auth.groups, user, claim, issued);
+        earlier_levels::auth::apply_claim_keeping_removals(
+            &mut state.auth.groups,
+            user,
+            claim,
+            issued,
+        );
     } else {
-        groups::apply_claim(&mut state.auth.groups, user, claim);
+        earlier_levels::auth::apply_claim(&mut state.auth.groups, user, claim);
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn add_address(account: &mut Account, email: &str, is_verified: bool,
 
 /// Sets the time of the first use where an address has none yet. This is not part of
 /// [`add_address`], because the field must stay empty below `Feature::People`.
-pub(super) fn note_first_uses(account: &mut Account) {
+pub(crate) fn note_first_uses(account: &mut Account) {
     for address in account.addresses.iter_mut().filter(|address| address.first_seen_us == 0) {
         address.first_seen_us = address.seen_us;
     }

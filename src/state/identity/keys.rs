@@ -44,10 +44,10 @@ impl KeyUse {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SigningKeys {
-    current: Option<PublishedKey>,
+    pub(crate) current: Option<PublishedKey>,
     next: Option<PublishedKey>,
     /// Ordered by expiry.
-    retired: Vec<RetiredSigningKey>,
+    pub(crate) retired: Vec<RetiredSigningKey>,
     /// When a lock last withdrew the keys.
     withdrawn: LogTime,
     /// ID tokens that were signed up to this time may be missing from their users' accounts.
@@ -55,15 +55,15 @@ pub struct SigningKeys {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct PublishedKey {
+pub(crate) struct PublishedKey {
     key: Arc<SigningKey>,
     /// When the key became the next or the current key.
-    since: LogTime,
+    pub(crate) since: LogTime,
 }
 
 /// A key that only verifies.
 #[derive(Clone, Debug, PartialEq)]
-struct RetiredSigningKey {
+pub(crate) struct RetiredSigningKey {
     key: Arc<SigningKey>,
     until: LogTime,
     is_withdrawn: bool,
@@ -123,11 +123,6 @@ impl SigningKeys {
         let needs_successor = key_use == KeyUse::Clusters
             || now >= current.since + Duration::from_secs(publish_after);
         needs_successor.then_some(KeyRotationStep::Publish)
-    }
-
-    /// When the first key began to sign, if it has never been replaced.
-    pub(super) fn only_key_since(&self) -> Option<LogTime> {
-        if self.retired.is_empty() { self.current.as_ref().map(|key| key.since) } else { None }
     }
 
     /// Whether a retired key can be deleted.

@@ -32,8 +32,6 @@ mod forgotten_accounts;
 pub mod grants;
 mod id_tokens;
 pub mod keys;
-mod level3;
-mod level4;
 mod orphans;
 mod records;
 pub mod refresh_tokens;
@@ -76,9 +74,9 @@ pub struct IdentityState {
     /// The keys for [`KeyUse::Applications`].
     pub(super) keys: SigningKeys,
     pub(super) cluster_keys: SigningKeys,
-    codes: AuthorizationCodes,
-    refresh_tokens: RefreshTokens,
-    revoked_grants: RevokedGrants,
+    pub(crate) codes: AuthorizationCodes,
+    pub(crate) refresh_tokens: RefreshTokens,
+    pub(crate) revoked_grants: RevokedGrants,
     pub(super) sign_ins: SignIns,
     pub(super) directories: Directories,
 }
@@ -129,14 +127,6 @@ impl IdentityState {
         self.keys.all().chain(self.cluster_keys.all())
     }
 
-    /// Whether the applications' key has certainly signed no ID token. That is so if there are no
-    /// records of logins, and the key is too new for any such record to have been deleted.
-    pub(super) fn has_unused_key(&self, now: LogTime) -> bool {
-        let since = self.keys.only_key_since();
-        let is_new = since.is_some_and(|since| now <= since + limits::CODE_LIFETIME);
-        is_new && self.codes.is_empty() && self.refresh_tokens.is_empty()
-    }
-
     pub fn codes(&self) -> &AuthorizationCodes {
         &self.codes
     }
@@ -154,7 +144,7 @@ impl IdentityState {
     }
 
     /// Whether the client and the connector of the grant still exist.
-    fn has_client_and_connector(&self, grant: &Grant) -> bool {
+    pub(crate) fn has_client_and_connector(&self, grant: &Grant) -> bool {
         self.clients.get(&grant.client_id).is_some()
             && self.connectors.get(&grant.connector_id).is_some()
     }
@@ -179,7 +169,7 @@ impl IdentityState {
     }
 
     /// Revokes a grant: its refresh tokens, and its access tokens for requests to this server.
-    fn revoke_grant(&mut self, grant_id: &str, now: LogTime) {
+    pub(crate) fn revoke_grant(&mut self, grant_id: &str, now: LogTime) {
         self.refresh_tokens.remove(grant_id);
         self.revoked_grants.insert(grant_id, now + limits::ACCESS_TOKEN_LIFETIME);
     }

@@ -45,7 +45,7 @@ impl RefreshTokens {
     }
 
     /// The grant IDs of a user's families, including expired ones that are not deleted yet.
-    pub(super) fn of_user(&self, user: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn of_user(&self, user: &str) -> impl Iterator<Item = &Arc<str>> {
         let lowest_key: (Arc<str>, Arc<str>) = (Arc::from(user), Arc::from(""));
         self.by_user.range(lowest_key..).take_while(move |(it, _)| **it == *user).map(|(_, id)| id)
     }
@@ -117,7 +117,7 @@ impl RefreshTokens {
         self.families.insert(id, Arc::new(family));
     }
 
-    pub(super) fn remove(&mut self, id: &str) -> Option<Arc<RefreshRecord>> {
+    pub(crate) fn remove(&mut self, id: &str) -> Option<Arc<RefreshRecord>> {
         let (id, family) = self.families.remove_with_key(id)?;
         let (owner, user) = index_keys(&family);
         self.index.remove(family.grant.as_ref(), &id);

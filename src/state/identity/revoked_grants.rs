@@ -66,7 +66,7 @@ impl RevokedGrants {
         self.grants.insert(id, until, limits::REVOKED_GRANTS_MAX);
     }
 
-    pub(super) fn insert_user(&mut self, user: &str, revoked: LogTime) {
+    pub(crate) fn insert_user(&mut self, user: &str, revoked: LogTime) {
         self.users.insert(user, revoked, limits::REVOKED_USERS_MAX);
     }
 

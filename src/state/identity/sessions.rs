@@ -131,7 +131,7 @@ impl IdentityState {
     }
 
     /// Queues a notice for each client of the session that has a back-channel logout URI.
-    pub(super) fn queue_logout_notices(&mut self, session: &BrowserSession, now: LogTime) {
+    pub(crate) fn queue_logout_notices(&mut self, session: &BrowserSession, now: LogTime) {
         let id = &session.id;
         for client_id in &session.client_ids {
             let settings = self.clients.get(client_id).and_then(|it| it.settings.as_ref());

@@ -163,7 +163,7 @@ impl<R: Row> Table<R> {
         self.rows.insert(id, Arc::new(row));
     }
 
-    pub(super) fn remove(&mut self, id: &str) -> Option<Arc<R>> {
+    pub(crate) fn remove(&mut self, id: &str) -> Option<Arc<R>> {
         let (id, row) = self.rows.remove_with_key(id)?;
         if let Some(owner) = row.owner() {
             self.by_owner.remove(&(Arc::from(owner), row.kept_until(), Arc::clone(&id)));

@@ -30,11 +30,6 @@ impl User {
         self.accounts.iter().any(|id| AccountRef::of_id(id) == account)
     }
 
-    /// Whether the user has exactly this spelling of an address.
-    pub(super) fn has_email(&self, email: &str) -> bool {
-        self.names.iter().any(|name| UserName::address_in(name) == Some(email))
-    }
-
     /// Whether the user has any spelling of this principal.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|known| UserName::are_same(known, name))

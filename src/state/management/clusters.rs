@@ -55,7 +55,7 @@ impl ManagedClusters {
     }
 
     /// Changes the row of a cluster, which is created if necessary.
-    pub(super) fn modify(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
+    pub(crate) fn modify(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
         let new_row = || ManagedCluster { id: id.to_owned(), ..ManagedCluster::default() };
         let mut cluster = self.get(id).cloned().unwrap_or_else(new_row);
         change(&mut cluster);

@@ -8,11 +8,12 @@ use muster_pachyderm::auth_v2::Permission;
 
 use super::locks::check_user;
 use super::policies::is_mistyped_user;
-use super::{level4, require_management};
+use super::require_management;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand;
+use crate::earlier_levels::people::level4_locks;
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::identity::end_access::Scope;
@@ -56,7 +57,7 @@ impl ReplicatedCommand for LockUser {
         check_user(&self.user)?;
         limits::check_text("reason", &self.reason, limits::NOTE_BYTES_MAX)?;
         if !state.has(Feature::People) {
-            return level4::lock(self, state, caller);
+            return level4_locks::lock(self, state, caller);
         }
 
         let person = state.find_person(&self.user)?;

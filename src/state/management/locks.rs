@@ -110,7 +110,7 @@ impl Locks {
     }
 
     /// The active locks, oldest change first.
-    pub(super) fn active(&self) -> impl Iterator<Item = &UserLock> {
+    pub(crate) fn active(&self) -> impl Iterator<Item = &UserLock> {
         self.changed_after(0).filter(|lock| !lock.is_unlocked)
     }
 
@@ -151,7 +151,7 @@ impl Locks {
     }
 
     /// Adds a lock, or replaces the lock with the same name.
-    pub(super) fn set(&mut self, lock: UserLock) {
+    pub(crate) fn set(&mut self, lock: UserLock) {
         self.remove(&lock.user);
         if lock.is_unlocked {
             self.ended_revisions.insert(lock.revision);
@@ -176,7 +176,7 @@ impl Locks {
     }
 
     /// If the table is full, deletes the lock that ended first. An active one is never displaced.
-    pub(super) fn make_room(&mut self) -> Result<(), Rejection> {
+    pub(crate) fn make_room(&mut self) -> Result<(), Rejection> {
         if self.by_user.len() < limits::LOCKS_MAX {
             return Ok(());
         }

@@ -18,7 +18,6 @@ mod continuity;
 mod derived_groups;
 mod enrollment;
 pub mod enrollment_tokens;
-mod level4;
 mod license_delivery;
 mod locking;
 pub mod locks;
@@ -68,12 +67,12 @@ pub struct Management {
     gaps: imbl::Vector<LostTime>,
     /// The users whose locks only the agents of deleted clusters still had after a restore, see
     /// [`restores`]. Maps the case-folded name to the name as it was reported.
-    orphaned_locks: imbl::OrdMap<String, String>,
+    pub(crate) orphaned_locks: imbl::OrdMap<String, String>,
     pub(super) clusters: ManagedClusters,
     policies: Policies,
     pub(super) enrollment_tokens: EnrollmentTokens,
     pub(super) locks: Locks,
-    users: KnownUsers,
+    pub(crate) users: KnownUsers,
     announced_ca: Option<AnnouncedCa>,
     access_reports: AccessReports,
 }
@@ -153,7 +152,12 @@ impl State {
     }
 
     /// Adds an event about a user or a policy to the history of the fleet.
-    fn record_change(&mut self, kind: FleetEventKind, subject: &str, caller: &Principal) {
+    pub(crate) fn record_change(
+        &mut self,
+        kind: FleetEventKind,
+        subject: &str,
+        caller: &Principal,
+    ) {
         let subject = subject.to_owned();
         let principal = caller.name().to_owned();
         let event = FleetEvent { kind: kind.into(), subject, principal, ..FleetEvent::default() };
@@ -179,7 +183,7 @@ fn require_management(state: &State) -> Result<(), Rejection> {
     state.require(Feature::CentralManagement)
 }
 
-fn sorted_distinct<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+pub(crate) fn sorted_distinct<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let distinct_texts: BTreeSet<&String> = texts.into_iter().collect();
     distinct_texts.into_iter().cloned().collect()
 }

@@ -174,7 +174,7 @@ fn check_roles(policy: &AccessPolicy) -> Result<(), Rejection> {
 
 /// Whether a `user:` principal looks like a list, a pattern or `Name <address>`, and not like one
 /// address.
-pub(super) fn is_mistyped_user(principal: &str) -> bool {
+pub(crate) fn is_mistyped_user(principal: &str) -> bool {
     let is_odd = |c: char| c.is_whitespace() || ",;<>*:".contains(c);
     UserName::address_in(principal).is_some_and(|email| email.contains(is_odd))
 }

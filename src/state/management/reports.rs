@@ -17,8 +17,7 @@ use muster_log::{
     RecordSyncs, Rejection, SyncRecord, SyncReport, reply,
 };
 use muster_types::sync_report::{BOUND_ROLES_BYTES_MAX, LOST_LOCKS_BYTES_MAX, within};
-use muster_types::v1;
-use muster_types::v1::SyncRequest;
+use muster_types::v1::{self, SyncRequest};
 use prost::Message as _;
 
 use super::conditions::{ConditionOutcome, applied_locks};
@@ -31,10 +30,9 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::monitoring::cluster_health::protection;
-use crate::monitoring::evidence::absence::GRACE_DEFAULT;
-use crate::secret::cluster_secret_digest;
+use crate::secret::{self, cluster_secret_digest};
 use crate::time::DurationExt as _;
-use crate::{LogTime, State, limits, secret};
+use crate::{LogTime, State, limits};
 
 /// The shortest report period, which is longer than an agent waits before it repeats a failed call.
 const PERIOD_MIN: Duration = Duration::from_secs(4);
@@ -224,26 +222,11 @@ impl State {
         record
     }
 
-    fn fresh_protection(&self) -> Protection {
+    pub(crate) fn fresh_protection(&self) -> Protection {
         Protection {
             renewed_us: self.time.as_micros(),
             period_us: self.report_period().to_micros(),
             ..Protection::default()
-        }
-    }
-
-    /// Starts the first report periods when the group gets `Feature::Conditions`. Agents may still
-    /// wait in calls that began without a period, so the first period is at least the default
-    /// grace.
-    pub(crate) fn expect_reports(&mut self) {
-        for row in self.management.clusters.clone().iter() {
-            let now_us = self.time.as_micros();
-            self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = now_us);
-            if row.report.is_some() {
-                let period_us = self.report_period().max(GRACE_DEFAULT).to_micros();
-                let protection = Protection { period_us, ..self.fresh_protection() };
-                self.fleet.set_protection(&row.id, protection);
-            }
         }
     }
 

@@ -40,7 +40,7 @@ fn key(user: &str) -> Key {
 
 impl KnownUsers {
     /// A copy of the record with exactly this spelling, or a new one.
-    pub(super) fn get_or_new(&self, user: &str) -> KnownUser {
+    pub(crate) fn get_or_new(&self, user: &str) -> KnownUser {
         match self.by_name.get(&key(user)) {
             Some(known) => KnownUser::clone(known),
             None => KnownUser { user: user.to_owned(), ..KnownUser::default() },
@@ -90,7 +90,7 @@ impl KnownUsers {
 
     /// Adds or replaces a record. If the table is then too large, the users with the oldest logins
     /// are deleted.
-    pub(super) fn set(&mut self, user: KnownUser) {
+    pub(crate) fn set(&mut self, user: KnownUser) {
         let key = key(&user.user);
         let user = Arc::new(user);
         self.remove(&key);

@@ -62,7 +62,7 @@ pub struct Report {
 }
 
 impl Attributes {
-    pub(super) fn unmuted(self) -> Attributes {
+    pub(crate) fn unmuted(self) -> Attributes {
         Attributes { muted: false, muted_until: LogTime::NEVER, mute_reason: String::new(), ..self }
     }
 

@@ -34,7 +34,7 @@ impl EventLog {
     }
 
     /// As [`EventLog::record`], without the limit for each cluster.
-    pub(super) fn push(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
+    pub(crate) fn push(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
         self.last += 1;
         let event = Arc::new(FleetEvent { sequence: self.last, ..event });
         self.insert(Arc::clone(&event));

@@ -18,13 +18,12 @@
 //!
 //! [`EvaluateFleet`]: muster_log::EvaluateFleet
 
-mod alarms;
+pub(crate) mod alarms;
 pub mod attributes;
 pub mod availability;
 pub mod cluster_health;
 mod cluster_incidents;
 mod commands;
-mod earlier_levels;
 pub mod events;
 pub mod evidence;
 pub mod muster_health;
@@ -44,12 +43,12 @@ use muster_log::{
 
 use self::attributes::Attributes;
 use self::availability::timeline::Timeline;
-use self::earlier_levels::level2::{Disruptions, EventWindows};
 use self::events::EventLog;
 use self::evidence::absence::GRACE_DEFAULT;
 use self::muster_health::own_outages::Outages;
 use self::muster_health::own_timeline;
 use self::silences::windows::MaintenanceWindows;
+use crate::earlier_levels::monitoring::level2::{Disruptions, EventWindows};
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::Incidents;
 use crate::level::Feature;
@@ -61,21 +60,21 @@ use crate::time::{DurationExt as _, LogTime};
 #[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Monitoring {
     /// The group's feature level includes the monitoring of the fleet.
-    is_enabled: bool,
+    pub(crate) is_enabled: bool,
     /// The group's feature level includes incidents.
-    has_incidents: bool,
+    pub(crate) has_incidents: bool,
     level: u32,
     /// Zero stands for the default.
     grace: Duration,
     outages: Outages,
     /// Shared, because the state is copied often.
     own_timeline: Option<Arc<Timeline>>,
-    maintenance: MaintenanceWindows,
-    events: EventLog,
+    pub(crate) maintenance: MaintenanceWindows,
+    pub(crate) events: EventLog,
     pub(crate) incidents: Incidents,
-    members: Vec<GroupMemberState>,
+    pub(crate) members: Vec<GroupMemberState>,
     /// Ordered by region.
-    disconnected_regions: Vec<log::Disruption>,
+    pub(crate) disconnected_regions: Vec<log::Disruption>,
     /// Oldest first.
     absent_majorities: Vec<log::AbsentMajority>,
     /// The index and time of the log entry that is being applied. `MonitoringRecord` has neither.
@@ -83,13 +82,13 @@ pub struct Monitoring {
     entry_time: LogTime,
 
     // Only for `level2`.
-    disruptions: Disruptions,
-    event_windows: EventWindows,
+    pub(crate) disruptions: Disruptions,
+    pub(crate) event_windows: EventWindows,
     /// Whether the last event about a restore was its quarantine.
-    quarantined: bool,
+    pub(crate) quarantined: bool,
     /// Number of events about the end of the current license.
-    license_notices: u32,
-    quota_near: bool,
+    pub(crate) license_notices: u32,
+    pub(crate) quota_near: bool,
 }
 
 impl Monitoring {

@@ -1,7 +1,7 @@
 //! Decides from the timelines when somebody is warned or paged: `paging` for one cluster, and
 //! `disruption` for a region or the fleet.
 
-pub(super) mod alarm;
+pub(crate) mod alarm;
 mod disruption;
 mod majority;
 mod paging;

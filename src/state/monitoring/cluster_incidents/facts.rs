@@ -197,20 +197,8 @@ impl Monitoring {
         }
     }
 
-    /// The event that describes a problem of this kind, if the cluster has one.
-    pub(crate) fn problem_event(
-        &self,
-        kind: IncidentKind,
-        id: &str,
-        cluster: &Cluster,
-    ) -> Option<FleetEvent> {
-        let (event, severity) = self.problem(kind, id, cluster)?;
-        let event = self.fact(event, id, cluster, cluster.health.status);
-        Some(FleetEvent { severity: severity.into(), ..event })
-    }
-
     /// The type and severity of the cluster's problem for this kind of incident, if it has one.
-    fn problem(
+    pub(crate) fn problem(
         &self,
         kind: IncidentKind,
         id: &str,

@@ -57,17 +57,7 @@ impl Absence {
         Absence::with_short_limit(last_heartbeat, interval, grace, outages, grace)
     }
 
-    /// As [`Absence::new`], with the rule of feature level 2 that no outage is short.
-    pub(crate) fn at_level_2(
-        last_heartbeat: LogTime,
-        interval: Duration,
-        grace: Duration,
-        outages: Vec<Outage>,
-    ) -> Absence {
-        Absence::with_short_limit(last_heartbeat, interval, grace, outages, Duration::ZERO)
-    }
-
-    fn with_short_limit(
+    pub(crate) fn with_short_limit(
         last_heartbeat: LogTime,
         interval: Duration,
         grace: Duration,

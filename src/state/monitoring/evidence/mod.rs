@@ -1,7 +1,7 @@
 //! What heartbeats and their absence prove: whether a cluster is up, down or unknown.
 
 pub mod absence;
-pub(super) mod causes;
+pub(crate) mod causes;
 pub mod heartbeats;
 pub(super) mod liveness;
 pub mod recent_heartbeats;

@@ -1,7 +1,7 @@
 //! The health of Muster itself: its outages, replicas, certificates and license.
 
 pub mod certificates;
-pub(super) mod disconnection;
+pub(crate) mod disconnection;
 pub mod group;
 pub mod own_outages;
 pub(super) mod own_timeline;

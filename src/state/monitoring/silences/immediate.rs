@@ -223,7 +223,7 @@ impl Fleet {
     }
 }
 
-pub(super) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -> FleetEvent {
+pub(crate) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -> FleetEvent {
     FleetEvent {
         kind: kind.into(),
         subject: name.to_owned(),
@@ -233,6 +233,6 @@ pub(super) fn silence_event(kind: FleetEventKind, name: &str, principal: &str) -
 }
 
 /// Lists the IDs, within the size limit that the list of a window has.
-pub(super) fn ids_text(ids: BTreeSet<&str>) -> String {
+pub(crate) fn ids_text(ids: BTreeSet<&str>) -> String {
     sanitized(&Vec::from_iter(ids).join(", "), limits::SELECTOR_BYTES_MAX)
 }

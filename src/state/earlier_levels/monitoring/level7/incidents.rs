@@ -13,14 +13,14 @@ use crate::time::LogTime;
 
 impl Monitoring {
     /// Whether the cluster needs an incident about its missing heartbeats.
-    pub(in crate::monitoring) fn is_unheard(&self, cluster: &Cluster, new: &Evaluation) -> bool {
+    pub(crate) fn is_unheard(&self, cluster: &Cluster, new: &Evaluation) -> bool {
         let is_covered = new.flapping && self.flapping_covers(cluster) && !cluster.health.alerted;
         let is_missing = new.status == Status::Missing && !is_covered;
         new.overdue || new.status == Status::Lost || is_missing
     }
 
     /// The type and severity of that incident, if the cluster needs one.
-    pub(in crate::monitoring) fn unheard_problem(
+    pub(crate) fn unheard_problem(
         &self,
         id: &str,
         cluster: &Cluster,

@@ -16,7 +16,7 @@ const WINDOWS_MAX: usize = 1000;
 const WINDOW: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::monitoring) struct EventWindows {
+pub(crate) struct EventWindows {
     windows: OrdMap<WindowKey, EventLimit>,
 }
 
@@ -30,7 +30,7 @@ fn window_key(window: &EventLimit) -> WindowKey {
 
 impl EventWindows {
     /// Records an event; the log sets its number. Events of clusters beyond the limit are counted.
-    pub(in crate::monitoring) fn record(&mut self, log: &mut EventLog, event: FleetEvent) {
+    pub(crate) fn record(&mut self, log: &mut EventLog, event: FleetEvent) {
         if !is_about_cluster(event.kind()) {
             log.push(event);
             return;
@@ -60,12 +60,7 @@ impl EventWindows {
     }
 
     /// Records the number of omitted events in all windows that have ended.
-    pub(in crate::monitoring) fn end_windows(
-        &mut self,
-        log: &mut EventLog,
-        now: LogTime,
-        index: u64,
-    ) {
+    pub(crate) fn end_windows(&mut self, log: &mut EventLog, now: LogTime, index: u64) {
         let keys: Vec<_> = self.windows.keys().cloned().collect();
         for key in keys {
             self.end_window(log, &key, now.as_micros(), index);
@@ -91,11 +86,11 @@ impl EventWindows {
         }
     }
 
-    pub(in crate::monitoring) fn records(&self) -> Vec<EventLimit> {
+    pub(crate) fn records(&self) -> Vec<EventLimit> {
         self.windows.values().cloned().collect()
     }
 
-    pub(in crate::monitoring) fn load(windows: Vec<EventLimit>) -> EventWindows {
+    pub(crate) fn load(windows: Vec<EventLimit>) -> EventWindows {
         EventWindows { windows: windows.into_iter().map(|it| (window_key(&it), it)).collect() }
     }
 }

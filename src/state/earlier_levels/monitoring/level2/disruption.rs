@@ -17,7 +17,7 @@ const CLUSTERS_MIN: u64 = 10;
 const RECOVERY_PERIODS: u64 = 5;
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::monitoring) struct Disruptions {
+pub(crate) struct Disruptions {
     by_region: Arc<BTreeMap<String, Disruption>>,
     /// Since when all regions are disrupted; zero = they are not.
     fleet: LogTime,
@@ -45,21 +45,21 @@ impl RegionCounts {
 }
 
 impl Disruptions {
-    pub(in crate::monitoring) fn is_disrupted(&self, region: &str) -> bool {
+    pub(crate) fn is_disrupted(&self, region: &str) -> bool {
         self.by_region.contains_key(region)
     }
 
     /// Ordered by region; the empty region stands for the clusters without a region.
-    pub(in crate::monitoring) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
+    pub(crate) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
         self.by_region.iter().map(|(region, it)| (region.as_str(), it.since()))
     }
 
     /// Since when all regions are disrupted.
-    pub(in crate::monitoring) fn fleet(&self) -> Option<LogTime> {
+    pub(crate) fn fleet(&self) -> Option<LogTime> {
         (self.fleet != LogTime::NEVER).then_some(self.fleet)
     }
 
-    pub(in crate::monitoring) fn load(record: &MonitoringRecord) -> Disruptions {
+    pub(crate) fn load(record: &MonitoringRecord) -> Disruptions {
         let regions = record.disruptions.iter();
         Disruptions {
             by_region: Arc::new(regions.map(|it| (it.region.clone(), it.clone())).collect()),
@@ -67,7 +67,7 @@ impl Disruptions {
         }
     }
 
-    pub(in crate::monitoring) fn records(&self) -> (Vec<Disruption>, u64) {
+    pub(crate) fn records(&self) -> (Vec<Disruption>, u64) {
         (self.by_region.values().cloned().collect(), self.fleet.as_micros())
     }
 }
@@ -75,11 +75,7 @@ impl Disruptions {
 impl Monitoring {
     /// Starts and ends disruptions. Returns whether a disruption ended: then the remaining problems
     /// must be notified.
-    pub(in crate::monitoring) fn update_disruptions(
-        &mut self,
-        counts: &ClusterCounts,
-        now: LogTime,
-    ) -> bool {
+    pub(crate) fn update_disruptions(&mut self, counts: &ClusterCounts, now: LogTime) -> bool {
         let regions = count_by_region(counts);
 
         let mut events = Vec::new();

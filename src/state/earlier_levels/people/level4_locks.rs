@@ -8,8 +8,6 @@ use muster_log::{
     AccountId, FleetEventKind, Grant, KnownUser, LockApplied, LockUser, Rejection, UserLock, reply,
 };
 
-use super::policies::is_mistyped_user;
-use super::{Management, sorted_distinct};
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::identity::accounts::{AccountRef, ClaimsSource};
@@ -17,6 +15,8 @@ use crate::identity::end_access::Scope;
 use crate::identity::grants::user_of;
 use crate::identity::user::User;
 use crate::level::Feature;
+use crate::management::policies::is_mistyped_user;
+use crate::management::{Management, sorted_distinct};
 use crate::monitoring::attributes::invalid;
 use crate::{LogTime, State, limits};
 
@@ -77,7 +77,7 @@ impl State {
 
     /// Extends the active lock of `user` to any account that has tried to log in with that address,
     /// and to the other addresses of that account.
-    pub(super) fn extend_lock_to_anybody(&mut self, user: &str, account: AccountId) {
+    pub(crate) fn extend_lock_to_anybody(&mut self, user: &str, account: AccountId) {
         let Some(lock) = self.management.locks.get(user) else { return };
         let is_full = lock.accounts.len() >= limits::LOCK_ACCOUNTS_MAX;
         if lock.is_unlocked || is_full || lock.accounts.contains(&account) {
@@ -131,7 +131,7 @@ impl State {
 
 /// Executes `LockUser`. At level 3, a lock covers only the spellings of one address. At level 4
 /// (`Feature::Accounts`), it also covers the accounts that have used the address.
-pub(super) fn lock(
+pub(crate) fn lock(
     command: &LockUser,
     state: &mut State,
     caller: &Principal,

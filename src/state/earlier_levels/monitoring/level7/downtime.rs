@@ -44,7 +44,7 @@ impl Monitoring {
 
 impl ClusterHealth {
     /// The downtime that the cluster has in this state.
-    pub(in crate::monitoring) fn downtime_at_level_7(&self, status: Status) -> CurrentDowntime {
+    pub(crate) fn downtime_at_level_7(&self, status: Status) -> CurrentDowntime {
         if status < Status::Missing {
             CurrentDowntime::None
         } else if self.timeline().is_planned() {
@@ -56,7 +56,7 @@ impl ClusterHealth {
 
     /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
     /// the first missing heartbeat, and `planned_since` the start of the maintenance.
-    pub(in crate::monitoring) fn update_downtime(
+    pub(crate) fn update_downtime(
         &mut self,
         due: LogTime,
         planned_since: LogTime,
@@ -113,7 +113,7 @@ fn shorten(period: &mut Downtime, outage: Outage, interval: Duration, now: LogTi
 
 impl Fleet {
     /// A downtime that began in a declared outage begins with the first heartbeat that was due after it.
-    pub(in crate::monitoring) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
+    pub(crate) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
         let is_excused = |period: &Downtime| (outage.start..outage.end).contains(&period.start());
         let affected = self.iter().filter(|(_, cluster)| {
             cluster.health.timeline().periods.iter().any(is_excused)
@@ -137,12 +137,7 @@ impl Fleet {
     }
 
     /// Stores an evaluation, with the downtime that follows from its state.
-    pub(in crate::monitoring) fn apply_at_level_7(
-        &mut self,
-        id: &str,
-        new: Evaluation,
-        now: LogTime,
-    ) {
+    pub(crate) fn apply_at_level_7(&mut self, id: &str, new: Evaluation, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
         let due = self.monitoring.down_since(cluster);
         let planned_since = self.monitoring.maintenance.start_for(cluster, now);

@@ -6,7 +6,9 @@ use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Severity,
 };
 
+use crate::fleet::Cluster;
 use crate::incidents::new_incident;
+use crate::monitoring::Monitoring;
 use crate::monitoring::cluster_health::status::Status;
 use crate::monitoring::muster_health::disconnection::region_event;
 use crate::{LogTime, State};
@@ -77,4 +79,18 @@ fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
         ..IncidentUpdate::default()
     };
     Incident { updates: vec![update], ..incident }
+}
+
+impl Monitoring {
+    /// The event that describes a problem of this kind, if the cluster has one.
+    pub(crate) fn problem_event(
+        &self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+    ) -> Option<FleetEvent> {
+        let (event, severity) = self.problem(kind, id, cluster)?;
+        let event = self.fact(event, id, cluster, cluster.health.status);
+        Some(FleetEvent { severity: severity.into(), ..event })
+    }
 }

@@ -3,3 +3,4 @@
 
 mod alarm;
 mod disruption;
+mod silences;

@@ -7,5 +7,5 @@ mod event_windows;
 mod group;
 mod incidents;
 
-pub(in crate::monitoring) use self::disruption::Disruptions;
-pub(in crate::monitoring) use self::event_windows::EventWindows;
+pub(crate) use self::disruption::Disruptions;
+pub(crate) use self::event_windows::EventWindows;

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use muster_log::Person;
 
-use super::accounts::AccountRef;
-use super::addresses::{add_address, note_first_uses};
-use super::user::User;
 use crate::auth::user_name::UserName;
+use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::{add_address, note_first_uses};
+use crate::identity::user::User;
 use crate::{LogTime, State, limits};
 
 /// An account has signed in with an address.
@@ -66,7 +66,7 @@ impl State {
 
     /// The user with any spelling of the principal `name`. Such searches are rare, so the tables
     /// have no index for them.
-    pub(super) fn find_user_by_logins(&self, name: &str) -> User {
+    pub(crate) fn find_user_by_logins(&self, name: &str) -> User {
         let Some(email) = UserName::address_in(name) else { return User::default() };
         let mut uses: Vec<_> =
             self.address_uses().filter(|used| UserName::are_same(used.email, email)).collect();
@@ -162,5 +162,12 @@ impl State {
             // The set of removed groups is empty, because the migration takes none from an account.
             self.derive_groups(AccountRef::of_row(account), &BTreeSet::new());
         }
+    }
+}
+
+impl User {
+    /// Whether the user has exactly this spelling of an address.
+    pub(crate) fn has_email(&self, email: &str) -> bool {
+        self.names.iter().any(|name| UserName::address_in(name) == Some(email))
     }
 }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use muster_log::{Grant, Person, RevokeTokensOf, TokensRemoved, reply};
 
-use super::IdentityState;
-use super::end_access::Ended;
-use super::grants::principal_of;
-use super::table::Row as _;
 use crate::auth::principal::Principal;
 use crate::auth::user_name::UserName;
 use crate::command::ReplicatedCommand as _;
+use crate::identity::IdentityState;
+use crate::identity::end_access::Ended;
+use crate::identity::grants::principal_of;
+use crate::identity::table::Row as _;
 use crate::{LogTime, State, limits};
 
 /// How many tokens of one spelling the log entry of a lock deletes. Further tokens become invalid
@@ -43,14 +43,14 @@ impl IdentityState {
     }
 
     /// Ends all sessions of a user, and returns their number.
-    pub(super) fn end_sessions_of(&mut self, user: &str, now: LogTime) -> u64 {
+    pub(crate) fn end_sessions_of(&mut self, user: &str, now: LogTime) -> u64 {
         let ids: Vec<Arc<str>> = self.sign_ins.sessions.of_owner(user).cloned().collect();
         ids.iter().map(|id| u64::from(self.end_session(id, now))).sum()
     }
 
     /// Ends the refresh tokens and sessions of a deleted client or connector, so that a new one with
     /// its ID does not inherit them.
-    pub(super) fn delete_logins_without_client_or_connector(&mut self, now: LogTime) {
+    pub(crate) fn delete_logins_without_client_or_connector(&mut self, now: LogTime) {
         let is_unusable = |grant: &Grant| !self.has_client_and_connector(grant);
         let grants =
             self.refresh_tokens.iter().filter(|it| it.grant.as_ref().is_some_and(is_unusable));
@@ -67,7 +67,7 @@ impl IdentityState {
 
     /// Ends a session, revokes its grants and queues its logout notices. Returns whether the
     /// session existed and had not expired.
-    pub(super) fn end_session(&mut self, id: &str, now: LogTime) -> bool {
+    pub(crate) fn end_session(&mut self, id: &str, now: LogTime) -> bool {
         let session = self.sign_ins.sessions.remove(id).filter(|it| now <= it.kept_until());
         let Some(session) = session else { return false };
         for grant_id in &session.grant_ids {

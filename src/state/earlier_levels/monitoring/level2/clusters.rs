@@ -7,6 +7,8 @@ use muster_log::{FleetEvent, FleetEventKind, Severity};
 use crate::fleet::{Cluster, Fleet};
 use crate::monitoring::cluster_health::evaluation::{Evaluation, event_kind, loss_severity};
 use crate::monitoring::cluster_health::status::Status;
+use crate::monitoring::evidence::absence::Absence;
+use crate::monitoring::muster_health::own_outages::Outage;
 use crate::monitoring::{Monitoring, cluster_event};
 use crate::time::LogTime;
 
@@ -17,7 +19,7 @@ const DISRUPTION: &str = "disruption";
 
 impl Monitoring {
     /// Whether the problem of a cluster is notified, and when that must be evaluated again.
-    pub(in crate::monitoring) fn alerts_at_level_2(
+    pub(crate) fn alerts_at_level_2(
         &self,
         cluster: &Cluster,
         Evaluation { status, flapping, .. }: Evaluation,
@@ -47,7 +49,7 @@ impl Monitoring {
     }
 
     /// Records an event of a heartbeat. A disruption hides the recoveries that need no notification.
-    pub(in crate::monitoring) fn record_at_level_2(&mut self, event: FleetEvent) {
+    pub(crate) fn record_at_level_2(&mut self, event: FleetEvent) {
         let is_hidden = event.kind() == FleetEventKind::ClusterRecovered
             && event.severity() == Severity::None
             && self.disruptions.is_disrupted(&event.region);
@@ -59,7 +61,7 @@ impl Monitoring {
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now, and records an event about it.
-    pub(in crate::monitoring) fn evaluate_at_level_2(&mut self, id: &str, now: LogTime) {
+    pub(crate) fn evaluate_at_level_2(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
         let (evaluation, _) = self.monitoring.evaluate(cluster, now);
         if evaluation == cluster.health.evaluation() {
@@ -120,7 +122,7 @@ impl Fleet {
     }
 
     /// Records a heartbeat with a wrong secret, at most once per hour.
-    pub(in crate::monitoring) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
+    pub(crate) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
         let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
         let is_due =
             |last: LogTime| last == LogTime::NEVER || last + Duration::from_hours(1) <= now;
@@ -147,5 +149,17 @@ fn severity(status: Status, tier: &str) -> Severity {
         Status::Lost => loss_severity(tier),
         Status::Missing => Severity::Warning,
         Status::Pending | Status::Healthy | Status::Recovering | Status::Late => Severity::None,
+    }
+}
+
+impl Absence {
+    /// As [`Absence::new`], with the rule of feature level 2 that no outage is short.
+    pub(crate) fn at_level_2(
+        last_heartbeat: LogTime,
+        interval: Duration,
+        grace: Duration,
+        outages: Vec<Outage>,
+    ) -> Absence {
+        Absence::with_short_limit(last_heartbeat, interval, grace, outages, Duration::ZERO)
     }
 }

@@ -10,7 +10,7 @@ use crate::monitoring::muster_health::group::{license_notices, member_event, quo
 use crate::time::DurationExt as _;
 
 impl State {
-    pub(in crate::monitoring) fn evaluate_group_at_level_2(&mut self) {
+    pub(crate) fn evaluate_group_at_level_2(&mut self) {
         let Fleet { monitoring, counts, .. } = &mut self.fleet;
         let has_disruption_ended = monitoring.update_disruptions(counts, self.time);
         monitoring.event_windows.end_windows(&mut monitoring.events, self.time, self.index);
@@ -53,7 +53,7 @@ impl Monitoring {
     }
 
     /// Records which regions have disconnected or reconnected, before they are stored.
-    pub(in crate::monitoring) fn record_regions_at_level_2(&mut self) {
+    pub(crate) fn record_regions_at_level_2(&mut self) {
         let members = self.members.clone();
         let before = self.disconnected_regions.clone();
         let regions = disconnected(&members);
@@ -70,7 +70,7 @@ impl Monitoring {
     }
 
     /// Records whether a replica has become unreachable or reachable since the `known` report.
-    pub(in crate::monitoring) fn record_reachability_at_level_2(
+    pub(crate) fn record_reachability_at_level_2(
         &mut self,
         member: &GroupMemberState,
         known: &[GroupMemberState],

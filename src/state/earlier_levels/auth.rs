@@ -1,0 +1,40 @@
+//! How earlier levels give a user the groups of a login.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use muster_log::GroupsClaim;
+
+use crate::LogTime;
+use crate::auth::groups::{GroupMemberships, replace_claimed};
+
+/// The rule of feature level 3: an ID token from before the last removal of a group adds no group, so
+/// that it cannot undo the removal.
+pub(crate) fn apply_claim_keeping_removals(
+    groups: &mut GroupMemberships,
+    principal: &str,
+    claim: &GroupsClaim,
+    issued: LogTime,
+) {
+    let mut claimed: BTreeSet<&str> = claim.groups.iter().map(String::as_str).collect();
+    let was_claimed = |group: &str| groups.source(principal, group).by_claim;
+    let last_removal = groups.claim_times.get(principal).copied().unwrap_or(LogTime::NEVER);
+
+    // The time of an ID token has only whole seconds.
+    let is_outdated = issued.as_seconds() < last_removal.as_seconds();
+    if is_outdated {
+        claimed.retain(|group| was_claimed(group));
+    }
+
+    let removes_group =
+        groups.of(principal).any(|group| was_claimed(group) && !claimed.contains(&**group));
+    if removes_group {
+        groups.claim_times.insert(Arc::from(principal), last_removal.max(issued));
+    }
+    replace_claimed(groups, principal, claimed);
+}
+
+/// Applies a claim, however old it is.
+pub(crate) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
+    replace_claimed(groups, principal, claim.groups.iter().map(String::as_str).collect());
+}

@@ -1,0 +1,70 @@
+//! Feature level 6 gives accounts to users whom only clusters know, by their addresses alone.
+
+use muster_log::{Account, AccountAddress, AddReportedUsers, Rejection, ReportedUser, reply};
+
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::auth::user_name::UserName;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::directory::reported_accounts::reported_id;
+use crate::identity::accounts::AccountRef;
+use crate::level::Feature;
+use crate::management::locks::check_user;
+use crate::{State, limits, rejection};
+
+impl State {
+    fn lacks_account(&self, connector: &str, address: &str) -> bool {
+        let user = UserName::of_address(address);
+        self.stored_account(AccountRef { connector, user_id: &reported_id(address) }).is_none()
+            && self.accounts_that_used(&user).iter().all(|account| account.is_reported)
+            && !self.management.locks().is_locked(user.principal())
+    }
+
+    /// A reported account must never displace one with logins.
+    fn has_room_for_reported_users(&self) -> bool {
+        let accounts = &self.identity.sign_ins.accounts;
+        accounts.len() < limits::ACCOUNTS_MAX / 10 * 9
+            && accounts.bytes() < limits::ACCOUNTS_BYTES_MAX / 10 * 9
+    }
+}
+
+impl ReplicatedCommand for AddReportedUsers {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// Leavers must be removed when a disk is nearly full, and the accounts have a limit of their own.
+    const GROWS_STATE: bool = false;
+
+    /// An account gives nobody access.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::DirectoryCoverage)?;
+        let connector = self.connector_id.as_str();
+        state.identity.connectors.require(connector)?;
+        if self.users.len() > limits::REPORTED_USERS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("users", limits::REPORTED_USERS_PER_COMMAND_MAX));
+        }
+        for user in &self.users {
+            check_user(UserName::of_address(&user.address).principal())?;
+        }
+
+        for ReportedUser { address, groups } in &self.users {
+            if !state.has_room_for_reported_users() || !state.lacks_account(connector, address) {
+                continue;
+            }
+            let user_id = reported_id(address);
+            let held_address =
+                AccountAddress { email: address.clone(), is_verified: true, ..Default::default() };
+            let account = Account {
+                addresses: vec![held_address],
+                groups: groups.clone(),
+                is_reported: true,
+                ..state.account_or_new(AccountRef { connector, user_id: &user_id })
+            };
+            state.identity.sign_ins.accounts.set(account.clone());
+            state.link_to_scim_user(&account);
+        }
+        Ok(DONE)
+    }
+}

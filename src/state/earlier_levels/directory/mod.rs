@@ -1,0 +1,3 @@
+//! How earlier levels follow a directory.
+
+mod level6;

@@ -1,0 +1,5 @@
+//! How earlier levels find a user, and end their access.
+
+mod level3;
+mod level4_accounts;
+pub(crate) mod level4_locks;

@@ -1,0 +1,82 @@
+//! The steps that run when the feature level rises.
+
+use muster_log::Protection;
+
+use crate::identity::IdentityState;
+use crate::identity::keys::SigningKeys;
+use crate::level::Feature;
+use crate::monitoring::evidence::absence::GRACE_DEFAULT;
+use crate::time::{DurationExt as _, LogTime};
+use crate::{State, limits};
+
+impl State {
+    /// Raises the feature level; it is never lowered.
+    pub fn raise_level(&mut self, level: u32) {
+        // A new group passes all levels in its first second, in which its key has signed nothing.
+        let is_new =
+            level >= Feature::ClusterKeys.level() && self.identity.has_unused_key(self.time);
+        if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() && !is_new {
+            self.identity.keys.note_unrecorded_tokens(self.time);
+        }
+        if !self.has(Feature::Conditions) && level >= Feature::Conditions.level() {
+            self.expect_reports();
+        }
+        if !self.has(Feature::People) && level >= Feature::People.level() {
+            self.complete_accounts();
+            self.complete_locks();
+        }
+
+        if !self.has(Feature::IndependentSilences) && level >= Feature::IndependentSilences.level()
+        {
+            self.fleet.list_silences_of_level_8(self.time);
+        }
+
+        let gets_timelines = !self.has(Feature::Timelines) && level >= Feature::Timelines.level();
+
+        if !self.has(Feature::YearOfHistory) && level >= Feature::YearOfHistory.level() {
+            self.audit.start_keeping_changes();
+            self.fleet.monitoring.start_own_timeline();
+        }
+
+        self.level = self.level.max(level);
+        if self.has(Feature::FleetMonitoring) {
+            self.fleet.monitoring.enable(self.level);
+        }
+        self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
+        if gets_timelines {
+            self.fleet.add_alarms_to_open_incidents(self.time);
+        }
+    }
+
+    /// Starts the first report periods when the group gets `Feature::Conditions`. Agents may still
+    /// wait in calls that began without a period, so the first period is at least the default
+    /// grace.
+    pub(crate) fn expect_reports(&mut self) {
+        for row in self.management.clusters.clone().iter() {
+            let now_us = self.time.as_micros();
+            self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = now_us);
+            if row.report.is_some() {
+                let period_us = self.report_period().max(GRACE_DEFAULT).to_micros();
+                let protection = Protection { period_us, ..self.fresh_protection() };
+                self.fleet.set_protection(&row.id, protection);
+            }
+        }
+    }
+}
+
+impl IdentityState {
+    /// Whether the applications' key has certainly signed no ID token. That is so if there are no
+    /// records of logins, and the key is too new for any such record to have been deleted.
+    pub(super) fn has_unused_key(&self, now: LogTime) -> bool {
+        let since = self.keys.only_key_since();
+        let is_new = since.is_some_and(|since| now <= since + limits::CODE_LIFETIME);
+        is_new && self.codes.is_empty() && self.refresh_tokens.is_empty()
+    }
+}
+
+impl SigningKeys {
+    /// When the first key began to sign, if it has never been replaced.
+    pub(super) fn only_key_since(&self) -> Option<LogTime> {
+        if self.retired.is_empty() { self.current.as_ref().map(|key| key.since) } else { None }
+    }
+}
